@@ -32,7 +32,7 @@ class Card(Member, frozen=True):
 
     @property
     def member(self) -> Member:
-        """The signed part of the card."""
+        """The member's details and keys, which the card's signatures cover."""
         return Member(*astuple(self)[:-1])
 
 
@@ -46,7 +46,7 @@ def sign_card(member: Member, keys: Iterable[SigningKey]) -> Card:
 
 
 def card_fingerprint(member: Member) -> str:
-    """Returns the fingerprint that people compare to confirm a card, or its entry in genesis."""
+    """Returns the fingerprint that people compare to confirm a member card or genesis entry."""
     canonical = MEMBER.encode(member.member if isinstance(member, Card) else member)
     return fingerprint(sha256(canonical).digest())
 

@@ -12,7 +12,7 @@ from chain.validators import VALIDATORS_MAX, ValidatorSet
 
 
 class Commit(Record, frozen=True, tag="commit"):
-    """A validator's final vote for a block. Its signature is called a commit seal."""
+    """A validator's final vote for a block. A quorum of these votes forms a certificate."""
 
     height: Height
     view: Unsigned
@@ -20,7 +20,7 @@ class Commit(Record, frozen=True, tag="commit"):
 
 
 class Seal(Record, frozen=True):
-    """One validator's signature over a `Commit` (a commit seal, unrelated to encryption)."""
+    """One validator's signature on its `Commit` vote. The name is unrelated to encryption."""
 
     validator: MemberId
     signature: Signature

@@ -84,7 +84,8 @@ class Codec(Generic[T]):
         return value
 
     def decode_all(self, raws: Sequence[bytes]) -> list[T] | None:
-        """Decodes many values at once. Returns None if any is invalid; `decode` reports why."""
+        """Decodes many values at once, or returns None if any is invalid. `decode` gives the
+        reason."""
         if max(map(len, raws), default=0) > self.bytes_max:
             return None
         decode = self._decoder.decode
@@ -101,8 +102,8 @@ class Codec(Generic[T]):
 
 
 def cause_of(error: msgspec.ValidationError) -> tuple[str, str]:
-    """Returns msgspec's error message and index path. A message that quotes the input is replaced,
-    so that errors never echo what the sender wrote."""
+    """Returns the message and the field path of a msgspec error. A message that quotes the input is
+    replaced, so that errors never echo what the sender wrote."""
     cause, _, path = str(error).partition(" - at `$")
     return (_INVALID_VALUE if cause.startswith(_QUOTES_INPUT) else cause), path
 
@@ -155,7 +156,7 @@ def _field_names(kind: inspect.Type, path: str, packed: bytes) -> Iterator[str]:
 
 
 def _items(packed: bytes) -> list[bytes]:
-    """Returns the undecoded elements of an array, or an empty list for any other value."""
+    """Splits an encoded array into its encoded elements. Returns [] for any other value."""
     try:
         return [bytes(each) for each in msgspec.msgpack.decode(packed, type=list[msgspec.Raw])]
     except (msgspec.DecodeError, RecursionError):
@@ -163,7 +164,7 @@ def _items(packed: bytes) -> list[bytes]:
 
 
 def _resolve(kind: inspect.Type, items: list[bytes]) -> inspect.Type:
-    """Unwraps an annotated type. For a union, picks the variant whose tag is `items[0]`."""
+    """Strips `Annotated` from a type and, for a union, picks the variant tagged `items[0]`."""
     while isinstance(kind, inspect.Metadata):
         kind = kind.type
     if isinstance(kind, inspect.UnionType) and items:

@@ -53,7 +53,6 @@ _TYPES: Final[dict[Any, inspect.Type]] = {}
 
 
 def _type_info(shape: Any) -> inspect.Type:
-    """Returns `inspect.type_info(shape)`, cached. The cache has one entry for each type."""
     if shape not in _TYPES:
         _TYPES[shape] = inspect.type_info(shape)
     return _TYPES[shape]
@@ -103,7 +102,7 @@ def _struct_to(value: msgspec.Struct, kind: inspect.StructType) -> dict[str, Any
 
 
 def _from(document: Any, kind: inspect.Type, field: str, *, lenient: bool) -> Any:
-    """Builds the nested lists that `msgspec.convert` expects for array-like structs."""
+    """Converts JSON objects to the nested lists that `msgspec.convert` expects for structs."""
     bare = _unwrap(kind)
     match bare:
         case inspect.StructType():

@@ -160,7 +160,7 @@ class Genesis(Record, frozen=True, dict=True, gc=True):
 
     @cached_property
     def validators(self) -> ValidatorSet:
-        """The validator set of height 1."""
+        """The validators that vote on the first block."""
         return ValidatorSet(
             tuple(
                 Validator(member.id, member.node.consensus_key)

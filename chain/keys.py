@@ -136,8 +136,8 @@ def _is_x25519(public: bytes) -> bool:
 
 
 def _is_ml_kem(public: bytes) -> bool:
-    """Returns whether all 12-bit coefficients, packed two in three bytes, are below the modulus.
-    The last 32 bytes are a seed and are not checked."""
+    """Returns whether the bytes are a valid ML-KEM public key: all 12-bit coefficients must be
+    below the modulus. The last 32 bytes are a seed and are not checked."""
     vector = public[:-_ML_KEM_SEED_BYTES]
     return all(
         low | (middle & 0x0F) << 8 < _ML_KEM_MODULUS and middle >> 4 | high << 4 < _ML_KEM_MODULUS

@@ -21,7 +21,7 @@ LINEAGE_MAX: Final = 10_000
 
 
 class LineageStep(Record, frozen=True):
-    """A block that changed the validator set. `validators` is the encoded new set."""
+    """Proof of one change to the validator set. `validators` is the encoded new set."""
 
     header: Header
     certificate: Certificate

@@ -13,7 +13,6 @@ EMPTY_ROOT: Final = sha256(b"").digest()
 
 
 def leaf_hash(leaf: bytes) -> bytes:
-    """Returns the digest of a leaf."""
     return sha256(b"\0" + leaf).digest()
 
 
@@ -52,7 +51,7 @@ class MerkleTree:
         return tuple(digest for _, digest in self._siblings(index))
 
     def sides(self, index: int) -> int:
-        """Returns a bit mask in which bit i is set if the path's i-th sibling is on the left."""
+        """Returns a bit mask for a leaf's audit path: bit i is set if sibling i is on the left."""
         return sum(left << i for i, (left, _) in enumerate(self._siblings(index)))
 
     def _siblings(self, index: int) -> Iterator[tuple[int, bytes]]:

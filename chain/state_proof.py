@@ -67,9 +67,10 @@ def verify_state_proof(proof: StateProof, key: bytes, root: bytes) -> bytes | No
 
 
 def _pairs(bucket: bytes, key_digest: bytes, levels: int) -> dict[bytes, bytes]:
-    """Parses a bucket, requiring its pairs to be complete, sorted and in the right bucket.
+    """Parses a state bucket into (key digest, value digest) pairs.
 
-    An honest root always satisfies this; the check stops a dishonest one from hiding a key.
+    The pairs must be complete, sorted and in the right bucket, so that a forged state tree cannot
+    hide a key.
     """
     if len(bucket) % PAIR_BYTES:
         raise InvalidMessage("state_proof.pairs", "bucket", "the last key-value pair is incomplete")

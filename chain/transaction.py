@@ -16,7 +16,7 @@ from chain.keys import Domain, SigningKey, check_public_key, payload, verify
 from chain.types import Hash, Milliseconds, Nonce, PrincipalId, PublicKey, Signature, Unsigned
 
 TRANSACTION_BYTES_MAX: Final = 1 << 20
-"""The decoder's hard limit. A consortium parameter can set a lower one."""
+"""The largest transaction that can be decoded. A consortium parameter can lower the limit."""
 ACTIONS_MAX: Final = 4_096
 ATTACHMENTS_MAX: Final = 4_096
 INLINE_ATTACHMENT_BYTES_MAX: Final = 256 << 10

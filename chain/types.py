@@ -5,7 +5,7 @@ from typing import Annotated, Final, Literal
 from msgspec import Meta
 
 HEX: Final = {"form": "hex"}
-"""Marks identifiers and hashes, which are hex in JSON. Other bytes are base64url."""
+"""Annotates bytes that are hex in JSON: identifiers and hashes. Other bytes are base64url."""
 
 Height = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 

@@ -63,7 +63,6 @@ class ValidatorSet:
             check_public_key(validator.public_key, f"validators[{index}].public_key")
         self.validators = ordered
         self.n: Final = len(ordered)
-        """The number of validators."""
         self.f: Final = faults_max(self.n)
         """The most Byzantine validators that the set tolerates."""
         self._keys = {validator.member: validator.public_key for validator in ordered}
@@ -75,7 +74,6 @@ class ValidatorSet:
 
     @cached_property
     def members(self) -> tuple[str, ...]:
-        """The member IDs, in order."""
         return tuple(validator.member for validator in self.validators)
 
     def key(self, member: str) -> bytes | None:
@@ -100,7 +98,6 @@ class ValidatorSet:
         return sha256(self.encode()).digest()
 
     def encode(self) -> bytes:
-        """Returns the canonical bytes."""
         return VALIDATORS.encode(Validators(self.validators))
 
     @staticmethod
@@ -121,9 +118,9 @@ class ValidatorSet:
     def primary(self, height: int, view: int, parent_proposer: str, term_blocks: int) -> str:
         """Returns the primary of (`height`, `view`) (rule 15 of docs/consensus.md).
 
-        The proposer of the parent block stays primary in view 0. Its successor takes over if it has
-        left the set, and at every multiple of `term_blocks`, which limits how long a slow or biased
-        primary can stay.
+        In view 0, the proposer of the previous block stays primary. The next validator takes over
+        if that one has left the set, and at every multiple of `term_blocks`, which limits how long
+        a slow or biased primary can stay.
         """
         term_over = height % term_blocks == 0 and parent_proposer in self
         return self.successor(parent_proposer, view + term_over)

@@ -44,10 +44,10 @@ from ledger.schema.fields import Purpose
 from ledger.schema.identity import PARAMETERS, OrganizationEntry, PrincipalEntry
 
 INLINE_BYTES_MAX: Final = 262_144
-"""The total size up to which attachments are sent with their transaction (the genesis default)."""
+"""The most attachment bytes sent along with a transaction. Larger ones are uploaded first."""
 PAGE_SIZE: Final = 200
 AHEAD_MS_MAX: Final = 7_200_000
-"""The furthest that a node's chain time is trusted to be ahead of the local clock. Two hours,
+"""How far a node's chain time may be ahead of the local clock and still be used. It is two hours,
 because most wrong clocks are off by one hour."""
 VALIDITY_MS: Final = 300_000
 """How long a transaction signed by `Client.commit` stays valid."""
@@ -274,8 +274,8 @@ class Client:
         return (await self.get(endpoints.MEMBERS)).members
 
     async def organizations(self) -> dict[str, str | None]:
-        """Maps the ID of each current or former member to the member that is now responsible for
-        its tasks: itself, a successor, or None."""
+        """Maps each current or former member to the member that now acts for it: itself, its
+        successor, or None if it left without one."""
         found = await self.get(endpoints.ORGANIZATIONS)
         return {each.id: each.acting for each in found.organizations}
 
@@ -347,7 +347,8 @@ class Client:
         return decode(_PatientMatch, (await self._transport.call(request)).document()).patient
 
     async def _earlier_attempt(self, raw: bytes, error: ApiError) -> Submitted:
-        """Returns the result if an earlier try committed the transaction, or raises `error`."""
+        """Returns the result if an earlier attempt committed the transaction. Else raises
+        `error`."""
         is_client_error = HTTPStatus.BAD_REQUEST <= error.status < HTTPStatus.INTERNAL_SERVER_ERROR
         if error.code != "transaction.committed" and (error.attempts == 1 or not is_client_error):
             raise error

@@ -93,7 +93,6 @@ class BuiltTransaction:
 
     @property
     def raw(self) -> bytes:
-        """The encoded `SignedTransaction`."""
         return SIGNED.encode(self.signed)
 
 
@@ -165,16 +164,16 @@ class TransactionBuilder:
     _left_out: dict[bytes, None] = field(default_factory=dict)
 
     def add(self, action: Action) -> None:
-        """Adds an action that needs no sealing and no co-signature."""
+        """Adds an action as it is. It must need no encrypted attachment and no co-signature."""
         self._actions.append(action)
 
     @property
     def size(self) -> int:
-        """The number of actions."""
         return len(self._actions)
 
     def new_case(self, patient: bytes) -> bytes:
-        """Returns a new ID for a request, access, emergency, care plan, erasure or legal hold."""
+        """Returns a new ID for a patient's access, request, emergency, plan, erasure or legal
+        hold."""
         return new_case_id(patient, self.random(RANDOM_BYTES))
 
     def open_proposal(self, subject: Subject) -> bytes:
@@ -197,8 +196,8 @@ class TransactionBuilder:
         )
 
     def register_product(self, action: ProductRegister, recipients: tuple[Recipient, ...]) -> bytes:
-        """Adds a product registration with a new key that hides its serial numbers. Seals the key
-        to `recipients`, who act for the manufacturer, and returns it."""
+        """Registers a product with hidden serial numbers, and returns the new key that hides them.
+        The key is sealed to `recipients`, who act for the manufacturer."""
         secret = self.random(KEY_BYTES)
         sealed = seal_product_key(secret, action.gtin, self.network.chain_id, recipients)
         self._actions.append(replace(action, seals=self._attach_sealed(sealed)))
@@ -238,8 +237,9 @@ class TransactionBuilder:
     def reseal_key(
         self, key: CategoryKey, patient: Recipient, changed_ms: int, predecessor: str | None = None
     ) -> None:
-        """Seals a category key again after the patient's encryption key changed at `changed_ms`.
-        Its author must be the sender, or the former member `predecessor` that it succeeded."""
+        """Seals a category key to a patient's new encryption key, which dates from `changed_ms`.
+        The key's author must be the sender, or a former member (`predecessor`) that the sender
+        succeeded."""
         name, sealed = key.name, self._seal(key, (patient,))
         self._add_key_action(
             KeyReseal(patient.id, changed_ms, name.category, name.epoch, sealed), predecessor
@@ -259,7 +259,7 @@ class TransactionBuilder:
         return key
 
     def rotate_category(self, key: CategoryKey, recipients: tuple[Recipient, ...]) -> CategoryKey:
-        """Starts the epoch that follows that of `key`, and returns the new category key.
+        """Replaces the category key `key` with a new one for the next epoch, and returns it.
 
         `recipients` are those who may still read: the owner, the author, and readers with a
         standing key.
@@ -278,7 +278,7 @@ class TransactionBuilder:
         self, access: bytes, key: CategoryKey, reader: Recipient, predecessor: str | None = None
     ) -> None:
         """Grants a category key to the reader of the logged `access`. The key's author must be the
-        sender, or the former member `predecessor` that it succeeded."""
+        sender, or a former member (`predecessor`) that the sender succeeded."""
         sealed = self._seal(key, (reader,))
         self._add_key_action(
             KeyRelease(access, key.name.category, key.name.epoch, sealed), predecessor
@@ -288,8 +288,8 @@ class TransactionBuilder:
         self._actions.append(action if predecessor is None else KeyInherited(predecessor, action))
 
     def hand_over(self, proposal: bytes, current: EncryptionKey, successor: EncryptionKey) -> None:
-        """Seals all of the organization's keys in the sender's wallet, including the current one,
-        to the successor named in `proposal`."""
+        """Hands over a departing organization's encryption keys, by sealing them to the successor
+        that `proposal` names."""
         keys, member = self.sender.organization_keys, self.sender.organization
         assert member is not None, "only a member's wallet has organization keys"
         sealed = self._attach(seal_handover(keys, self.network.chain_id, member, successor))
@@ -384,7 +384,8 @@ class TransactionBuilder:
         return emergency
 
     def propose_plan(self, patient: bytes, document: bytes) -> bytes:
-        """Proposes a care plan and returns its ID. `document` is its record's `reference()`."""
+        """Proposes a care plan and returns its ID. `document` is the `reference()` of its
+        record."""
         plan = self.new_case(patient)
         self._actions.append(CarePlanPropose(plan, document))
         return plan
@@ -444,8 +445,8 @@ class TransactionBuilder:
         )
 
     def reference(self, record: bytes, version: int = 1) -> bytes:
-        """Returns the keyed hash by which a care plan or goal report cites a record added to this
-        builder. Cite it in a separate transaction, or the chain reveals the record's type."""
+        """Returns a keyed hash by which a care plan or goal report can cite a record that was added
+        to this builder. Cite it in a later transaction, or the chain reveals the record's type."""
         return self._references[record, version]
 
     def amend(self, record: bytes, version: int, content: bytes, key: CategoryKey) -> None:

@@ -18,7 +18,7 @@ ENTRIES_MAX: Final = 512
 RESOURCE_BYTES_MAX: Final = 8 << 20
 
 _BUNDLE_TYPES: Final = ("transaction", "collection")
-"""The accepted bundle types. Others are not stored all-or-nothing (batch) or are query results."""
+"""The accepted Bundle types. A batch is excluded because it is not stored atomically."""
 _METHODS: Final = ("POST", "PUT")
 _TYPE_NAME: Final = re.compile(r"[A-Z][A-Za-z]{1,63}\Z")
 _ID: Final = re.compile(r"[A-Za-z0-9\-.]{1,64}\Z")
@@ -33,7 +33,7 @@ PARTY_ELEMENTS: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
         "List": ("entry.item",),
     }
 )
-"""Elements, by resource type, that identify the subject only if they refer to a Patient."""
+"""Elements, by resource type, that name the resource's patient if they refer to a Patient."""
 _RELATIVE: Final = re.compile(
     r"(Patient/[A-Za-z0-9\-.]{1,64})(?:/_history/[A-Za-z0-9\-.]{1,64})?\Z"
 )
@@ -82,7 +82,8 @@ class Resource:
     pointer: str
 
     def content_for(self, patient: bytes) -> bytes:
-        """Returns the JSON with `Patient?identifier=` references replaced by the pseudonym."""
+        """Returns the resource's JSON, with `Patient?identifier=` references set to the
+        pseudonym."""
         reference = f"Patient/{patient.hex()}"
         members = {
             name: _referring(value, reference) if name in SUBJECT_ELEMENTS else value

@@ -1,7 +1,7 @@
 """Finds events that an organization has already captured, and compares them with a new capture.
 
 All code that captures events uses this module to detect duplicates. A duplicate must match in
-everything that affects the ledger, not just in its text.
+content, in patient, and in whether it changes custody.
 """
 
 from collections.abc import Iterable
@@ -61,15 +61,16 @@ async def find_corrected(
 
 
 def comparable(*, binding: bool) -> tuple[bool, ...]:
-    """Returns the `binding` values of the earlier events that a new event could duplicate. A
-    binding event (one that changes custody or status) can duplicate only another binding one."""
+    """Returns which kinds of earlier event a new one can duplicate, as values of `binding`. An
+    event that changes custody or status (a binding one) can duplicate only another binding event.
+    """
     return (True,) if binding else (False, True)
 
 
 async def difference(
     reader: RecordReader, api: Client, chain_id: str, recapture: Recapture, entry: EventEntry
 ) -> str:
-    """Decrypts a committed event and describes how `recapture` differs, or returns ""."""
+    """Describes how a new event differs from a committed one, or returns "" if it does not."""
     try:
         key = await reader.category_key(document_name(entry))
         attachment = await api.attachment(entry.content.ciphertext)
@@ -84,8 +85,8 @@ async def difference(
 
 
 def compared(recapture: Recapture, entry: EventEntry, identity: EventIdentity) -> str:
-    """Describes how a committed event with this `identity` differs from the new capture, or returns
-    "" if it is the same."""
+    """Describes how a new event differs from the committed event that has `identity`, or returns ""
+    if they are the same."""
     if identity != recapture.identity:
         return "the event on the chain has different content"
     if entry.binding != recapture.binding:

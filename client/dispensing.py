@@ -23,13 +23,14 @@ def tag_keys(wallet: Wallet) -> tuple[bytes, ...]:
 
 
 def tag_of(key: bytes, patient: str, event_id: str) -> bytes:
-    """Returns the MAC that links an event to `patient`, whose spelling must never vary."""
+    """Returns the tag (a MAC) that links an event to `patient`. Always spell the name the same."""
     named = len(patient.encode()).to_bytes(4, "big") + patient.encode() + event_id.encode()
     return keyed(key, named, "sha256").digest()[:TAG_BYTES]
 
 
 def tags_of(wallet: Wallet, patient: str, event_id: str) -> tuple[bytes, ...]:
-    """Returns the tags for `patient` on an event under each organization key, newest first."""
+    """Returns the possible tags of `patient` for an event, one per organization key, newest
+    first."""
     return tuple(tag_of(key, patient, event_id) for key in tag_keys(wallet))
 
 

@@ -33,15 +33,15 @@ _PLAINTEXT_FACTS: Final = (
     "binding",
     "tag",
 )
-"""The facts that the chain stores in plaintext. It has only a hash of the others."""
+"""The event fields that the chain stores in plaintext. It stores only a hash of the others."""
 REST: Final = "items, quantities, lot or readings"
 
 
 @dataclass(frozen=True, slots=True)
 class OpenedEvent:
-    """A decrypted event. `document` has the exact bytes that were sealed, and `differs` names the
-    facts that differ from the chain. `unverifiable` lists products whose serial numbers are hidden
-    from this reader, who therefore cannot check anything under the same hash (`REST`)."""
+    """A decrypted event. `document` is the original JSON, and `differs` names the fields that
+    contradict the chain. `unverifiable` lists products whose serial numbers are hidden from this
+    reader. If there are any, the items, quantities, lot and readings could not be compared."""
 
     event: Event
     document: bytes

@@ -35,7 +35,7 @@ Visibility = Literal["consortium", "parties"]
 """The readers of an event's document: all members, or only the event's parties."""
 
 Facts = Callable[[EventKey, EventContent], SupplyCapture]
-"""A function that builds a capture action from an event's ledger key and encrypted content."""
+"""A function that builds a `supply.capture` action from an event's key and encrypted content."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ def readers_of(
 
 
 def readers_category(visibility: Visibility, readers: Sequence[str]) -> bytes:
-    """Returns the category for events that the members in `readers` can decrypt."""
+    """Returns the ID of the key category for events that only the members in `readers` can read."""
     if visibility == "consortium":
         return event_category()
     return event_category(organization_owner(each) for each in readers)
@@ -125,6 +125,6 @@ def add_event(
 
 
 def own_key(facts: SupplyCapture) -> bytes:
-    """Returns the ledger key of a capture. An error declaration has its own key, although it shares
-    the eventID of the event that it corrects."""
+    """Returns the ledger key under which an event is stored. An error declaration gets a different
+    key from the event that it corrects, although both have the same eventID."""
     return facts.declaration or facts.event

@@ -21,17 +21,17 @@ DEPTH_MAX: Final = 64
 VALUES_MAX: Final = 1_000_000
 VALUES_FREE: Final = 10_000
 VALUE_BYTES_MIN: Final = 8
-"""The minimum average size of a value, including its name and punctuation, once a document has more
-than `VALUES_FREE` values. Real resources and events average more than 13 bytes. A document of tiny
-values would take many times its size in memory."""
+"""The minimum bytes per JSON value in a document with more than `VALUES_FREE` values. Real
+resources and events average more than 13 bytes. A document of tiny values would take many times its
+size in memory."""
 NUMBER_TEXT_MAX: Final = 64
 
 _PLAIN_KEY: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,39}\Z")
 _BEFORE_VALUE: Final = re.compile(
     rb'(?:[^"\[{,]++|"[^"\\]*+(?:\\.[^"\\]*+)*+"?)*+(?:[\[{,]|\Z)', re.DOTALL
 )
-"""Matches the text through the next comma or opening bracket that is not in a string. It never
-fails, even in an unterminated string, because retrying failed matches would take quadratic time."""
+"""Counts JSON values by matching up to the next comma or opening bracket outside a string. It also
+matches an unterminated string, because retrying failed matches would take quadratic time."""
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 
 
@@ -102,7 +102,6 @@ def values_at_most(raw: bytes) -> int:
 
 
 def canonical(value: Value) -> bytes:
-    """Serializes `value` in canonical form."""
     parts: list[str] = []
     _write(value, parts)
     return "".join(parts).encode()

@@ -22,14 +22,13 @@ T = TypeVar("T")
 
 
 class MemberList(Record, frozen=True):
-    """The members and their nodes at `height` or later, as reported by a node."""
+    """The members and their nodes, as a node reported them at `height` or later."""
 
     height: Height
     members: tuple[OrganizationEntry, ...]
 
 
 def save_genesis(path: Path, genesis: Genesis) -> None:
-    """Writes `genesis.json` atomically."""
     write_document(path, to_document(genesis))
 
 
@@ -54,7 +53,6 @@ def load_card(path: Path) -> Card:
 
 
 def load_members(path: Path) -> MemberList:
-    """Reads a member list. Raises `InvalidMessage` or `OSError`."""
     return _load(path, MemberList, GENESIS_BYTES_MAX * 2)
 
 

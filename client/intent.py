@@ -53,7 +53,6 @@ class Intent(Redacted, frozen=True):
 
     @property
     def transactions(self) -> tuple[SignedTransaction, ...]:
-        """The decoded attempts, newest first."""
         return tuple(SIGNED.decode(raw) for raw in reversed(self.attempts))
 
     @property
@@ -69,7 +68,7 @@ class Intent(Redacted, frozen=True):
         return msgspec.structs.replace(self, attempts=(*self.attempts, fresh)[-ATTEMPTS_MAX:])
 
     def applied_to(self, wallet: Wallet) -> Wallet:
-        """Returns `wallet` with this intent's keys added, for use after the commit."""
+        """Returns `wallet` with the keys that this transaction created. Use it after the commit."""
         for key in self.keys:
             wallet = wallet.with_category_key(key)
         return wallet
@@ -96,7 +95,7 @@ def intent_of(
 
 
 def capture_intent(submission: CaptureSubmission, document: bytes, wallet: Wallet) -> Intent:
-    """Returns the `Intent` to save before events are sent. `document` is the input's hash."""
+    """Returns the pending transaction record to save before EPCIS events are sent."""
     return Intent(
         document,
         (submission.transaction.raw,),
@@ -148,8 +147,9 @@ class IntentFile:
         is_in_time: Callable[[Intent], bool],
         change: Callable[[Intent], Intent],
     ) -> Intent:
-        """Returns the stored intent, first replacing it with `change(intent)` unless `is_in_time`
-        accepts its expiry. Holds the wallet's lock, so that only one process renews it."""
+        """Returns the stored transaction, after signing it again with `change` if `is_in_time`
+        finds that it expires too soon. Takes the wallet's lock, so that only one process does this.
+        """
         with locked(self._wallet):
             kept = self.load()
             if kept is None:
@@ -165,7 +165,7 @@ class IntentFile:
             return kept
 
     def load(self) -> Intent | None:
-        """Returns the intent, or None if it was completed. Raises `WalletError` if unreadable."""
+        """Returns the pending transaction, or None if it has completed. Raises `WalletError`."""
         try:
             raw = read_bounded(self.path, FILE_BYTES_MAX)
         except FileNotFoundError:

@@ -39,7 +39,8 @@ class RecordReader:
     def __init__(self, api: Client, wallet: Wallet, chain_id: str) -> None:
         self._api = api
         self.wallet = wallet
-        """The wallet with the unsealed keys added. Save it to avoid unsealing them again."""
+        """This reader's wallet, plus the keys decrypted so far. Save it to avoid decrypting again.
+        """
         self._chain_id = chain_id
 
     async def open(self, record: bytes, version: int | None = None) -> OpenedRecord:

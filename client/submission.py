@@ -32,7 +32,7 @@ class Organization(Protocol):
 
 
 class WriteTarget(Protocol):
-    """A destination for new records: their owner and a way to get their key (`client.writing`)."""
+    """Where to write new records: their owner, and a function that returns the category key."""
 
     @property
     def owner(self) -> bytes: ...

@@ -59,7 +59,7 @@ _RETRY_STATUSES: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class RetryPolicy:
-    """Time limits in seconds: for a whole call, for one attempt, and between attempts."""
+    """Time limits for a request, in seconds: in total, for one attempt, and between attempts."""
 
     deadline_s: float = 30.0
     attempt_s: float = 15.0
@@ -300,8 +300,8 @@ class Transport:
     async def _token_endpoint(self, deadline_s: float) -> str:
         """Discovers the node's token endpoint, which is the audience of assertions.
 
-        It must be below the address that the user gave. Otherwise a malicious node could name
-        another node's endpoint and replay the assertion there.
+        The endpoint's URL must start with the address that the user gave. Otherwise a malicious
+        node could name another node's endpoint and replay the assertion there.
         """
         response = await self._send(Request("GET", DISCOVERY_PATH), deadline_s)
         if response.status in _RETRY_STATUSES:
@@ -337,7 +337,7 @@ class Transport:
 
 
 def make_assertion(principal: bytes, key: SigningKey, audience: str, now_s: float, jti: str) -> str:
-    """Creates a JWT for the token endpoint `audience` (RFC 7523, 8037). A `jti` works only once."""
+    """Creates a single-use sign-in JWT for the token endpoint `audience` (RFC 7523, 8037)."""
     claims = {
         "iss": principal.hex(),
         "sub": principal.hex(),

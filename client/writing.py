@@ -25,9 +25,9 @@ from ledger.schema.record import EPOCH, SCOPE
 
 @dataclass(frozen=True, slots=True)
 class CategoryTarget:
-    """A category to write records in. `current` identifies the author's latest key for it, or is
-    None if there is none yet. `key` is that key, or None if its epoch has ended or the wallet lacks
-    it. `category` is None if a new category is to be created."""
+    """The category in which new records are written. `current` names the author's latest key for
+    it, if any. `key` is that key, or None if it was retired or the wallet lacks it. `category` is
+    None if a new category must be created."""
 
     owner: bytes
     category: bytes | None
@@ -77,7 +77,7 @@ async def event_target(
 ) -> CategoryTarget:
     """Looks up the key for writing events or organization records that `readers` can decrypt.
 
-    The target starts a new epoch if the current one has ended or is not sealed to all readers.
+    A new key is created if the current one was retired or is not sealed to all readers.
     """
     wallet = reader.wallet
     wanted = [organization_recipient(each) for each in readers]
@@ -115,8 +115,8 @@ async def _current(api: Client, name: CategoryName) -> CategoryName | None:
 
 
 async def _has_ended(api: Client, name: CategoryName) -> bool:
-    """Returns whether a revocation or a member's key change has ended the epoch since it was opened
-    (`ledger.records.scopes`)."""
+    """Returns whether a category key may no longer be used for new records, because a consent was
+    revoked or a member changed its key (`ledger.records.scopes`)."""
     scope = await api.value(SCOPE.key(name.owner), SCOPE)
     fresh_after_ms = 0 if scope is None else revoked_ms(scope, name.category)
     rekeyings = await api.value(REKEYINGS.key(), REKEYINGS)
@@ -137,7 +137,7 @@ async def _known_key(reader: RecordReader, name: CategoryName) -> CategoryKey | 
 
 
 async def _standing_readers(api: Client, name: CategoryName) -> list[bytes]:
-    """Returns the organizations that have this key because of a consent that is still active."""
+    """Returns the organizations that were given this category key with a still active consent."""
     at_ms = await api.time_ms()
     active = {
         each.id

@@ -1,11 +1,11 @@
 """Abstention after a lost vote record (rule 18 of docs/consensus.md).
 
 A replica without its vote record could contradict its earlier votes, so it must not vote until it
-is past every height at which it may have voted. Any n − quorum + f + 1 other validators include an
-honest member of every quorum, so their highest tip is at most two heights below anything the
-replica signed. This is true only of tips reported after the loss. Therefore only a Status received
-directly from its author counts: a Byzantine node could otherwise end the abstention early by
-replaying an old one.
+is past every height at which it may have voted. It learns that height from the tips of n − quorum +
+f + 1 other validators: they include an honest member of every quorum, so their highest tip is at
+most two heights below anything the replica signed. The tips must be reported after the loss, so
+only a Status heartbeat received directly from its author counts: a Byzantine node could otherwise
+end the abstention early by replaying an old one.
 """
 
 from chain.validators import ValidatorSet
@@ -16,7 +16,8 @@ HEIGHTS_BEYOND = 2
 
 
 def statuses_needed(validators: ValidatorSet) -> int:
-    """Returns how many other validators must report their tip to fix when an abstention ends."""
+    """Returns how many other validators must report their latest block before a replica that lost
+    its vote record can know at which height it may vote again."""
     return validators.n - validators.quorum + validators.f + 1
 
 
@@ -29,9 +30,10 @@ class Abstention:
         self.ends_at: int | None = None
 
     def prove(self, member: str, status: Status, tip: Tip) -> None:
-        """Records a Status received directly from `member` since this replica started.
+        """Records the latest block that `member` reported in a heartbeat sent directly to this
+        replica.
 
-        A tip above this replica's height is ignored, because its validators are not known yet.
+        A block above this replica's height is ignored, because its validators are not known yet.
         """
         validators = tip.validators
         tip_height = status.tip.height if status.tip is not None else 0
@@ -45,12 +47,12 @@ class Abstention:
             self.ends_at = max(heights) + HEIGHTS_BEYOND
 
     def reach(self, before: Tip, tip: Tip) -> bool:
-        """Handles the tip moving from `before` to `tip`, and returns whether voting may resume.
+        """Handles a new latest block, `tip`, and returns whether this replica may vote again.
 
-        If the validator set changed, the tips reported by peers are discarded and counting
-        restarts. The abstention cannot have ended just before such a change: a quorum of the old
-        set decided it, so one of the counted honest validators had a tip at most one height below
-        it, and the abstention ends above it.
+        If the validator set changed, the heights reported by peers are discarded and collected
+        again. This cannot prolong an abstention that should have ended: a quorum of the old set
+        decided the change, so an honest validator had reported a height at most one below it, and
+        the abstention ends above it.
         """
         if before.validators != tip.validators:
             self._proven.clear()
@@ -58,5 +60,6 @@ class Abstention:
         return self.is_over(tip.header.height)
 
     def is_over(self, tip_height: int) -> bool:
-        """Returns whether the local tip is at least two above the highest that peers reported."""
+        """Returns whether this replica may vote again: it is two blocks past all reported
+        heights."""
         return self.ends_at is not None and tip_height >= self.ends_at

@@ -1,4 +1,4 @@
-"""The votes of one height: for each validator and kind, the vote with the highest view.
+"""The votes received at one height. Only each validator's latest vote of each kind is kept.
 
 This module only counts; rules 4 to 9 of docs/consensus.md act on the counts. A conflicting vote in
 the same view is ignored here and detected by `consensus.evidence`.
@@ -17,7 +17,7 @@ BALLOTS_PER_VALIDATOR_MAX: Final = len(_KINDS)
 
 
 class Ballots:
-    """Counts votes by distinct validator, storing at most three votes and one view for each."""
+    """Counts votes by validator. Stores each validator's highest view and at most three votes."""
 
     def __init__(self, validators: ValidatorSet) -> None:
         self._validators = validators
@@ -32,8 +32,8 @@ class Ballots:
             self._highest_view = max(self._highest_view, view)
 
     def observe_new_view(self, sender: str, new_view: NewView) -> None:
-        """Notes the view of a NewView's sender and of each validator whose ViewChange it
-        contains."""
+        """Records that a NewView's sender, and the validators that it cites, have reached its
+        view."""
         self.observe_view(sender, new_view.view)
         for nested in new_view.view_changes:
             view_change = nested.view_change
@@ -94,8 +94,7 @@ class Ballots:
         )
 
     def prepared_hashes(self) -> frozenset[bytes]:
-        """Returns the hashes of the blocks for which a stored ViewChange has a prepared
-        certificate."""
+        """Returns the hashes of the blocks that stored ViewChange messages report as prepared."""
         return frozenset(
             signed.message.prepared.block_hash
             for signed in self._slots[ViewChange].values()

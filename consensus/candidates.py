@@ -1,8 +1,7 @@
 """The candidate blocks of one height, and the state of their fetching and validation.
 
-A verdict is the engine's response to `Validate`. It records whether the timestamp was checked
-against the local clock, because a block that failed only that check can still be proposed again or
-certified by others.
+Each validation result records whether the timestamp was checked against the local clock, because a
+block that failed only that check can still be proposed again or certified by others.
 """
 
 from collections.abc import Callable, Collection
@@ -43,7 +42,6 @@ class Candidates:
             self._verdicts[block_hash] = _Verdict(ok=False, fresh=False)
 
     def block(self, block_hash: bytes) -> Block | None:
-        """Returns the block, or None if it is not stored."""
         return self._blocks.get(block_hash)
 
     def is_fetching(self, block_hash: bytes) -> bool:
@@ -85,7 +83,7 @@ class Candidates:
         self._emit(FetchBlock(self._tip.header.height + 1, block_hash))
 
     def retry_fetches(self, now: float) -> None:
-        """Repeats the block requests whose backoff has elapsed."""
+        """Requests missing blocks again if their retry delay has elapsed."""
         for block_hash, backoff in self._fetching.items():
             if backoff.passed(now, self._timing.backoff_s_max):
                 self._emit(FetchBlock(self._tip.header.height + 1, block_hash))
@@ -98,7 +96,7 @@ class Candidates:
         return min(backoff.next_at for backoff in self._fetching.values())
 
     def retain(self, wanted: Collection[bytes]) -> None:
-        """Drops all blocks, verdicts and pending requests except those in `wanted`."""
+        """Drops all blocks, validation results and requests except for the hashes in `wanted`."""
         self._blocks = {key: kept for key, kept in self._blocks.items() if key in wanted}
         self._verdicts = {key: kept for key, kept in self._verdicts.items() if key in wanted}
         self._checking = {key: kept for key, kept in self._checking.items() if key in wanted}

@@ -1,11 +1,11 @@
 """Detects a primary that omits a transaction it could include (rule 21 of docs/consensus.md).
 
-The node reports committed blocks, and admissible transactions that are next in line for their
-sender. A block skips such a transaction if it had capacity for it, if it gave another member far
-more weight, or if it includes a transaction of the same member and no higher priority that arrived
-at least `timeout_s` later. Smaller delays prove nothing, because transactions reach nodes in
-different orders. A primary becomes suspect after two skipping blocks and `timeout_s` after the
-first, once for each transaction. A backlog alone is not censorship.
+The node reports committed blocks, and valid pending transactions that are next in line for their
+sender. A block counts as skipping such a transaction if the block had capacity left, gave another
+member far more of its capacity, or includes a transaction of the same member and no higher priority
+that arrived at least `timeout_s` later. Smaller delays prove nothing, because transactions reach
+nodes in different orders. The primary is suspected once two blocks have skipped a transaction and
+`timeout_s` has passed since the first. A backlog alone is not censorship.
 """
 
 from collections import Counter
@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 WATCHED_MEMBER_MAX: Final = 256
-"""The most transactions that are watched for one member."""
+"""The most pending transactions per member that are monitored for censorship."""
 PASSED_OVER_BLOCKS: Final = 2
 
 
@@ -69,7 +69,8 @@ class CensorshipWatch:
         self._passed: dict[bytes, _Watched] = {}
 
     def watch(self, transaction: WatchedTransaction) -> None:
-        """Starts checking whether blocks skip `transaction`, which must be its sender's next."""
+        """Starts monitoring a transaction for censorship. It must be next in line for its
+        sender."""
         if (
             transaction.id not in self._watched
             and self._counts[transaction.member] < WATCHED_MEMBER_MAX
@@ -84,7 +85,7 @@ class CensorshipWatch:
         self._passed.pop(transaction_id, None)
 
     def committed(self, block: CommittedBlock, now: float) -> None:
-        """Stops watching the block's transactions and records which of the others it skipped."""
+        """Handles a committed block, and records which monitored transactions it left out."""
         if not self._watched:
             return
         for transaction_id in block.transaction_ids:
@@ -106,7 +107,7 @@ class CensorshipWatch:
                 self._pass_over(transaction_id, watched, block.proposer, now)
 
     def suspect(self, now: float) -> str | None:
-        """Returns a primary suspected of censorship, or None; once per skipped transaction."""
+        """Returns the primary if it is suspected of censorship. Reports each transaction once."""
         for watched in self._passed.values():
             if (
                 watched.blocks >= PASSED_OVER_BLOCKS
@@ -141,8 +142,8 @@ def _fits(transaction: WatchedTransaction, block: CommittedBlock) -> bool:
 
 
 def _latest_from(group: tuple[str, int], latest: Mapping[tuple[str, int], float]) -> float:
-    """Returns the latest arrival time among the member's included transactions in this lane or a
-    lower-priority one."""
+    """Returns when the member's newest transaction in the block arrived at this node, considering
+    only those with the priority of `lane` or lower."""
     member, lane = group
     times = [at for (other, behind), at in latest.items() if other == member and behind >= lane]
     return max(times, default=float("-inf"))

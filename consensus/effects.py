@@ -36,7 +36,7 @@ class Broadcast(Value, frozen=True):
 
 
 class Validate(Value, frozen=True):
-    """Checks and executes `block`, then calls `Replica.validated`.
+    """Asks the engine to check and execute `block`, and then to call `Replica.validated`.
 
     If `fresh`, the timestamp is also checked against the clock. Re-proposed blocks are exempt.
     """
@@ -46,7 +46,7 @@ class Validate(Value, frozen=True):
 
 
 class Finalize(Value, frozen=True):
-    """Commits the block durably, then calls `Replica.adopt` with the new tip."""
+    """Asks the engine to write a decided block to disk, and then to call `Replica.adopt`."""
 
     block: Block
     certificate: Certificate
@@ -61,10 +61,10 @@ class FetchBlock(Value, frozen=True):
 
 
 class CatchUp(Value, frozen=True):
-    """Starts synchronization, because peers have decided this height or a later one.
+    """Asks the engine to download blocks, because peers have decided this height or a later one.
 
-    A certificate for the current height has been verified. A certificate for a later height cannot
-    be verified yet, so it is only a hint and does not stop this replica from voting.
+    If the peer's certificate is for a later height, it cannot be verified yet. It is then only a
+    hint, and does not stop this replica from voting.
     """
 
     certificate: Certificate

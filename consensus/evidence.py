@@ -17,7 +17,7 @@ from consensus.messages import NewView, Prepare, PrePrepare, Signed
 MESSAGES_PER_AUTHOR_MAX: Final = 64
 AUTHORS_MAX: Final = 2 * VALIDATORS_MAX
 EVIDENCE_AUTHOR_MAX: Final = 8
-"""The most conflicting pairs kept for one author, so that it cannot crowd out the others."""
+"""The most proofs of equivocation kept per validator, so that none crowds out the others."""
 EVIDENCE_MAX: Final = EVIDENCE_AUTHOR_MAX * AUTHORS_MAX
 _KINDS: Final = (PrePrepare, Prepare, Commit)
 _Slot = tuple[type[PrePrepare | Prepare | Commit], int, int]
@@ -49,7 +49,7 @@ class Evidence(Record, frozen=True):
 
     @property
     def slot(self) -> bytes:
-        """The encoded height, view and kind of the votes. It identifies an author's offense."""
+        """The encoded height, view and kind of the conflicting votes. It identifies the offense."""
         message = self.first.message
         position = message.height.to_bytes(8, "big") + message.view.to_bytes(8, "big")
         return position + bytes([_KINDS.index(type(message))])
@@ -95,7 +95,7 @@ class EvidenceLog:
         return Evidence(first, vote)
 
     def forget_from(self, height: int) -> None:
-        """Forgets messages from `height` on, as they were verified with an old validator set."""
+        """Forgets votes from `height` on, because they were verified with an old validator set."""
         for slots in self._authors.values():
             for slot in [slot for slot in slots if slot[1] >= height]:
                 del slots[slot]

@@ -142,7 +142,7 @@ def _block_wanted(state: HeightState, named: Proposal | Certificate) -> Waiting:
 
 
 def _votes_received(state: HeightState, waiting: Waiting) -> set[str] | None:
-    """Returns the senders of the awaited kind of vote, or None if no votes are awaited."""
+    """Returns the validators that sent the vote now being waited for, or None if there is none."""
     if waiting == "view-changes":
         return {signed.sender for signed in state.ballots.view_changes(state.view)}
     voted = state.accepted or state.proposal
@@ -153,7 +153,7 @@ def _votes_received(state: HeightState, waiting: Waiting) -> set[str] | None:
 
 
 def _missing(state: HeightState, waiting: Waiting, received: set[str] | None) -> tuple[str, ...]:
-    """Returns the validators whose awaited message has not arrived."""
+    """Returns the validators whose message is still needed for the next consensus step."""
     if waiting in {"proposal", "new-view"}:
         return (state.primary_of(state.view),)
     if received is None:
@@ -197,7 +197,7 @@ def _last_vote(member: str, ballots: Ballots) -> tuple[VoteName | None, int | No
 VALIDATOR_CANDIDATES_MAX: Final = 2
 """The most blocks that one validator's messages can make a replica store."""
 OWN_CANDIDATES_MAX: Final = 4
-"""The blocks that a replica itself can refer to: proposed, accepted, prepared and certified."""
+"""The most blocks that a replica's own votes refer to: proposed, accepted, prepared, certified."""
 
 
 def usage(state: HeightState, future: FutureVotes) -> tuple[Usage, ...]:

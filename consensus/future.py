@@ -32,7 +32,8 @@ class FutureVotes:
             slots[key] = packet if keep_block else Packet(packet.signed, None)
 
     def reach(self, height: int, before: ValidatorSet, after: ValidatorSet) -> tuple[Packet, ...]:
-        """Removes and returns the packets for `height` in arrival order, dropping older ones.
+        """Removes and returns the buffered votes for `height` in arrival order, dropping older
+        ones.
 
         `before` and `after` are the old and new validator sets. If they differ, only packets whose
         signer has the same key in both are kept; peers retransmit the rest.
@@ -51,7 +52,7 @@ class FutureVotes:
 
 
 def _still_counts(packet: Packet, before: ValidatorSet, after: ValidatorSet) -> bool:
-    """Returns whether `packet` has a single signature, by a validator whose key is unchanged."""
+    """Returns whether a buffered vote stays valid after the validator set has changed."""
     signed = packet.signed
     match signed.message:
         case PrePrepare() | Prepare() | Commit() | ViewChange(prepared=None):

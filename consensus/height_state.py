@@ -70,7 +70,7 @@ class HeightState:
         self.record = VoteRecord(self.height, 0)
         self.proposal: Proposal | None = None
         self.own: dict[type[Message], Signed] = {}
-        """This replica's messages in the current view, retransmitted byte for byte (rule 11)."""
+        """This replica's messages in the current view, kept for retransmission."""
         self.certificate: Certificate | None = None
         """The certificate that decided this height, built from Commits or received from
         `source`."""
@@ -84,7 +84,6 @@ class HeightState:
         """The primaries of views 0 to n-1. Higher views repeat the cycle."""
 
     def primary_of(self, view: int) -> str:
-        """Returns the primary of `view` at this height."""
         return self._primaries[view % len(self._primaries)]
 
     @property
@@ -123,7 +122,7 @@ class HeightState:
 
     @property
     def has_quorum_in_view(self) -> bool:
-        """Whether a quorum is known to be in this view or a higher one (PBFT §4.5.2)."""
+        """Whether a quorum of validators has reached this view or a higher one (PBFT §4.5.2)."""
         return self.ballots.others_at(self.view, self.me) + 1 >= self.quorum
 
     def proposal_due(self, *, work_pending: bool) -> ProposalDue | None:
@@ -139,7 +138,8 @@ class HeightState:
         return ProposalDue(self.height, self.view, empty_allowed=True)
 
     def usable_view_changes(self) -> tuple[SignedViewChange, ...]:
-        """Returns the current view's ViewChanges, except those whose prepared block is missing."""
+        """Returns the ViewChange votes for this view, except those that cite a block this node
+        lacks."""
         return tuple(
             signed
             for signed in self.ballots.view_changes(self.view)
@@ -148,21 +148,21 @@ class HeightState:
         )
 
     def is_valid_fresh_block(self, block: Block) -> bool:
-        """Returns whether the primary built `block` and, in view 0, whether it is non-empty."""
+        """Returns whether a newly built block is from the primary and, in view 0, is not empty."""
         is_own = block.header.proposer == self.primary_of(self.view)
         return is_own and (self.view > 0 or len(block.transactions) > 0)
 
     def keeps_old_proposer(self, certificate: Certificate | None, proposer: str) -> bool:
-        """Returns whether `certificate` shows that, after a view change, a block was decided whose
-        `proposer` was no longer the primary (rule 13)."""
+        """Returns whether the certified block was built by the primary of an earlier view and
+        decided only after a view change (rule 13 of docs/consensus.md)."""
         if certificate is None or certificate.height != self.height or certificate.view == 0:
             return False
         return proposer != self.primary_of(certificate.view)
 
     def is_next_proposal(self, signed: Signed) -> bool:
-        """Returns whether `signed` proposes the successor of the block accepted at this height.
+        """Returns whether `signed` proposes the block that follows the one being voted on.
 
-        The next primary is often slightly ahead, so this one block is allowed to arrive early.
+        The next primary is often slightly ahead, so its proposal is allowed to arrive early.
         """
         message, expected = signed.message, self.certificate or self.accepted
         block = self.candidates.block(expected.block_hash) if expected is not None else None
@@ -174,7 +174,7 @@ class HeightState:
         )
 
     def consider(self, proposal: Proposal, block: Block | None) -> None:
-        """Records `proposal` if it is the first in this view."""
+        """Stores a proposed block for voting, unless this view already has a proposal."""
         # Never replace it: an equivocating primary would get a vote for each block (rule 3).
         if self.proposal is None:
             self.proposal = proposal
@@ -182,7 +182,7 @@ class HeightState:
             self.store_block(proposal.block_hash, block)
 
     def store_block(self, block_hash: bytes, block: Block | None) -> None:
-        """Stores the block that came with a message, if its hash matches."""
+        """Stores the block sent with a message, if it has the hash that the message names."""
         if block is not None and block.header.hash == block_hash:
             self.candidates.add(block)
 
@@ -197,8 +197,9 @@ class HeightState:
             self.store_block(asked.prepared.block_hash, block)
 
     def required_certificate(self, now: float) -> PreparedCertificate | None:
-        """Returns the prepared certificate whose block this view must re-propose, or None if there
-        is none or too few ViewChanges are usable. Requests missing prepared blocks (rule 8)."""
+        """Returns proof of the block that an earlier view prepared and this view must propose
+        again. Returns None if there is none or too few ViewChanges are usable, and fetches missing
+        blocks."""
         for signed in self.ballots.view_changes(self.view):
             if signed.view_change.prepared is not None:
                 self.candidates.fetch(signed.view_change.prepared.block_hash, now)
@@ -226,8 +227,8 @@ class HeightState:
             self.ballots.add(signed)
 
     def missing_proposal(self, status: Status) -> Packet | None:
-        """Returns this replica's proposal with its block if `status` shows that a peer lacks it
-        (rule 11). Regular retransmissions omit the block, and other peers fetch it."""
+        """Returns this replica's proposal with its block if a peer's `status` shows that the peer
+        lacks it. Regular retransmissions omit the block to save bandwidth."""
         own = self.own.get(NewView if self.view > 0 else PrePrepare)
         lacks = status.view < self.view or status.phase in {"new", "view_change"}
         if own is None or self.proposal is None or not lacks:
@@ -236,8 +237,8 @@ class HeightState:
         return Packet(own, block) if block is not None else None
 
     def denied_votes(self, member: str, status: Status) -> tuple[Packet, ...]:
-        """Returns the stored votes of `member` that its latest Status implies it never cast. This
-        suggests that its vote record was restored from an old copy (rule 28)."""
+        """Returns the votes received from `member` that its latest heartbeat does not account for.
+        Such votes suggest that its vote record was restored from an old copy."""
         if status.height != self.height or status.phase not in {"new", "view_change"}:
             return ()
         votes = [self.ballots.vote(kind, member) for kind in (ViewChange, Prepare, Commit)]
@@ -257,7 +258,8 @@ class HeightState:
         return CatchUp(certificate, self.source or next(signers, self.me))
 
     def resume(self, record: VoteRecord, blocks: Iterable[Block]) -> list[Prepare | Commit]:
-        """Restores a persisted record, and returns the votes that must be signed again."""
+        """Restores this height's state from the vote record. Returns the votes to sign and
+        resend."""
         self.record = record
         self.view = record.view  # set before `count`, which keeps only current-view messages
         for block in blocks:
@@ -278,7 +280,7 @@ class HeightState:
     def persist(self) -> Persist:
         """Returns the effect that persists the vote record and the blocks that it refers to.
 
-        A block that is only accepted is left out: no one can rely on it until it is prepared.
+        A block is written only once it is prepared, because no one can rely on it before that.
         """
         record = self.record
         named = [record.prepared.block_hash] if record.prepared is not None else []

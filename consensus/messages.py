@@ -44,7 +44,7 @@ class SignedPrepare(Record, frozen=True):
 
 
 class PreparedCertificate(Record, frozen=True):
-    """A quorum of Prepares for `view` and `block_hash`, at the enclosing message's height."""
+    """Proof that a quorum of validators sent a Prepare vote for `block_hash` in `view`."""
 
     view: Unsigned
     block_hash: Hash
@@ -68,7 +68,7 @@ class SignedViewChange(Record, frozen=True):
 
 
 class NewView(Record, frozen=True, tag="new-view"):
-    """A quorum of ViewChanges for (height, view) and the proposal they determine (PBFT §4.4).
+    """A new primary's proposal, with the quorum of ViewChanges that justifies it (PBFT §4.4).
 
     `pre_prepare_signature` is the sender's signature over `PrePrepare(height, view, block_hash)`.
     """
@@ -107,7 +107,7 @@ class Signed(Record, frozen=True):
 
 
 class Packet(Record, frozen=True):
-    """A signed message, with the block that it names if the receiver needs it."""
+    """A signed consensus message, with the block that it refers to if the receiver needs it."""
 
     signed: Signed
     block: Block | None

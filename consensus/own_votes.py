@@ -1,8 +1,8 @@
 """Detects votes signed with this node's key that its record lacks (rule 28 of docs/consensus.md).
 
-Every vote is persisted before it is sent. The record keeps only the latest vote of each kind, so it
-rules nothing out in lower views. A vote that an honest replica really cast is therefore never ruled
-out, no matter who replays it or when.
+Every vote is persisted before it is sent. The record keeps only the latest vote of each kind, so
+votes from lower views are never reported. Replaying a vote that this node really cast therefore
+cannot cause a false alarm.
 """
 
 from collections.abc import Iterator
@@ -53,7 +53,7 @@ def sealed_by(member: str, certificate: Certificate) -> Iterator[Commit]:
 
 
 def rules_out(record: VoteRecord, vote: Message) -> bool:
-    """Returns whether a replica with this `record` cannot have cast `vote`."""
+    """Returns whether this node's vote `record` proves that it did not cast `vote`."""
     assert record.height == vote.height, "the vote record and the vote must have the same height"
     match vote:
         case PrePrepare() | NewView():
@@ -78,8 +78,8 @@ def rules_out(record: VoteRecord, vote: Message) -> bool:
 def _is_missing(
     vote: PrePrepare | NewView | Prepare | Commit, latest: Any, known_from: int
 ) -> bool:
-    """Returns whether the record lacks `vote`. `latest` is the recorded vote of the same kind, and
-    votes in views below `known_from` are never reported, as the record omits them."""
+    """Returns whether `vote` should be in the vote record but is not. `latest` is the recorded vote
+    of the same kind. Votes below the view `known_from` are not recorded, so they pass."""
     is_latest = latest is not None and (latest.view, latest.block_hash) == (
         vote.view,
         vote.block_hash,

@@ -37,18 +37,15 @@ class Peers:
         self._status.pop(member, None)
 
     def disconnect(self, member: str, now: float) -> None:
-        """Records that the connection to `member` was lost."""
         self._connected.discard(member)
         self._lost_at[member] = now
         self._responded.pop(member, None)
 
     def is_connected(self, member: str) -> bool:
-        """Returns whether `member` is connected."""
         return member in self._connected
 
     @property
     def connected(self) -> tuple[str, ...]:
-        """The connected members, sorted."""
         return tuple(sorted(self._connected))
 
     def lost_at(self, member: str) -> float | None:
@@ -72,18 +69,17 @@ class Peers:
         return True
 
     def status(self, member: str) -> Status | None:
-        """Returns the latest Status from `member`."""
         return self._status.get(member)
 
     def count_not_ahead(self, validators: ValidatorSet, height: int) -> int:
-        """Counts the connected validators whose latest Status is at or below `height`."""
+        """Counts the connected validators that report being at or below `height`."""
         statuses = [
             self._status.get(each) for each in validators.members if each in self._connected
         ]
         return sum(status is not None and status.height <= height for status in statuses)
 
     def count_ahead(self, validators: ValidatorSet, height: int) -> int:
-        """Counts the validators whose latest Status shows that they have decided `height`."""
+        """Counts the validators that report having decided `height`."""
         statuses = [self._status.get(each) for each in validators.members]
         return sum(status is not None and status.height > height for status in statuses)
 
@@ -95,11 +91,11 @@ class Peers:
         return True
 
     def may_send_decided(self, member: str, height: int, now: float) -> bool:
-        """Returns whether to send a decided block to `member` now.
+        """Returns whether to send a decided block to `member`, whose vote shows that it is behind.
 
         This is allowed once per `response_s` for each height, and for only a few heights at a time.
-        Votes beyond the quorum always arrive just after the decision and get no response: their
-        authors either decide on their own or retransmit (rule 11).
+        Votes that arrive just after the decision get no response, because their authors usually
+        decide on their own, and otherwise retransmit.
         """
         decided_at = self._decided_at.get(height)
         is_late = decided_at is not None and now - decided_at < self._timing.retransmit_s / 2

@@ -10,8 +10,8 @@ from limits.table import FairTable
 
 RELAYED_MESSAGES_MAX: Final = 4_096
 INTERVAL_S: Final = 0.5
-"""Half the retransmission interval (rule 11). A retransmission that arrives early is still relayed,
-but a duplicate that took another route is not (ADR 0033)."""
+"""The minimum time between relaying the same message twice. It is half the retransmission interval,
+so retransmissions are relayed but duplicates from another route are not (ADR 0033)."""
 
 
 class RelayTable:
@@ -26,12 +26,12 @@ class RelayTable:
         """The time at which each message was last relayed to each peer, by author."""
 
     def connected(self, peer: str) -> None:
-        """Adds a peer. Until its first Status, it is assumed to be connected to everyone."""
+        """Adds a peer, which is assumed to reach all nodes until its first heartbeat says
+        otherwise."""
         self._heard.setdefault(peer, None)
         self._unlinked.clear()
 
     def disconnected(self, peer: str) -> None:
-        """Removes a peer."""
         self._heard.pop(peer, None)
         self._unlinked.clear()
 

@@ -124,7 +124,6 @@ class Replica:
 
     @property
     def tip(self) -> Tip:
-        """The latest decided block."""
         return self._state.tip
 
     @property
@@ -134,12 +133,10 @@ class Replica:
 
     @property
     def view(self) -> int:
-        """The current view."""
         return self._state.view
 
     @property
     def primary(self) -> str:
-        """The primary of the current view."""
         return self._state.primary_of(self._state.view)
 
     @property
@@ -151,7 +148,7 @@ class Replica:
 
     @property
     def _phase(self) -> Phase:
-        """The phase reported in this validator's Status."""
+        """The consensus phase that this validator reports in its heartbeat."""
         if self._abstention is not None:
             return "abstaining"
         return "syncing" if self._is_below_record else self._state.phase
@@ -179,7 +176,7 @@ class Replica:
 
     @property
     def proposal_due(self) -> ProposalDue | None:
-        """A request for the engine to build a block and call `propose`, or None (rules 2, 8)."""
+        """A request for the engine to build a block and call `propose`, or None if none is due."""
         return self._state.proposal_due(work_pending=self._work_pending) if self._can_vote else None
 
     def block(self, block_hash: bytes) -> Block | None:
@@ -206,7 +203,7 @@ class Replica:
         return self._apply_rules(now)
 
     def propose(self, block: Block, now: float) -> list[Effect]:
-        """Proposes a block that the engine built on the tip, unless it is no longer due."""
+        """Proposes a block that the engine has built, unless the height or view has moved on."""
         # Check again: a prepared certificate may have arrived while the block was being built,
         # which forbids a fresh proposal (rule 8).
         due = self.proposal_due
@@ -223,8 +220,8 @@ class Replica:
         """Handles a packet. The engine must have verified all signatures, including nested ones,
         and that any block matches its header.
 
-        `direct` means that it arrived on a current connection to its author. Anything else may be a
-        replay.
+        `direct` means that the packet arrived on a current connection to its author. Anything else
+        may be a replay.
         """
         signed, state = packet.signed, self._state
         message = signed.message
@@ -266,12 +263,12 @@ class Replica:
         return self._apply_rules(now)
 
     def validated(self, block_hash: bytes, ok: bool, now: float) -> list[Effect]:  # noqa: FBT001
-        """Handles the engine's verdict on a block. A verdict that is not awaited is ignored."""
+        """Handles the result of validating a block. Ignores a result that was not requested."""
         self._state.candidates.record_verdict(block_hash, ok)
         return self._apply_rules(now)
 
     def fetched(self, block: Block, now: float) -> list[Effect]:
-        """Handles the response to `FetchBlock`. The body must match the header."""
+        """Handles a block fetched from a peer. Its transactions must match its header."""
         if self._state.candidates.is_fetching(block.header.hash):
             self._state.candidates.add(block)
         return self._apply_rules(now)
@@ -282,7 +279,7 @@ class Replica:
         self._timing, self._term_blocks = timing, term_blocks
 
     def adopt(self, tip: Tip, now: float) -> list[Effect]:
-        """Starts the height after `tip`, which must be durable. Ignores a tip that is not new."""
+        """Moves on to the height after `tip`, a block already on disk. Ignores an old tip."""
         before = self._state
         # Voting and catching up can both decide the same height.
         if tip.header.height < before.height:
@@ -312,7 +309,7 @@ class Replica:
         return self._apply_rules(now)
 
     def connected(self, member: str, now: float) -> list[Effect]:
-        """Handles a new connection by sending this view's messages to `member` (rule 11)."""
+        """Sends this replica's messages for the current view to a newly connected `member`."""
         self._peers.connect(member)
         if self._signer.can_sign:
             for packet in (self._status(), *self._retransmissions()):
@@ -322,12 +319,11 @@ class Replica:
         return self._apply_rules(now)
 
     def disconnected(self, member: str, now: float) -> list[Effect]:
-        """Handles a lost connection."""
         self._peers.disconnect(member, now)
         return self._apply_rules(now)
 
     def suspect_primary(self, primary: str, now: float) -> list[Effect]:
-        """Flags `primary` as censoring. If it leads the next height, requests view 1 (rule 21)."""
+        """Marks `primary` as censoring, and requests a view change if it leads the next height."""
         self._suspected = primary
         return self._apply_rules(now)
 
@@ -382,12 +378,12 @@ class Replica:
                 assert_never(message)
 
     def _on_pre_prepare(self, sender: str, message: PrePrepare, block: Block | None) -> None:
-        """Considers a view 0 proposal. In higher views, only a NewView can propose (rule 3)."""
+        """Handles a proposal in view 0. In later views, proposals arrive in a NewView message."""
         if message.view == 0 and self.view == 0 and sender == self.primary:
             self._state.consider(Proposal(0, message.block_hash, fresh=True), block)
 
     def _on_new_view(self, sender: str, message: NewView, block: Block | None) -> None:
-        """Validates and follows a NewView (rule 9), and counts its ViewChanges (rules 6 and 7)."""
+        """Validates a new primary's NewView message, and moves to its view (rules 6, 7 and 9)."""
         state = self._state
         state.ballots.observe_new_view(sender, message)
         # Strictly `<`: a replica enters a view when it requests it, before the NewView arrives.
@@ -417,7 +413,7 @@ class Replica:
             self._on_certificate(sender, status.tip)
 
     def _on_certificate(self, source: str, certificate: Certificate) -> None:
-        """Handles a peer's tip certificate. One for the current height stops voting (rule 23)."""
+        """Handles a peer's latest certificate. Voting stops if it decides this height (rule 23)."""
         if certificate.height > self.height:
             self._emit(CatchUp(certificate, source))
         elif self._state.certificate is None:
@@ -544,7 +540,7 @@ class Replica:
         state.candidates.fetch(certificate.block_hash, now)
 
     def _jump(self) -> bool:
-        """Joins the lowest of the higher views that f+1 validators have reached (rule 7)."""
+        """Moves to a higher view once f+1 validators are ahead, picking their lowest (rule 7)."""
         state = self._state
         above = state.ballots.views_above(state.view, self.me)
         # Any f+1 validators include an honest one, so the lowest of their views is no higher than
@@ -614,7 +610,7 @@ class Replica:
             self._timers.status = now if self._signer.can_sign else None
 
     def _resume(self) -> None:
-        """Restores the persisted record if it is for this height and its key is still available.
+        """Restores the votes in the vote record, if they are for this height and signing key.
 
         Signatures are deterministic, so signing the votes again yields the same bytes (rule 17). A
         record below the tip is obsolete.
@@ -649,7 +645,8 @@ class Replica:
         self._effects.append(effect)
 
     def _broadcast_vote(self, message: Message, block: Block | None = None) -> Signed:
-        """Signs, counts and broadcasts a vote, and marks the record to be persisted first."""
+        """Signs, counts and broadcasts a vote. The vote record is written to disk before
+        sending."""
         signed = self._sign_and_count(message)
         self._dirty = True
         self._timers.resend = None
@@ -670,7 +667,7 @@ class Replica:
         return self._signer.status(self._state, self._phase, self._peers.connected)
 
     def _broadcast_status(self, now: float) -> None:
-        """Broadcasts a Status and schedules the next, which is sooner for the view 0 primary."""
+        """Broadcasts a heartbeat and schedules the next one. The primary sends them more often."""
         is_watched = self.view == 0 and self._state.is_primary
         interval_s = self._timing.primary_status_s if is_watched else self._timing.status_s
         self._timers.status = now + interval_s
@@ -702,8 +699,9 @@ class Replica:
             self._timers.resend = now + self._timing.retransmit_s
 
     def _has_work(self) -> bool:
-        """Returns whether the view timer should run (rules 6 and 19). Above view 0 it waits for a
-        quorum, so that an isolated replica does not race ahead (PBFT §4.5.2)."""
+        """Returns whether the view timeout should run. After a view change it runs only once a
+        quorum has joined the view, so that an isolated replica does not race ahead (PBFT §4.5.2).
+        """
         state = self._state
         if state.view > 0:
             return state.has_quorum_in_view

@@ -28,7 +28,6 @@ class Tip:
 
     @cached_property
     def hash(self) -> bytes:
-        """The block hash."""
         return self.header.hash
 
     def extended_by(self, block: Block) -> bool:

@@ -11,8 +11,8 @@ from consensus.messages import NewView, PreparedCertificate, SignedViewChange, V
 
 
 def is_valid_view_change(view_change: ViewChange, height: int, validators: ValidatorSet) -> bool:
-    """Returns whether `view_change` is for `height`, and its prepared certificate, if any, is a
-    quorum of distinct validators from an earlier view."""
+    """Returns whether `view_change` is for `height`, and any block that it reports as prepared is
+    backed by the votes of a quorum in an earlier view."""
     if view_change.height != height:
         return False
     prepared = view_change.prepared
@@ -22,7 +22,7 @@ def is_valid_view_change(view_change: ViewChange, height: int, validators: Valid
 
 
 def highest_prepared(view_changes: Iterable[SignedViewChange]) -> PreparedCertificate | None:
-    """Returns the certificate whose block must be re-proposed, or None if any block will do."""
+    """Returns proof of the block that a new primary must propose again, or None if it is free."""
     certificates = [
         signed.view_change.prepared
         for signed in view_changes

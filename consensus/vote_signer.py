@@ -17,8 +17,6 @@ Signer = Callable[[ValidatorSet], Sign | None]
 
 
 class VoteSigner:
-    """Signs messages for `me` with the key of the current height."""
-
     def __init__(self, me: str, signer: Signer, first_sequence: int) -> None:
         self.me = me
         self._signer = signer
@@ -41,11 +39,10 @@ class VoteSigner:
         return self._sign(message)
 
     def sign(self, message: Message) -> Signed:
-        """Returns `message` with its signature."""
         return Signed(self.me, message, self.signature(message))
 
     def status(self, state: HeightState, phase: Phase, connected: tuple[str, ...]) -> Packet:
-        """Returns this member's next signed Status, with a new sequence number."""
+        """Returns this member's next signed heartbeat, with a new sequence number."""
         self._sequence += 1
         heard = tuple(name for name in connected if name in state.tip.validators)
         status = Status(

@@ -40,7 +40,6 @@ keys to a successor. Both are duties to its patients."""
 
 
 def organization_of(state: EntryReader, member: str) -> OrganizationEntry:
-    """Returns the entry of an organization that is known to exist."""
     entry = ORGANIZATION.get(state, member)
     assert entry is not None, "a principal's organization is missing from the state"
     return entry
@@ -52,7 +51,6 @@ def treats_patients(state: EntryReader, member: str) -> bool:
 
 
 def is_regulator(request: Request) -> bool:
-    """Returns True if the sender acts for a regulator."""
     if request.organization is None:
         return False
     return organization_of(request.state, request.organization).role == "regulator"
@@ -61,24 +59,24 @@ def is_regulator(request: Request) -> bool:
 def reviewer_of(state: EntryReader, home: str | None, accused: str | None) -> str | None:
     """Returns the member that must review an access by the organization `accused`.
 
-    This is the patient's hospital (`home`) or its successor, or None if that member would be
-    reviewing itself or there is no such member.
+    This is the patient's hospital (`home`) or its successor. The result is None if there is no such
+    member or it would be reviewing itself, in which case another organization must review.
     """
     reviewer = None if home is None else acting_for(state, home)
     return None if accused is not None and acting_for(state, accused) == reviewer else reviewer
 
 
 def reviewer_owner(reviewer: str | None) -> bytes:
-    """Returns the id under which a reviewer's cases are indexed, or `OUTSIDERS` for None."""
+    """Returns the id under which a reviewer's cases are indexed. None means any outside member."""
     return OUTSIDERS if reviewer is None else organization_owner(reviewer)
 
 
 def may_review(request: Request, reviewer: str | None, accused: str | None) -> bool:
     """Returns True if the sender is a privacy officer who may review an access by `accused`.
 
-    No one may review their own organization or its predecessors. Apart from that, regulators and
-    the patient's hospital (`reviewer`) may. If that hospital made the access or has left, so may
-    any organization that treats patients, because not every consortium has a regulator.
+    Regulators and the patient's hospital (`reviewer`) may review, but never their own or a
+    predecessor's access. If that hospital made the access or has left, any organization that treats
+    patients may review, because not every consortium has a regulator.
     """
     if request.principal.kind not in PRIVACY_OFFICER_KINDS or request.organization is None:
         return False
@@ -94,8 +92,8 @@ def may_review(request: Request, reviewer: str | None, accused: str | None) -> b
 def is_data_controller(request: Request, home: str) -> bool:
     """Returns True if the sender may manage erasures and legal holds for patients of `home`.
 
-    Administrators and auditors of that hospital or of a regulator may. If the hospital left without
-    a successor, so may those of any organization that treats patients.
+    This requires an administrator or auditor of that hospital or of a regulator. If the hospital
+    left without a successor, any organization that treats patients can take its place.
     """
     if request.principal.kind not in DATA_CONTROLLER_KINDS or request.organization is None:
         return False

@@ -531,7 +531,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
     }
 )
-"""Rules that depend on the state. A transaction that breaks one is committed with this result."""
+"""Explanations for the rejection codes of the rules for patient records, consent and care."""
 
 REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
     dict(

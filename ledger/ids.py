@@ -11,7 +11,7 @@ OWNER_BYTES: Final = 16
 RANDOM_BYTES: Final = 16
 TIME_BYTES: Final = 8
 EVENT_CATEGORY: Final = b"events"
-"""The id prefix of the categories under which EPCIS event documents are encrypted."""
+"""The prefix of the category ids used to encrypt EPCIS event documents."""
 _ORGANIZATION: Final = b"organization"
 _DEVICE: Final = b"measuring device"
 _EMERGENCY_SUMMARY: Final = b"emergency summary"

@@ -39,7 +39,7 @@ def parameters_in(state: EntryReader) -> Parameters:
 
 
 def highest_parameters_in(state: EntryReader) -> Parameters:
-    """Returns the highest value that each parameter has ever had. Old data may be that large."""
+    """Returns the highest value that each parameter has ever had, as limits for old blocks."""
     return HIGHEST_PARAMETERS.get(state) or parameters_in(state)
 
 
@@ -144,7 +144,6 @@ def categories_of(
 
 
 def record(state: StateReader, record: bytes) -> RecordEntry | None:
-    """Returns the current version of a record, or None."""
     return RECORD.get(decoded(state), record)
 
 

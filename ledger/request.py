@@ -54,14 +54,13 @@ class Request:
         self.sender = sender
         self.principal = principal
         self.action_index = 0
-        """The index of the action being executed."""
         self.checked_epoch: tuple[int, bytes, bytes, int] | None = None
-        """The last record write whose epoch was checked: (action index, owner, category, epoch)."""
+        """Caches the last check that a record's key is current: (action index, owner, category,
+        epoch)."""
         self._approvals = approvals
         self._proven: set[bytes] = set()
         patient = principal.kind == "patient"
         self.organization = None if patient else principal.organization
-        """The organization that the sender acts for, or None for a patient."""
         self.author = sender if patient else organization_owner(principal.organization)
         """The 16-byte id under which the sender writes: the patient's or the organization's."""
 
@@ -74,12 +73,12 @@ class Request:
         raise Rejected("approval.missing", field)
 
     def require_approval(self, principal: bytes, field: str) -> None:
-        """Requires `principal` to have co-signed. `check_approvals` checks the key later."""
+        """Rejects the transaction unless `principal` co-signed it. The key is checked later."""
         if all(approval.principal != principal for approval in self._approvals):
             raise Rejected("approval.missing", field)
 
     def check_approvals(self) -> None:
-        """Requires each co-signer to have used one of their valid keys, or a new key just proven.
+        """Checks that each co-signer used one of their valid keys, or the key being registered.
 
         Otherwise the chain could show approvals that the principal never gave.
         """

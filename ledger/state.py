@@ -15,9 +15,7 @@ DECODED_ENTRIES_MAX: Final = 65_536
 class StateReader(Protocol):
     """Read-only access to the raw keys and values of the state after one block."""
 
-    def get(self, key: bytes) -> bytes | None:
-        """Returns the value under `key`, or None."""
-        ...
+    def get(self, key: bytes) -> bytes | None: ...
 
     def scan(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yields (key, value) for the keys that begin with `prefix`, in key order.
@@ -30,9 +28,7 @@ class StateReader(Protocol):
 class EntryReader(Protocol):
     """A source of decoded entries: a `DecodedState` or a block's `Overlay`."""
 
-    def read(self, key: bytes, codec: Codec[T]) -> T | None:
-        """Returns the entry under `key`, or None."""
-        ...
+    def read(self, key: bytes, codec: Codec[T]) -> T | None: ...
 
 
 class EntryScanner(Protocol):
@@ -80,7 +76,6 @@ class DecodedState:
         return self._reader.scan(prefix, after)
 
     def read(self, key: bytes, codec: Codec[T]) -> T | None:
-        """Returns the entry under `key`, or None."""
         entries = self._entries
         if key in entries:
             found: T | None = entries[key]
@@ -134,13 +129,13 @@ class Overlay:
         self._pending[key] = (codec, entry)
 
     def write_rare(self, prefix: bytes, key: bytes, codec: Codec[T], entry: T | None) -> None:
-        """Like `write`, but also makes `is_empty(prefix)` False for the rest of the block."""
+        """Writes an entry to a table that is usually empty, keeping `is_empty(prefix)` accurate."""
         # After a plain `write`, `is_empty` would miss the entry for the rest of the block.
         self._written_prefixes.add(prefix)
         self.write(key, codec, entry)
 
     def is_empty(self, prefix: bytes) -> bool:
-        """Returns True if no key begins with `prefix` and `write_rare` added none in this block."""
+        """Returns True if the table under `prefix` is empty. Write to it only with `write_rare`."""
         return prefix not in self._written_prefixes and self._base.is_empty(prefix)
 
     def scan(self, prefix: bytes, codec: Codec[T], after: bytes = b"") -> Iterator[tuple[bytes, T]]:
@@ -168,12 +163,11 @@ class Overlay:
             yield from _present(ahead[-1], changes[ahead.pop()])
 
     def keep(self) -> None:
-        """Adds the current transaction's changes to the block's, after the transaction succeeds."""
+        """Merges a successful transaction's changes into the block's changes."""
         self._kept.update(self._pending)
         self._pending.clear()
 
     def discard(self) -> None:
-        """Discards the current transaction's changes."""
         self._pending.clear()
 
     def encoded(self) -> dict[bytes, bytes | None]:

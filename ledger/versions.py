@@ -28,7 +28,7 @@ class RuleSet(NamedTuple):
 
 
 RULE_SETS: Final[dict[int, RuleSet]] = {1: RuleSet("0.1.0", ACTION, check_action, RULES)}
-"""The rule set of each supported version. Rules must not read this: it differs between nodes."""
+"""The rules of each supported version. It differs between nodes, so no rule may depend on it."""
 
 
 def rule_set(version: int) -> RuleSet:

@@ -7,7 +7,7 @@ from typing import TypeAlias
 from limits.usage import Producer, Usage
 
 Path: TypeAlias = tuple[Hashable, ...]
-"""Identifies a party and optionally a user within it, such as (member, principal)."""
+"""Identifies who is charged: a party, optionally with a user, such as (member, principal)."""
 
 
 class FairBudget:
@@ -21,7 +21,7 @@ class FairBudget:
     def __init__(self, total: int) -> None:
         self.total = total
         self._used: dict[Path, int] = {}
-        """The amount used under each path prefix. The empty prefix has the total."""
+        """The amount used by each party and each of its users. The empty path has the total."""
 
     @classmethod
     def among(cls, total: int, owners: Iterable[Hashable]) -> "FairBudget":
@@ -33,7 +33,6 @@ class FairBudget:
 
     @property
     def used(self) -> int:
-        """The amount used by all parties together."""
         return self._used.get((), 0)
 
     def used_by(self, path: Path) -> int:

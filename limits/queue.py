@@ -30,13 +30,12 @@ class FairQueue(Generic[Owner, Item]):
     def __init__(self, share: int) -> None:
         self.share = share
         self.size = 0
-        """The total size of all queued items."""
         self._owners: dict[Owner, _Waiting[Item]] = {}
         self._heap: list[tuple[int, int, Owner, _Waiting[Item]]] = []
-        """Owners, ordered by the amount served (see `_served`) and then by arrival."""
+        """The owners with queued items, ordered by how much they were served, then by arrival."""
         self._numbers = count()
         self._served = 0
-        """The virtual time: the amount served to the latest owner. New owners start from here."""
+        """The amount served to the most recent owner. A new owner's count starts at this value."""
         self._count = 0
 
     def put(self, owner: Owner, item: Item, size: int = 1) -> bool:

@@ -42,7 +42,6 @@ class FairTable(Generic[Owner, Key, Value]):
         return evicted
 
     def get(self, owner: Owner, key: Key) -> Value | None:
-        """Returns the value, or None if it is absent."""
         own = self._owners.get(owner)
         return None if own is None else own.get(key)
 
@@ -60,7 +59,6 @@ class FairTable(Generic[Owner, Key, Value]):
         self._resized(owner, len(self._owners.get(owner, ())), 0)
 
     def owners(self) -> tuple[Owner, ...]:
-        """Returns the owners that have entries."""
         return tuple(self._owners)
 
     def entries(self, owner: Owner) -> Iterator[tuple[Key, Value]]:
@@ -71,7 +69,7 @@ class FairTable(Generic[Owner, Key, Value]):
         return self._count
 
     def _resized(self, owner: Owner, before: int, now: int) -> None:
-        """Updates the counts after the number of entries of `owner` changed."""
+        """Updates the index of owners by size after `owner` gained or lost an entry."""
         self._count += now - before
         if before:
             same_size = self._by_size[before]

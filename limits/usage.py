@@ -9,11 +9,11 @@ class Producer(Flag):
     """The parties that can add entries to a table."""
 
     NODE = auto()
-    """Only the node itself."""
+    """Only the node itself adds entries."""
     MEMBERS = auto()
-    """Other members' nodes and principals."""
+    """Other members' nodes and principals add entries."""
     CALLERS = auto()
-    """Clients of the HTTP API."""
+    """Clients of the HTTP API add entries."""
 
 
 class Usage(NamedTuple):

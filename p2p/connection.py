@@ -22,9 +22,9 @@ Socket = web.WebSocketResponse[Literal[False]] | ClientWebSocketResponse[Literal
 """Either end of an aiohttp WebSocket, with text left undecoded."""
 
 FRAME_COST_BYTES: Final = 256
-"""The fixed cost that each received frame adds to the rate limit."""
+"""The bytes that each received frame counts toward the rate limit, in addition to its size."""
 LONG_S: Final = 0.001
-"""After a frame that takes longer than this to handle, the reader yields to other tasks."""
+"""If handling a frame takes longer than this, the connection lets other tasks run."""
 CLOSE_GOING_AWAY: Final = 1001
 CLOSE_POLICY: Final = 1008
 

@@ -11,7 +11,7 @@ from p2p.limits import Limits
 from p2p.mesh import Channel
 
 PATH = "/medlock/peer/"
-"""The URL path prefix, which is followed by the channel name."""
+"""The URL path of peer connections. The channel name is appended to it."""
 
 
 class Backoff:
@@ -27,13 +27,11 @@ class Backoff:
         self._next_s = base_s
 
     def next_s(self) -> float:
-        """Returns the delay before the next attempt."""
         ceiling_s = min(self._cap_s, self._next_s)
         self._next_s = min(self._cap_s, ceiling_s * 2)
         return ceiling_s * self._rng.uniform(0.5, 1.0)
 
     def reset(self) -> None:
-        """Returns to the base delay."""
         self._next_s = self._base_s
 
 

@@ -31,9 +31,9 @@ class GossipLimits:
     waiting_ids_max: int = 65_536
     asked_ids_max: int = 8_192
     bytes_per_s: int = 64 << 20
-    """The send rate, with a one-second burst. It stops a peer from requesting without end."""
+    """The most bytes sent to one peer per second. It limits what a peer gains by requesting."""
     response_s: float = 2.0
-    """How long to wait for one announcer before asking the next."""
+    """How long to wait for a requested transaction before asking another peer that has it."""
 
 
 @dataclass(slots=True)
@@ -56,11 +56,11 @@ class _Wanted:
 
 
 Send = Callable[[str, int, bytes], bool]
-"""Takes (member, kind, payload) and returns whether the frame was queued."""
+"""A function that queues a frame (member, kind, payload) and returns whether it fit."""
 
 
 class Gossip:
-    """One node's gossip state."""
+    """Decides which transactions one node sends to, announces to and requests from each peer."""
 
     def __init__(
         self,
@@ -83,14 +83,14 @@ class Gossip:
         self._members_count = count
 
     def connected(self, member: str, held_ids: Iterable[bytes] = ()) -> None:
-        """Adds a peer and queues an announcement to it of the pending transactions `held_ids`."""
+        """Adds a peer, and queues an announcement of the pending transactions `held_ids` for it."""
         self.disconnected(member)
         self._peers[member] = _Peer()
         for identifier in held_ids:
             self._enqueue(self._peers[member].announced, identifier)
 
     def disconnected(self, member: str) -> None:
-        """Removes a peer and redirects its outstanding requests to other announcers."""
+        """Removes a peer. Transactions requested from it are requested from other peers instead."""
         if self._peers.pop(member, None) is None:
             return
         for identifier, wanted in list(self._wanted.items()):
@@ -138,7 +138,7 @@ class Gossip:
             self._settle(identifier)
 
     def flush(self, now_s: float, send: Send) -> None:
-        """Sends queued gossip to each peer. Whatever `send` declines stays queued, in order."""
+        """Sends queued gossip to each peer. Anything that does not fit stays queued, in order."""
         self._ask_others(now_s)
         encoded: dict[tuple[bytes, ...], tuple[int, bytes]] = {}
         for member, peer in self._peers.items():
@@ -231,7 +231,8 @@ class Gossip:
         now_s: float,
         send: Send,
     ) -> None:
-        """Sends queued transactions. `encoded` caches batches that several peers receive."""
+        """Sends a peer its queued transactions. `encoded` caches batches shared by several
+        peers."""
         for ids, items in self._batches(tuple(peer.full)):
             if peer.throttled_until_s > now_s:
                 return
@@ -273,7 +274,7 @@ class Reminders:
     def __init__(self, interval_s: float) -> None:
         self._interval_s = interval_s
         self._rows: deque[tuple[float, Sequence[bytes]]] = deque()
-        """(due time, IDs) rows. IDs are batched because most are committed before they are due."""
+        """The transaction IDs to announce again, in batches that share a due time."""
 
     def add(self, ids: Sequence[bytes], now_s: float) -> None:
         """Schedules these transactions to be announced to peers again after one interval."""
@@ -303,7 +304,7 @@ class Seen:
         self._ids: OrderedDict[bytes, None] = OrderedDict()
 
     def add(self, identifier: bytes) -> bool:
-        """Adds an ID and returns whether it is new. A repeated ID keeps its eviction order."""
+        """Adds an ID and returns whether it is new. Adding it again does not delay its eviction."""
         if identifier in self._ids:
             return False
         if len(self._ids) == self._count_max:
@@ -312,7 +313,6 @@ class Seen:
         return True
 
     def discard(self, identifier: bytes) -> None:
-        """Removes the ID if it is present."""
         self._ids.pop(identifier, None)
 
     def __contains__(self, identifier: bytes) -> bool:

@@ -50,7 +50,7 @@ CUT: Final = "hello.cut"
 
 
 class Refused(Exception):  # noqa: N818 - a response, not an error
-    """The peer rejected our Hello."""
+    """The peer rejected this node's handshake."""
 
     def __init__(self, code: str, cause: str) -> None:
         super().__init__(f"{code}: {cause}" if cause else code)

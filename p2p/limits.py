@@ -7,9 +7,9 @@ from chain.block import BLOCK_BYTES_MAX
 from p2p.mesh import Channel
 
 CONSENSUS_FRAME_BYTES_MAX: Final = BLOCK_BYTES_MAX + (8 << 20) + 64
-"""Fits a proposal with its block, or a NewView with a prepared certificate from every validator."""
+"""The largest consensus frame. It fits a proposal with its block, or any NewView message."""
 BULK_FRAME_BYTES_MAX: Final = BLOCK_BYTES_MAX + (1 << 20)
-"""Fits a range of at least one block with its certificate."""
+"""The largest frame on the bulk channel. It fits at least one block with its certificate."""
 HANDSHAKE_BYTES_MAX: Final = 1_024
 PING_TOKEN_BYTES: Final = 8
 CLOCK_BYTES: Final = 8
@@ -34,7 +34,7 @@ class Limits:
     than their size suggests, and must not delay other peers' votes."""
 
     handshake_s: float = 5.0
-    """The deadline for TLS, the HTTP upgrade and the exchange of Hellos together."""
+    """The time allowed to set up a connection: TLS, the HTTP upgrade and the handshake."""
     handshakes_max: int = 128
     """The most concurrent inbound handshakes. The oldest is dropped for a new one."""
     close_s: float = 0.5
@@ -42,13 +42,13 @@ class Limits:
     ping_s: float = 3.0
     silence_s: float = 10.0
     probe_s: float = 2.0
-    """How quickly a connection must respond after its peer tries to open a second one."""
+    """How long an existing connection has to answer a ping when its peer opens a second one."""
     stalled_write_s: float = 30.0
 
     dial_base_s: float = 0.1
     dial_cap_s: float = 30.0
     settled_s: float = 5.0
-    """A connection that lasts this long resets the dial backoff."""
+    """After a connection has lasted this long, the delay before reconnecting is reset."""
 
     ban_points: int = 100
     ban_s: float = 60.0

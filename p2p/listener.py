@@ -1,7 +1,7 @@
 """Accepts inbound connections and performs TLS and the HTTP upgrade under a deadline.
 
-Clients without a member's certificate fail the TLS handshake. Until then, both their number and
-their time are limited.
+Clients without a member's certificate fail the TLS handshake. Unfinished handshakes are limited in
+number and duration.
 """
 
 import asyncio
@@ -39,7 +39,7 @@ class Arrival:
 
 Serve = Callable[[], Awaitable[None]]
 Handshake = Callable[[Arrival], Awaitable[Serve | None]]
-"""Runs within the handshake deadline. The function that it returns then runs without one."""
+"""Performs the handshake under a deadline, and returns a function that serves the connection."""
 
 
 class Listener:
@@ -164,7 +164,7 @@ class Listener:
         return Arrival(socket, certificate, channel, address)
 
     async def _requested(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Passes an aiohttp request to `_inbound`, and keeps it open until that has finished."""
+        """Hands an aiohttp request to `_inbound`, and keeps the request open until it is done."""
         waiting = self._requests.get(request.protocol)
         if waiting is None or waiting.done():
             return web.Response(status=400)

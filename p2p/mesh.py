@@ -9,7 +9,7 @@ from p2p.versions import SoftwareVersion
 
 
 class Channel(Enum):
-    """The type of a peer connection. Votes have their own, so that bulk data never delays them."""
+    """The type of a peer connection. Votes use a separate one, so bulk data never delays them."""
 
     CONSENSUS = "consensus"
     BULK = "bulk"

@@ -107,7 +107,7 @@ class Network:
 
     @property
     def refused_count(self) -> int:
-        """The number of inbound sockets that never sent a Hello, such as scanners and timeouts."""
+        """The number of inbound connections that never began the handshake, such as port scans."""
         return self._listener.refused_count
 
     @property
@@ -264,7 +264,7 @@ class Network:
         return None
 
     def _refresh_all(self) -> None:
-        """Updates which links should be dialed. Runs on every tick, because bans expire."""
+        """Updates which peers should be dialed. Runs periodically, because bans expire."""
         for member, peer in self._peers.items():
             usable = bool(peer.address.addresses) and member not in self._trusted.unusable
             dialable = usable and not self._rejection_code(member)
@@ -305,8 +305,8 @@ class Network:
     def _supersedes(self, dialer: str, instance: bytes, old: Connection) -> bool:
         """Returns whether a new connection replaces `old`.
 
-        A peer dials only when it has no connection, so a second dial, or one from a new instance,
-        proves that the old one is dead. Otherwise two dials crossed, and the smaller ID wins.
+        A peer dials only when it has no connection, so if it dials again or has restarted, `old` is
+        dead. If both sides dialed at once, the connection from the smaller member ID is kept.
         """
         return (
             old.ended is not None
@@ -316,7 +316,7 @@ class Network:
         )
 
     def _adopt(self, connection: Connection) -> bool:
-        """Makes `connection` the active one for its peer and channel, or returns False."""
+        """Makes `connection` the active one for its peer and channel. Returns whether it did."""
         peer = self._peers.get(connection.member)
         if peer is None or self._rejection_code(connection.member):
             return False
@@ -334,7 +334,7 @@ class Network:
         return True
 
     def _detach(self, connection: Connection) -> None:
-        """Removes a connection from its link and notifies the node. Idempotent."""
+        """Unregisters a connection and notifies the node. Calling it twice has no effect."""
         peer = self._peers.get(connection.member)
         link = peer.links[connection.channel] if peer else None
         if peer is None or link is None or link.connection is not connection:

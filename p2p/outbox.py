@@ -13,7 +13,7 @@ from typing import Final
 from p2p.frames import Frame
 
 ENTRY_BYTES: Final = 128
-"""The fixed overhead counted for each queued frame."""
+"""The bytes that each queued frame counts toward the queue's limit, in addition to its size."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -35,7 +35,7 @@ class Translation(NamedTuple):
 
 
 WIRE_VERSIONS: Final[dict[int, Mapping[int, Translation]]] = {1: {}}
-"""The supported versions, without gaps, each with the frame kinds that differ from `p2p.wire`."""
+"""The supported wire versions, each with translations for the frame kinds that differ in it."""
 
 
 def common_version(ours: SoftwareVersion, theirs: SoftwareVersion) -> int | None:

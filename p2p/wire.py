@@ -25,7 +25,7 @@ EVIDENCE_ITEMS_MAX: Final = 64
 EVIDENCE_BYTES_MAX: Final = 1_024
 DAYS_LEFT_MAX: Final = 36_500
 CHUNK_BYTES_MAX: Final = 4 << 20
-"""The most attachment content in one response."""
+"""The most bytes of attachment content in one response to a peer."""
 
 
 class Kind(IntEnum):
@@ -48,7 +48,7 @@ class Kind(IntEnum):
 
 
 DROPPABLE_KINDS: Final = frozenset({Kind.ANNOUNCE, Kind.ATTACHMENT_HAVE, Kind.DISK_REPORT})
-"""Hints that are repeated anyway, and so are dropped first when a queue is full."""
+"""Announcements, which are repeated anyway and so are dropped first when a queue is full."""
 
 RequestNumber = Annotated[int, Meta(ge=0, le=2**32 - 1)]
 Ids = Annotated[tuple[TransactionId, ...], Meta(min_length=1, max_length=ANNOUNCED_IDS_MAX)]
@@ -65,12 +65,11 @@ class TransactionItem(Record, frozen=True):
 
     @property
     def size(self) -> int:
-        """The total bytes of the transaction and its attachments."""
         return len(self.transaction) + sum(map(len, self.attachments))
 
 
 class TransactionBatch(Record, frozen=True):
-    """Transactions that the receiver may lack."""
+    """A message with pending transactions that the receiving node may not have."""
 
     items: Annotated[
         tuple[TransactionItem, ...], Meta(min_length=1, max_length=BATCH_TRANSACTIONS_MAX)
@@ -234,7 +233,6 @@ _KINDS: Final[dict[type[Record], Kind]] = {
 
 
 def encode(message: BulkMessage) -> tuple[int, bytes]:
-    """Returns the frame kind and payload for `message`."""
     kind = _KINDS[type(message)]
     return kind, CODECS[kind].encode(message)
 

@@ -53,7 +53,7 @@ class Settings:
     launcher: str = ""
 
     def given(self, name: str) -> dict[str, object]:
-        """Returns the overrides that apply to node `name`."""
+        """Returns the node.toml overrides that apply to node `name`."""
         overrides = self.overrides or {}
         return {**overrides.get("", {}), **overrides.get(name, {})}
 

@@ -42,7 +42,7 @@ RESPONSE_TIMEOUT_S: Final = 3.0
 POLL_S: Final = 0.05
 END_S: Final = 15.0
 _TRANSIENT_REASONS: Final = CUT_OFF | {"attachments.missing"}
-"""Reasons for not being ready that clear by themselves soon after startup."""
+"""The reasons for a node not being ready that go away by themselves soon after startup."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +99,6 @@ def stop_all(testnet: Testnet) -> list[str]:
 
 
 def restart(testnet: Testnet, name: str) -> "subprocess.Popen[bytes]":
-    """Stops the node if it is running, and starts it again."""
     directory = testnet.directory(name)
     state, _ = process_state(directory)
     if state != "stopped":
@@ -179,7 +178,6 @@ async def partition(testnet: Testnet, groups: Sequence[Sequence[str]]) -> list[l
 
 
 async def heal(testnet: Testnet) -> None:
-    """Removes the partition on every running node."""
     await asyncio.gather(*(_heal(testnet, node.name) for node in testnet.nodes))
 
 

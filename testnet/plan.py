@@ -80,7 +80,7 @@ def free_ports(count: int, below: Callable[[int], int] = secrets.randbelow) -> l
 
 
 def seeded(seed: int) -> Random:
-    """Returns a deterministic byte source for disposable development keys."""
+    """Returns a deterministic source of random bytes, for generating a test network's keys."""
     counter = 0
 
     def read(size: int) -> bytes:

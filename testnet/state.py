@@ -96,7 +96,6 @@ def load_testnet(path: Path) -> Testnet:
 
 
 def save_testnet(testnet: Testnet) -> None:
-    """Writes `testnet.json` atomically."""
     document = asdict(testnet)
     del document["path"]
     text = json.dumps(document, indent=2)

@@ -38,7 +38,6 @@ class File:
 
     @cached_property
     def compressed(self) -> bytes:
-        """Returns `content` compressed with gzip."""
         return gzip.compress(self.content, mtime=0)
 
 

@@ -61,7 +61,7 @@ class Seals(Record, frozen=True):
 
 
 class _SealContext(Record, frozen=True):
-    """The HPKE `info`, which binds a seal to one chain, category key and recipient."""
+    """The HPKE context, which ties a sealed key to one chain, category and recipient."""
 
     purpose: str
     chain_id: ChainId
@@ -70,7 +70,7 @@ class _SealContext(Record, frozen=True):
 
 
 class SealedAttachment(NamedTuple):
-    """An encoded attachment with seals. `left_out` lists the recipients with unusable keys."""
+    """An encoded attachment with sealed keys. `left_out` lists recipients whose key is unusable."""
 
     raw: bytes
     left_out: tuple[bytes, ...]
@@ -169,7 +169,7 @@ def check_seals(seals: Seals) -> Seals:
 def matching_seals(
     seals: Sequence[SealedKey], keyring: Sequence[tuple[bytes, PrivateKey]]
 ) -> list[tuple[SealedKey, PrivateKey]]:
-    """Returns each (sealed key, private key) pair whose recipient and cipher suite match."""
+    """Returns the pairs of sealed key and private key that have the same recipient and suite."""
     return [
         (sealed, key)
         for recipient, key in keyring

@@ -33,7 +33,7 @@ from client.redacted import Redacted
 
 DEK_BYTES: Final = 32
 CHUNK_BYTES: Final = 1 << 16
-"""Plaintext size of each chunk. The last chunk has from 1 byte up to this size."""
+"""The plaintext bytes per encrypted chunk. The last chunk may be shorter, but not empty."""
 PADDED_BYTES_MIN: Final = 256
 CONTENT_BYTES_MAX: Final = 1 << 30
 
@@ -74,7 +74,7 @@ class SealedContent(Record, frozen=True):
 
 
 class DataKey(Redacted, frozen=True):
-    """The DEK of a record version and the label wrapped with it (`client.crypto.label`)."""
+    """The key that encrypts one record version, and the record's label (`client.crypto.label`)."""
 
     content_id: ContentId
     secret: Annotated[bytes, Meta(min_length=DEK_BYTES, max_length=DEK_BYTES)]
@@ -82,7 +82,7 @@ class DataKey(Redacted, frozen=True):
 
     @property
     def commitment(self) -> bytes:
-        """The key commitment: BLAKE2b-256 of record ‖ version (8 bytes), keyed with the DEK."""
+        """A hash that commits to this key: BLAKE2b-256 of record ‖ version, keyed with the key."""
         named = self.content_id.record + self.content_id.version.to_bytes(8, "big")
         return blake2b(named, key=self.secret, digest_size=32).digest()
 
@@ -156,7 +156,6 @@ class ContentSealer:
         self._counter = 0
 
     def update(self, part: bytes) -> bytes:
-        """Adds plaintext and returns the attachment bytes that are ready."""
         self._seen += len(part)
         return self._sealed(part)
 
@@ -230,7 +229,6 @@ class ContentOpener:
         self._plain_bytes = 0
 
     def update(self, part: bytes) -> bytes:
-        """Adds ciphertext and returns the plaintext that can be decrypted so far."""
         self._buffer += part
         if self._cipher is None:
             if len(self._buffer) < HEADER_BYTES:
@@ -317,7 +315,7 @@ def _unwrap(header: bytes, content_id: ContentId, key: CategoryKey) -> DataKey:
 
 
 def _nonce(counter: int, *, last: bool) -> bytes:
-    """Returns a chunk's nonce. A counter is safe because each DEK encrypts only one attachment."""
+    """Returns a chunk's nonce. A counter is safe because each key encrypts only one attachment."""
     return bytes(7) + counter.to_bytes(4, "big") + bytes((last,))
 
 

@@ -19,7 +19,7 @@ class _Keys(Redacted, frozen=True):
 
 
 class _Context(Record, frozen=True):
-    """The HPKE `info`, which binds a handover to one chain and departing member."""
+    """The HPKE context, which ties handed-over keys to one chain and departing member."""
 
     purpose: str
     chain_id: ChainId

@@ -52,7 +52,7 @@ class ProductKeys:
         return {gtin: secret for gtin, secret in found.items() if secret is not None}
 
     async def readable(self, event: Event) -> dict[str, bytes | None]:
-        """Maps each GTIN in `event` with hidden serials to its key, or None if unavailable."""
+        """Maps each product in `event` that hides its serial numbers to its key, or to None."""
         found: dict[str, bytes | None] = {}
         for gtin in serials_named(event):
             try:

@@ -44,7 +44,7 @@ class _NoteContext(Record, frozen=True):
 
 
 class _SealContext(Record, frozen=True):
-    """The HPKE `info`, which binds a note's key to one recipient."""
+    """The HPKE context, which ties a note's sealed key to one recipient."""
 
     context: _NoteContext
     recipient: PrincipalId

@@ -30,7 +30,7 @@ KEY_BYTES: Final = 32
 
 
 class _SealContext(Record, frozen=True):
-    """The HPKE `info`, which binds a seal to one chain, product and recipient."""
+    """The HPKE context, which ties a sealed product key to one chain, product and recipient."""
 
     purpose: str
     chain_id: ChainId

@@ -48,7 +48,7 @@ _KEYS: Final = (
     ("414", "254"),
     ("417",),
 )
-"""GS1 keys with their qualifiers, in order of preference: items before locations and parties."""
+"""The GS1 keys to look for in a barcode, with their qualifiers. Items come before locations."""
 _LOT_AND_EXPIRY: Final = ("10", "17", "7003")
 """Application identifiers for an item's lot and expiry, which are validated along with its key."""
 
@@ -72,8 +72,8 @@ class ElementString:
 
 @dataclass(frozen=True, slots=True)
 class ValueSplit:
-    """One way to split a barcode value that absorbed later fields because a separator was missing:
-    the real `value`, and the lot and expiry that followed it."""
+    """A possible reading of a barcode that lacks a separator: the intended `value`, and the lot and
+    expiry date that were run together with it."""
 
     value: str
     lot: str
@@ -121,9 +121,8 @@ def _check(ai: str, value: str, first: str, where: str) -> None:
 
 
 def possible_splits(value: str, this_year: int) -> Iterator[ValueSplit]:
-    """Yields each way to split `value` into a lot or serial number plus a trailing lot or expiry
-    date, assuming that a separator is missing. The caller must decide which one, if any, is right.
-    """
+    """Yields each way in which `value` could be a lot or serial number run together with a later
+    lot or expiry date, as happens if a scanner omits the separator."""
     for end in range(1, len(value)):
         try:
             found = _raw(value[end:])
@@ -193,7 +192,7 @@ def _raw(text: str) -> _Elements:
 
 
 def _bracketed(text: str) -> _Elements:
-    """Parses the `(01)…(21)…` form. Parentheses start an element only around a known identifier."""
+    """Parses the `(01)…(21)…` form. Parentheses around an unknown number count as data."""
     marks = [mark for mark in _BRACKETED.finditer(text) if str(_known(mark[1])) == mark[0]]
     if not marks or marks[0].start():
         raise InvalidMessage("barcode.unknown_ai", "at 0", "unknown application identifier")

@@ -51,7 +51,7 @@ _RESULTS: Final = (
     ("queryResults", ("resultsBody", "queryName", "subscriptionID")),
     ("resultsBody", ("eventList", "vocabularyList")),
 )
-"""The JSON path to a query document's events, with each level's fields (the required one first)."""
+"""The JSON path to the events of a query document, with the fields allowed at each level."""
 _GS1_PREFIXES: Final[Mapping[str, str]] = MappingProxyType(
     {
         "epcis": "https://ref.gs1.org/epcis/",
@@ -81,8 +81,6 @@ _STANDARD_TERMS: Final = frozenset[str]().union(_DOCUMENT_FIELDS, *FIELDS.values
 
 @dataclass(frozen=True, slots=True)
 class Document:
-    """A parsed EPCIS document with its events in order. `created_ms` is 0 for a single event."""
-
     events: tuple[Event, ...]
     created_ms: int
 

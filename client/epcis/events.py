@@ -15,8 +15,6 @@ from client.fhir_json import Value
 
 
 class EventType(StrEnum):
-    """The five EPCIS event types."""
-
     OBJECT = "ObjectEvent"
     AGGREGATION = "AggregationEvent"
     TRANSACTION = "TransactionEvent"
@@ -25,7 +23,7 @@ class EventType(StrEnum):
 
 
 class Action(StrEnum):
-    """How an event relates to the life cycle of the entities that it names (section 7.3.2)."""
+    """An event's EPCIS action: ADD, OBSERVE or DELETE (EPCIS 2.0 section 7.3.2)."""
 
     ADD = "ADD"
     OBSERVE = "OBSERVE"
@@ -43,7 +41,7 @@ class Quantity:
 
 @dataclass(frozen=True, slots=True)
 class Typed:
-    """A business transaction, source or destination. `type` is empty if none was given."""
+    """An event's business transaction, source or destination, with its optional `type`."""
 
     type: str
     id: Identifier

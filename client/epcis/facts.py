@@ -57,7 +57,7 @@ _COUNT_UNITS: Final = frozenset({"C62", "EA", "H87"})
 
 _OWN_STEPS: Final = frozenset({"administering"})
 _OWN_DISPOSITIONS: Final = frozenset({"exported"})
-"""Non-CBV terms that the ledger has rules for, matched against the end of a user-defined URI."""
+"""Dispositions that the ledger has rules for but the CBV lacks. They match the end of a URI."""
 
 _KINDS: Final[Mapping[EventType, EventKind]] = MappingProxyType(
     {
@@ -133,7 +133,6 @@ def _digest(text: str) -> bytes | None:
 
 
 def parties_named(event: Event) -> tuple[str, ...]:
-    """Returns the distinct Global Location Numbers in `event`."""
     named = [each.id for each in (*event.destinations, *event.sources)]
     named += [each for each in (event.biz_location, event.read_point) if each]
     return tuple(dict.fromkeys(each.gln for each in named if each.gln))
@@ -156,7 +155,7 @@ def serials_named(event: Event) -> tuple[str, ...]:
 
 
 def step_of(biz_step: str) -> str:
-    """Returns the ledger's name for a normalized business step, or `other` if it has none."""
+    """Returns the ledger's name for an EPCIS business step, or `other` if it has none."""
     return _known_term(biz_step, BIZ_STEPS.words, _OWN_STEPS) or "other"
 
 
@@ -213,15 +212,15 @@ def _device(identifier: Identifier, field: str) -> bytes:
 
 
 def declaration_key(event: Event, named: bytes) -> bytes | None:
-    """Returns the ledger key of an error declaration, or None for a normal event. Both share one
-    eventID, so this hashes the original event's key (`named`) with the declaration's content."""
+    """Returns the ledger key of an error declaration, or None for a normal event. A declaration has
+    the eventID of the event it corrects, so its key hashes that event's key and its own content."""
     if event.error_declaration is None:
         return None
     return sha256(named + canonical(event.raw["errorDeclaration"])).digest()
 
 
 def _known_term(text: str, words: Collection[str], own: Collection[str]) -> str:
-    """Returns the CBV or ledger term that `text` denotes, or an empty string."""
+    """Returns the standard term (CBV or Medlock's) that `text` denotes, or an empty string."""
     last = text.replace("#", "/").replace(":", "/").rpartition("/")[2]
     return text if text in words else last if last in own and last != text else ""
 
@@ -270,7 +269,8 @@ def _parent(event: Event, hidden: Mapping[str, bytes]) -> str | None:
 def _groups(
     identifiers: Sequence[Identifier], hidden: Mapping[str, bytes], field: str
 ) -> tuple[ItemGroup, ...]:
-    """Groups items by the prefix before their last slash. Slashes inside values are escaped."""
+    """Groups item names by their common prefix, up to the last slash, to save space on the
+    chain."""
     _check_count(identifiers, NAMES_MAX, field, "individual items")
     found = dict[str, set[str]]()
     for identifier in identifiers:
@@ -284,8 +284,8 @@ def _groups(
 def _amounts(
     quantities: Sequence[Quantity], field: str, *, binding: bool
 ) -> tuple[ClassQuantity, ...]:
-    """Returns the total amount of each class. If the event is only logged (not `binding`), a class
-    without a usable quantity counts as 1, so that recalls can still find it."""
+    """Returns the total amount of each lot or product. In an event that is only recorded (not
+    `binding`), a missing quantity counts as 1, so that recalls can still find the event."""
     found = dict[str, Amount]()
     for quantity in quantities:
         try:
@@ -363,7 +363,7 @@ def _receiver(event: Event, parties: Mapping[str, str]) -> str | None:
 
 
 def _readings(event: Event) -> tuple[Reading, ...]:
-    """Returns the temperature readings in time order, merging those that have no device."""
+    """Returns an event's temperature readings in time order. Those without a device are merged."""
     found: list[Reading] = []
     manual: list[Reading] = []
     for report in event.sensor_reports:

@@ -14,7 +14,7 @@ from client.fhir_json import canonical
 
 class EventIdentity(NamedTuple):
     """The values compared to tell whether two events are the same: the CBV hash ID (`event`), the
-    error `declaration` (empty if there is none) and the certification info (`rest`)."""
+    error `declaration` (empty if there is none) and `certificationInfo` (`rest`)."""
 
     event: str
     declaration: bytes
@@ -22,7 +22,7 @@ class EventIdentity(NamedTuple):
 
 
 def event_identity(document: bytes) -> EventIdentity:
-    """Returns an event document's identity. An invalid document is identified by its bytes."""
+    """Returns the values that identify an event. For an invalid document, these are its bytes."""
     try:
         (event,) = parse_document(document).events
     except (InvalidMessage, ValueError):

@@ -140,7 +140,7 @@ _QUALIFIERS: Final = MappingProxyType(
 """The maximum length and character set of each key qualifier, by application identifier."""
 
 _FINEST: Final = ("235", "21", "254", "8011", "10")
-"""Qualifiers that narrow an identifier, most specific first. All others are only descriptive."""
+"""The GS1 qualifiers that become part of an identifier, most specific first."""
 
 
 def check_digit(digits: str) -> str:

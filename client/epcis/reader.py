@@ -42,7 +42,6 @@ class FieldReader:
         self.prefixes = prefixes
 
     def text(self, value: Value, at: str) -> str:
-        """Reads a string that must not be blank."""
         if not isinstance(value, str):
             self.faults.add("epcis.type", at, "expected a string")
             return ""
@@ -51,7 +50,6 @@ class FieldReader:
         return value
 
     def uri(self, value: Value, at: str) -> str:
-        """Reads a URI or compact IRI."""
         text = self.text(value, at)
         if text.strip() and (len(text) > URI_CHARS_MAX or not is_uri(text)):
             self.faults.add("identifier.not_a_uri", at, "expected a URI")
@@ -83,7 +81,6 @@ class FieldReader:
         return milliseconds or 0
 
     def day(self, value: Value, at: str) -> date | None:
-        """Reads a date in the format YYYY-MM-DD."""
         text = self.text(value, at)
         if _DATE.match(text):
             try:

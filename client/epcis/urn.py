@@ -141,7 +141,7 @@ def _tail(identifier: Identifier, layout: _Layout) -> list[str]:
 
 
 def _body(identifier: Identifier, layout: _Layout) -> str:
-    """Returns the key without its leading zero and its check digit."""
+    """Returns a GS1 key without its leading zero and its check digit."""
     if not layout.digits:
         return identifier.key
     key = identifier.key[:14] if identifier.kind is Kind.ITIP else identifier.key

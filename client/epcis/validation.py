@@ -394,7 +394,8 @@ def _check_transaction(faults: Faults, event: Event, at: str) -> None:
 
 
 def _check_transformation(faults: Faults, event: Event, at: str) -> None:
-    """Requires both inputs and outputs, or one of them and a transformationID."""
+    """Checks that a transformation has inputs and outputs, or one of them and a
+    transformationID."""
     inputs = event.raw.get("inputEPCList") or event.raw.get("inputQuantityList")
     outputs = event.raw.get("outputEPCList") or event.raw.get("outputQuantityList")
     joined = "transformationID" in event.raw

@@ -45,8 +45,8 @@ class Consortium(Record, frozen=True):
     former: tuple[FormerMemberEntry, ...] = ()
 
     def readiness_keys(self, subject: Subject) -> Mapping[str, bytes]:
-        """Returns the consensus keys of the members whose readiness statements a vote on `subject`
-        must include."""
+        """Returns the consensus keys of the members that must declare their readiness before a
+        proposal on `subject` can pass."""
         match subject:
             case ValidatorAdmit():
                 required = {subject.organization}

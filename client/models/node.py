@@ -145,8 +145,6 @@ class PeerStatus(TypedDict):
 
 
 class PeerList(TypedDict):
-    """The connections to all other members' nodes."""
-
     peers: list[PeerStatus]
 
 

@@ -21,8 +21,6 @@ from ledger.schema.recovery import RecoveryEntry
 
 
 class ListedRecord(Record, frozen=True, rename={"entry": "record"}):
-    """One version of a record."""
-
     id: RecordId
     entry: RecordEntry
 
@@ -113,8 +111,8 @@ class ListedAccess(Record, frozen=True, rename={"entry": "access"}):
 
 
 class AccessCountPage(Page[AccessCount], frozen=True):
-    """One page of access counts, to be summed over all pages. `complete` is false if the requested
-    period includes accesses that are too old to be counted."""
+    """One page of the counts of reads of a patient's records. Add up all pages for the totals.
+    `complete` is false if the requested period includes accesses that are too old to be counted."""
 
     complete: bool
 

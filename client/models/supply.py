@@ -178,7 +178,8 @@ class ItemTrace(Record, frozen=True):
 
 
 class Holder(Record, frozen=True):
-    """One organization's share of a lot or product, grouped by expiry and quality `holds`.
+    """The amount of a lot or product that one organization has with one expiry date and set of
+    quality `holds`.
 
     The goods are at `organization`, in transit from there to `receiver`, or were used up there
     (`fate` is dispensed, destroyed and so on). `held` is the part of `amount` that the custodian

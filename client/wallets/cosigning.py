@@ -40,7 +40,7 @@ class Invitation(Record, frozen=True):
 
 
 class Draft(Record, frozen=True):
-    """The part of a transaction that a co-signature covers, in addition to its sender."""
+    """The parts of an unsigned transaction that the co-signer reviews and signs."""
 
     nonce: Nonce
     action: CosignedAction
@@ -85,7 +85,7 @@ def fingerprint(card: GenesisPrincipal) -> str:
 
 
 def fits(cosigning: Cosigning, card: GenesisPrincipal, action: CosignedAction) -> bool:
-    """Returns whether `action` matches the purpose of `cosigning` and uses the keys on `card`."""
+    """Returns whether the action to co-sign has the session's purpose and the keys on `card`."""
     if action.__struct_config__.tag != cosigning.purpose:
         return False
     keys = (card.signing_key, card.encryption_key)
@@ -110,18 +110,19 @@ class CosigningApi:
         self._path = f"{PATH}/{code.hex()}"
 
     async def read(self) -> Cosigning:
-        """Fetches the current state of the session."""
         return decode(Cosigning, await self._api.get_json(self._path))
 
     async def wait_for(self, part: Callable[[Cosigning], T | None]) -> T:
-        """Polls the session until `part(session)` is not None, and returns that value."""
+        """Polls the co-signing session until `part(session)` is not None, and returns that
+        value."""
         while True:
             if (found := part(await self.read())) is not None:
                 return found
             await asyncio.sleep(POLL_S)
 
     async def post(self, step: Literal["card", "draft", "signature"], document: Record) -> None:
-        """Posts the card, draft or signature for the next step."""
+        """Sends this device's next step to the session: a card, a draft transaction or a
+        signature."""
         await self._api.post_json(f"{self._path}/{step}", to_document(document))
 
     async def cancel(self) -> None:

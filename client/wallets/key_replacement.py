@@ -43,7 +43,7 @@ def with_pending_organization_key(wallet: Wallet, random: Random) -> Wallet:
 
 
 def activate_pending_keys(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
-    """Returns `wallet` switched to its pending keys if the ledger `entry` has registered them."""
+    """Makes the wallet's pending keys its active ones, if the ledger `entry` now lists them."""
     for seed in wallet.pending_signing_seeds:
         if SigningKey(seed).public == entry.signing_keys[-1].public_key:
             return replace(
@@ -58,7 +58,7 @@ def activate_pending_keys(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
 
 
 def activate_organization_key(wallet: Wallet, current: EncryptionKey) -> Wallet:
-    """Returns `wallet` with the organization key whose public key is `current` made active."""
+    """Returns `wallet` with the organization key that matches the public key `current` first."""
     return replace(wallet, organization_keys=_move_to_front(current, wallet.organization_keys))
 
 

@@ -63,12 +63,12 @@ class Wallet(Redacted, frozen=True):
 
     @property
     def signing_key(self) -> SigningKey:
-        """The key that signs this principal's transactions."""
         return SigningKey(self.signing_seed)
 
     @property
     def author(self) -> bytes:
-        """The author ID for this wallet's records: the organization's owner ID or the patient's."""
+        """The ID under which this wallet writes records: its organization's or the patient's
+        own."""
         if self.organization is None:
             return self.principal
         return organization_owner(self.organization)
@@ -103,7 +103,6 @@ class Wallet(Redacted, frozen=True):
         return max(same, key=lambda key: key.name.epoch, default=None)
 
     def with_category_key(self, key: CategoryKey) -> "Wallet":
-        """Returns a copy of this wallet that includes `key`."""
         if self.category_key(key.name) == key:
             return self
         others = tuple(each for each in self.category_keys if each.name != key.name)
@@ -158,7 +157,6 @@ def card_code(patient: bytes, key: EncryptionKey) -> str:
 
 
 def recipient(wallet: Wallet) -> Recipient:
-    """Returns the wallet's principal as a recipient for sealed keys."""
     return Recipient(wallet.principal, wallet.encryption_keys[0].public)
 
 
@@ -183,7 +181,6 @@ def show_document(wallet: Wallet) -> dict[str, Any]:
 
 
 def encrypt_wallet(wallet: Wallet, passphrase: bytes, limits: KdfLimits, random: Random) -> bytes:
-    """Returns the contents of an encrypted wallet file."""
     return lock(_KIND, WALLET.encode(wallet), passphrase, limits, random)
 
 

@@ -62,8 +62,8 @@ from ledger.schema.policies import policies
 from ledger.state import EntryReader
 
 DEFERRABLE: Final[tuple[BasisKind, ...]] = ("author", "emergency")
-"""The grounds for reading without a quorum: the organization wrote the records, or it opened an
-emergency and already has the keys to the emergency summary."""
+"""The grounds on which an organization may read without a quorum and log the access later: it wrote
+the records, or it opened an emergency and already has the summary's keys."""
 
 
 def request_access(request: Request, action: AccessRequest) -> None:
@@ -121,7 +121,7 @@ def decide_request(request: Request, action: AccessDecide) -> None:
 def _check_cited_consent(
     request: Request, consent: bytes, patient: bytes, entry: RequestEntry
 ) -> None:
-    """Requires the consent to be an active permission from the patient for the requester."""
+    """Checks that the consent cited in an approval is active and permits the requester."""
     granted = CONSENT.get(request.state, consent)
     if granted is None:
         raise Rejected("consent.unknown", "consent")
@@ -196,7 +196,7 @@ def log(request: Request, action: AccessLog) -> None:
 
 
 def _list_for_staff(request: Request, entry: StaffAccessEntry) -> None:
-    """Adds the access to the organization's list, dropping the oldest one if the list is full."""
+    """Adds an access to the list of an organization's reads, dropping the oldest if it is full."""
     # Accesses are numbered so that the oldest can be found without a scan. A block can have many
     # accesses, and each scan would iterate over all of the block's changes.
     known = STAFF_ACCESSES.get(request.state, request.author)
@@ -209,7 +209,7 @@ def _list_for_staff(request: Request, entry: StaffAccessEntry) -> None:
 
 
 def _actor(request: Request, action: AccessLog) -> Actor:
-    """Returns the reader: the sender, or a colleague on whose behalf a service signs."""
+    """Returns who is reading: the sender, or the colleague on whose behalf a service signs."""
     kind = request.principal.kind
     if kind in PROXY_KINDS:
         if action.actor != request.sender:
@@ -323,7 +323,7 @@ def _was_open(
 
 
 def _follow_local_log(request: Request, action: AccessLog, deferred: Deferred) -> None:
-    """Requires the access to be the next line of the organization's local log."""
+    """Checks that a read made without a quorum continues the hash chain of its local log."""
     key = LOCAL_LOG.key(request.author)
     known = request.state.read(key, LOCAL_LOG) or local_log.EMPTY
     if deferred.previous != known.head:
@@ -380,7 +380,7 @@ def resolve(request: Request, action: AccessResolve) -> None:
 
 
 def introduce(request: Request, action: ReaderIntroduce) -> None:
-    """Stores the name of the person who made a logged access, encrypted for the patient."""
+    """Stores a reader's name, encrypted for the patient, to show in the access log."""
     access = ACCESS.get(request.state, action.access)
     if access is None:
         raise Rejected("access.unknown", "access")

@@ -61,10 +61,10 @@ def is_grantee(consent: bytes, reader: bytes, member: str) -> bool:
 def _groups(
     state: DecodedState, actor: Actor, patient: bytes, home: str
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yields one (category, author) pair from each set of pairs with the same access decision.
+    """Yields the (category, author) pairs to test to learn whether `actor` may read anything.
 
-    This limits the work, since a patient can have any number of categories. The emergency summary
-    of the patient's hospital comes first, even if that hospital has not written anything yet.
+    A patient can have any number of categories, so pairs that must get the same decision are
+    represented by one. The emergency summary always comes first, even if it is still empty.
     """
     yield emergency_summary(patient), organization_owner(home)
     named, own = _named_categories(state, actor, patient), _own(actor)
@@ -80,7 +80,7 @@ def _groups(
 
 
 def _named_categories(state: DecodedState, actor: Actor, patient: bytes) -> set[bytes]:
-    """Returns the patient's categories for which the access decision may differ from the rest."""
+    """Returns the categories that a consent, revocation, erasure or emergency singles out."""
     named = {emergency_summary(patient)}
     named.update(each.category for each in scope_of(state, patient).categories)
     for each in same_person(state, patient):
@@ -92,8 +92,8 @@ def _named_categories(state: DecodedState, actor: Actor, patient: bytes) -> set[
 
 
 def _record_times(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[int | None]:
-    """Yields the record timestamps to try: None (no specific record), then the start of each period
-    to which one of the reader's consents is limited."""
+    """Yields the record timestamps at which to test whether `actor` may read anything: None (any
+    record), then the start of each consent's data period."""
     yield None
     for consent in _consents(state, actor, patient):
         if consent.data_period is not None:

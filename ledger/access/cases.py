@@ -42,7 +42,7 @@ class Case(Record, frozen=True):
 
 
 def list_case(request: Request, kind: CaseKind, case: bytes, *members: str | None) -> None:
-    """Adds an emergency, dispute or erasure to the history of each member or its successor."""
+    """Lists an emergency, dispute or erasure in the compliance history of each of `members`."""
     entry = ListedCaseEntry(kind, case)
     for member in members:
         if member is not None:

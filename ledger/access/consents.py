@@ -98,7 +98,7 @@ def _has_ended(request: Request, consent: bytes) -> bool:
 def _release(
     request: Request, action: ConsentGrant, key: StandingKey, organization: bytes, field: str
 ) -> None:
-    """Grants a standing key, which must be within the scope of the consent."""
+    """Stores a category key that the patient included in a consent, if the consent covers it."""
     patient = owner_of(action.consent)
     if action.effect == "deny" or (action.categories and key.category not in action.categories):
         raise Rejected("consent.standing_not_covered", f"{field}.category")

@@ -181,7 +181,7 @@ def decide(
 def decide_for_staff(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> Decision:
-    """Decides whether a staff member may read `target`. Call `blocking_reason` first."""
+    """Decides whether a staff member may read `target`, if `blocking_reason` found no obstacle."""
     assert actor.organization is not None, "a staff member must belong to an organization"
     considered = applicable_consents(state, actor, target, purpose, at_ms)
     if organization_owner(actor.organization) == target.author:

@@ -85,7 +85,7 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
 def _index_unreviewed(
     request: Request, emergency: bytes, entry: EmergencyEntry, case: CaseEntry | None
 ) -> None:
-    """Adds an emergency to both indexes of pending reviews, or removes it if `case` is None."""
+    """Adds an emergency to the indexes of pending reviews, or removes it if `case` is None."""
     state, opener = request.state, organization_owner(entry.organization)
     reviewer = reviewer_owner(entry.reviewer)
     EMERGENCY_REVIEW.put(state, reviewer, entry.review_by_ms, emergency, entry=case)

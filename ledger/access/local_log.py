@@ -13,7 +13,7 @@ from ledger.schema.consent import AccessLog, LocalLogEntry
 from ledger.schema.fields import BasisKind, CaseId, Cited, Deferred, Purpose
 
 EMPTY: Final = LocalLogEntry(ZERO_HASH, 0)
-"""The initial state of every organization's local log."""
+"""The state of an organization's local access log before its first line."""
 
 
 class LocalAccess(Record, frozen=True):
@@ -54,5 +54,5 @@ def local_access(action: AccessLog, deferred: Deferred) -> LocalAccess:
 
 
 def next_head(action: AccessLog, deferred: Deferred) -> bytes:
-    """Returns the hash of the local log once this access has been appended to it."""
+    """Returns the local access log's new hash after this access is appended."""
     return sha256(LOCAL_ACCESS.encode(local_access(action, deferred))).digest()

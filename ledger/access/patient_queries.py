@@ -85,7 +85,6 @@ def target(state: StateReader, record: bytes) -> Target | None:
 
 
 def consent(state: StateReader, consent: bytes) -> ConsentEntry | None:
-    """Returns the consent with this id, even if it has expired or been revoked, or None."""
     return CONSENT.get(decoded(state), consent)
 
 
@@ -97,7 +96,6 @@ def exemptions_from(
 
 
 def access(state: StateReader, access: bytes) -> AccessEntry | None:
-    """Returns a logged access, or None."""
     return ACCESS.get(decoded(state), access)
 
 
@@ -118,8 +116,8 @@ def accesses_of(
 def newest_accesses_of(
     state: StateReader, patient: bytes, limit: int, after: bytes, period: Period
 ) -> tuple[tuple[bytes, AccessEntry], ...]:
-    """Like `accesses_of`, but newest first. Since the state can only be scanned forward, this
-    searches ever longer intervals before the end of `period`, which should be close to now."""
+    """Returns up to `limit` of a patient's accesses in `period`, newest first. The state can only
+    be scanned forward, so this searches growing intervals back from the end of `period`."""
     low, high = time_bytes(period.start_ms), time_bytes(period.end_ms)
     end_ms = period.end_ms
     if after:
@@ -141,7 +139,7 @@ def _position(access: bytes) -> bytes:
 def _logged(
     state: StateReader, patient: bytes, low: bytes, high: bytes
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yields (access id, encoded entry) for accesses strictly between two `_position` keys."""
+    """Yields a patient's logged accesses, as (id, encoded entry), between two sort keys."""
     prefix = ACCESS.prefix + patient
     found = (
         (key.removeprefix(ACCESS.prefix), raw)
@@ -154,8 +152,8 @@ def _logged(
 def _with_moved(
     state: StateReader, patient: bytes, own: list[tuple[bytes, bytes]], low: bytes, high: bytes
 ) -> list[tuple[bytes, AccessEntry]]:
-    """Adds the accesses to misfiled records to `own`, the patient's own accesses, and sorts them by
-    time. `low` and `high` are exclusive `_position` bounds. Each access appears once."""
+    """Merges a patient's `own` accesses with reads of their records made while those were filed
+    under another patient. The result is sorted by time, between the sort keys `low` and `high`."""
     moved = _moved_accesses(decoded(state), patient)
     found = {access: entry for access, entry in moved if low < _position(access) < high}
     found |= {access: ACCESS.decode(raw) for access, raw in own}
@@ -168,7 +166,6 @@ def reader(state: StateReader, patient: bytes, reader: bytes) -> ReaderEntry | N
 
 
 def dispute(state: StateReader, access: bytes) -> DisputeEntry | None:
-    """Returns the dispute about an access, or None."""
     return DISPUTE.get(decoded(state), access)
 
 
@@ -220,7 +217,6 @@ def _release(key: bytes, entry: ReleaseEntry) -> Release:
 
 
 def emergency(state: StateReader, emergency: bytes) -> EmergencyEntry | None:
-    """Returns an emergency, or None."""
     return EMERGENCY.get(decoded(state), emergency)
 
 
@@ -251,7 +247,6 @@ def care_plan_versions(
 
 
 def erasure(state: StateReader, erasure: bytes) -> ErasureEntry | None:
-    """Returns an erasure, or None."""
     return ERASURE.get(decoded(state), erasure)
 
 
@@ -294,7 +289,6 @@ def erased_hashes(
 
 
 def is_erased(state: StateReader, digest: bytes) -> bool:
-    """Returns True if the attachment with this hash was erased."""
     return TOMBSTONE.get(decoded(state), digest) is not None
 
 

@@ -152,7 +152,7 @@ def given_keys(
 def _indexed(
     state: DecodedState, cursors: Iterator[bytes], table: Table[T, bytes]
 ) -> Iterator[tuple[bytes, bytes, T]]:
-    """Yields (cursor, id, entry in `table`) for cursors that consist of a time and an id."""
+    """Looks up each index cursor (time + id) in `table`, and yields (cursor, id, entry)."""
     for cursor in cursors:
         entry = table.get(state, cursor[TIME_BYTES:])
         assert entry is not None, "an index refers to a state entry that is missing"
@@ -173,7 +173,7 @@ def _homes(state: DecodedState, member: str) -> list[bytes]:
 
 
 def _reviewers(state: DecodedState, member: str) -> list[bytes]:
-    """Returns the index keys (owner ids) to search for cases that `member` may have to review."""
+    """Returns the reviewer ids under which the cases that `member` may review are indexed."""
     if not _can_substitute(state, member):
         return [organization_owner(member)]
     reviewers = dict.fromkeys((member, *(each.organization for each in former_members(state))))
@@ -183,7 +183,7 @@ def _reviewers(state: DecodedState, member: str) -> list[bytes]:
 def _reviews_case(
     state: DecodedState, member: str, reviewer: str | None, accused: str | None
 ) -> bool:
-    """Returns True if `member` must review a case against `accused`, assigned to `reviewer`."""
+    """Returns True if `member` must review an access by `accused`, originally due to `reviewer`."""
     is_accused = accused is not None and acting_for(state, accused) == member
     return not is_accused and reviewer_of(state, reviewer, accused) in {member, None}
 

@@ -18,7 +18,7 @@ from ledger.schema.recovery import (
 from ledger.state import EntryReader
 
 WEIGHT: Final = 3 + HELD_PATIENTS_MAX
-"""The maximum number of writes made by `record_change`."""
+"""The most state writes that recording a person's key change can cause."""
 
 
 def record_change(request: Request, person: bytes, kind: PrincipalKind) -> None:
@@ -36,7 +36,8 @@ def record_change(request: Request, person: bytes, kind: PrincipalKind) -> None:
 
 
 def record_holder(request: Request, proxy: bytes, patient: bytes) -> None:
-    """Records that `proxy` has a category key of `patient`."""
+    """Records that `proxy` has a patient's category key, to replace it if the proxy's key
+    changes."""
     held = HELD_KEYS.get(request.state, proxy)
     others = [] if held is None else [each for each in held.patients if each != patient]
     if len(others) == HELD_PATIENTS_MAX:
@@ -52,7 +53,7 @@ def changed_ms(state: EntryReader, person: bytes) -> int:
 
 
 def is_released(state: EntryReader, state_key: bytes, reader: bytes) -> bool:
-    """Returns True if the key grant at `state_key` exists and uses the reader's current key."""
+    """Returns True if the key grant at `state_key` exists and is sealed to a current key."""
     release = state.read(state_key, RELEASE)
     return release is not None and release.released_ms > changed_ms(state, reader)
 

@@ -67,5 +67,5 @@ def lease(request: Request, action: KeyLease) -> None:
 
 
 def may_lease(entry: PrincipalEntry, member: str, kind: str) -> bool:
-    """Returns True if the principal is `member` staff of this `kind` and uses short-lived keys."""
+    """Returns True if the principal is staff of `member` of this `kind`, with short-lived keys."""
     return entry.leased and (entry.organization, entry.kind) == (member, kind)

@@ -146,7 +146,8 @@ def are_separated(state: EntryReader, one: bytes, other: bytes) -> bool:
 
 
 def _check_staff(request: Request, actor: bytes, patients: Iterable[bytes]) -> None:
-    """Requires the sender and `actor` to be staff who may manage `patients` at their hospital."""
+    """Checks that the sender may manage these `patients` for their hospital, on behalf of
+    `actor`."""
     for patient in patients:
         home = check_registered(request.state, patient, "patient").organization
         if request.organization is None or acting_for(request.state, home) != request.organization:
@@ -162,7 +163,7 @@ def _check_staff(request: Request, actor: bytes, patients: Iterable[bytes]) -> N
 
 
 def _own(request: Request, record: bytes, field: str) -> RecordEntry:
-    """Returns a record, requiring that the sender's organization wrote it."""
+    """Returns a record's entry. Rejects the action unless the sender's organization wrote it."""
     entry = request.state.read(RECORD.key(record), RECORD)
     if entry is None:
         raise Rejected("record.unknown", field)
@@ -172,7 +173,7 @@ def _own(request: Request, record: bytes, field: str) -> RecordEntry:
 
 
 def _link(request: Request, patient: bytes, other: bytes, kind: LinkKind, actor: bytes) -> None:
-    """Sets the link from `patient` to `other`, replacing an existing one."""
+    """Records a merge or separation of `patient` and `other`, replacing an earlier one."""
     assert request.organization is not None, "the sender must belong to an organization"
     kept = [each for each in links_of(request.state, patient) if each.other != other]
     if len(kept) == LINKS_MAX:

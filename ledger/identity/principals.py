@@ -48,8 +48,8 @@ def add_staff(state: Overlay, principal: bytes, entry: PrincipalEntry) -> None:
 
 
 def check_not_leased(request: Request, field: str) -> None:
-    """Rejects a sender who uses a short-lived (leased) key. They could otherwise make their access
-    permanent, or lock out the administrators who can end it."""
+    """Rejects a sender who has only a short-lived key from the identity provider. Such a sender
+    must not make their access permanent, or lock out the administrators who can end it."""
     if request.principal.leased:
         raise Rejected("lease.needs_wallet", field)
 
@@ -117,7 +117,8 @@ def _check_administrator_of(request: Request, principal: bytes, entry: Principal
 def _rotated_keys(
     keys: tuple[ValidKey, ...], new: bytes, now_ms: int, overlap_ms: int
 ) -> tuple[ValidKey, ...]:
-    """Returns the still-valid `keys`, set to expire within `overlap_ms`, followed by `new`."""
+    """Returns a principal's signing keys after a rotation: the old ones, which expire within
+    `overlap_ms`, followed by `new`."""
     end_ms = now_ms + overlap_ms
     overlapping = []
     for key in keys:

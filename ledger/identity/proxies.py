@@ -51,7 +51,7 @@ def appoint(request: Request, action: ProxyAppoint) -> None:
 
 
 def check_start(request: Request, valid_from_ms: int | None, field: str) -> int:
-    """Returns `valid_from_ms`, or the block time if it is None. Rejects a start in the past."""
+    """Returns when a consent or appointment starts, by default now. Rejects a start in the past."""
     if valid_from_ms is None:
         return request.block.timestamp_ms
     if valid_from_ms < request.block.timestamp_ms:
@@ -60,7 +60,7 @@ def check_start(request: Request, valid_from_ms: int | None, field: str) -> int:
 
 
 def check_end(start_ms: int, valid_until_ms: int | None, field: str) -> None:
-    """Requires a period to end after it starts."""
+    """Rejects a consent or appointment whose validity does not end after it starts."""
     if valid_until_ms is not None and valid_until_ms <= start_ms:
         raise Rejected("validity.ended", field)
 
@@ -117,7 +117,6 @@ def require_patient(
 
 
 def is_active(entry: AppointmentEntry, at_ms: int) -> bool:
-    """Returns True if the appointment is active at block time `at_ms`."""
     ended = entry.valid_until_ms is not None and entry.valid_until_ms <= at_ms
     return entry.revoked_ms is None and entry.valid_from_ms <= at_ms and not ended
 

@@ -74,7 +74,7 @@ def open_recovery(request: Request, action: RecoveryOpen) -> None:
 
 
 def _list(request: Request, patient: bytes, *, is_recovery: bool) -> None:
-    """Logs an activation or recovery for audit, since a patient's keys allow unlogged reads."""
+    """Logs that staff set a patient's keys. This is audited, as those keys allow unlogged reads."""
     entry = GivenKeysEntry(patient, request.sender, request.block.timestamp_ms, is_recovery)
     request.state.write(given_keys_key(request.author, entry), GIVEN_KEYS, entry)
 

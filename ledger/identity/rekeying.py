@@ -1,8 +1,8 @@
 """Rules for replacing an organization's encryption key (invariant 18 of docs/ledger.md).
 
-The ledger cannot see who a category key is sealed to, so every author must start a new epoch before
-their next write. Epochs end immediately, and again after a grace period (the overlap), during which
-transactions sealed to the old key may still arrive.
+The ledger cannot see who a category key is sealed to, so every author must replace their category
+keys before their next write. They must do so again after a grace period (the overlap), because
+until then some transactions may still be sealed to the old key.
 """
 
 from typing import Final
@@ -21,8 +21,8 @@ from ledger.schema.identity import (
 from ledger.state import EntryReader
 
 INTERVAL_MS_MIN: Final = 3_600_000
-"""The minimum time between a member's key replacements. Without it, a member could end all epochs
-in every block, and no one could write."""
+"""The minimum time between a member's key replacements. Each one forces all authors to replace
+their category keys, so doing it in every block would stop everyone from writing."""
 
 _NONE: Final = RekeyingsEntry(())
 
@@ -56,7 +56,7 @@ def rekey(request: Request, action: OrganizationRekey) -> None:
 
 
 def end_all_epochs(request: Request, member: str, overlap_ms: int) -> None:
-    """Ends all category key epochs, now and again after `overlap_ms`, so that the member's old
+    """Retires all category keys, now and again after `overlap_ms`, so that the member's old
     encryption key cannot decrypt later records."""
     now_ms = request.block.timestamp_ms
     others = (each for each in rekeyings(request.state).members if each.organization != member)

@@ -30,7 +30,6 @@ FIRST_VERSION: Final = 1
 
 
 def propose(request: Request, action: CarePlanPropose) -> None:
-    """Creates version 1 of a care plan."""
     _check_clinician(request)
     patient = owner_of(action.plan)
     check_registered(request.state, patient, "plan")

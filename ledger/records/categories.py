@@ -70,7 +70,7 @@ def rotate(request: Request, action: CategoryRotate) -> None:
 
 
 def _keep_first(request: Request, action: CategoryRotate, current: CategoryEntry) -> None:
-    """Saves epoch 0 in the epoch table if it is missing, so that rotation does not lose its key."""
+    """Copies a category's first sealed key to the epoch table, before a rotation replaces it."""
     state_key = EPOCH.key(action.owner, action.category, request.author, FIRST_EPOCH)
     if request.state.read(state_key, EPOCH) is None:
         request.state.write(state_key, EPOCH, EpochEntry(0, current.seals))
@@ -109,7 +109,7 @@ def release(request: Request, action: KeyRelease, predecessor: bytes | None = No
 def _basis_still_permits(
     request: Request, action: KeyRelease, author: bytes, access: AccessEntry
 ) -> bool:
-    """Returns True if the logged access is still permitted for some data that this key encrypts."""
+    """Returns True if a logged access would still be permitted for some data under this key."""
     targets = [Target(owner_of(action.access), action.category, author, None, None)]
     if access.records:
         found = [target_of(request.state, record) for record in access.records]

@@ -31,7 +31,7 @@ _HASH_BYTES: Final = 32
 class Found(NamedTuple):
     """A state entry that an erasure covers, and the `hash` of its attachment, if it has one.
 
-    Pass the cursor `walk` to `walk_scope` to continue after this entry.
+    `walk` is a cursor with which `walk_scope` continues after this entry.
     """
 
     walk: Walk

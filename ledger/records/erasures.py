@@ -40,7 +40,7 @@ from ledger.schema.record import RecordEntry
 from ledger.state import EntryReader
 
 STEP_HASHES_MAX: Final = 64
-"""The maximum number of tombstones that one `erasure.approve` writes. Its weight includes them."""
+"""The most attachments that one `erasure.approve` action marks as erased."""
 STEP_ENTRIES_MAX: Final = 256
 """The maximum number of entries that one `erasure.approve` reads."""
 ATTESTER_KINDS: Final = ("administrator", "service")
@@ -131,8 +131,8 @@ def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntr
 
 
 def _examine(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
-    """Checks the next batch of records for unexpired retention periods. One in the first batch
-    rejects the action; one in a later batch refuses the erasure and unblocks the data."""
+    """Checks an erasure's next batch of records for unexpired retention periods. Finding one
+    rejects the action in the first batch, and later marks the erasure as refused."""
     walk = entry.walk
     for seen, found in enumerate(walk_scope(request.state, erasure, entry, walk), start=1):
         if _is_retained(request, found):

@@ -51,7 +51,6 @@ def place(request: Request, action: HoldPlace) -> None:
 
 
 def release(request: Request, action: HoldRelease) -> None:
-    """Lifts a legal hold."""
     entry = HOLD.get(request.state, action.hold)
     if entry is None:
         raise Rejected("hold.unknown", "hold")

@@ -84,7 +84,7 @@ def _check_not_erased(request: Request, record: bytes, entry: RecordEntry) -> No
 
 
 def _content(request: Request, action: RecordPut | RecordAmend) -> RecordContent:
-    """Returns the new version's content, after checking that its epoch is current."""
+    """Returns the content reference for a new record version, if its key is still current."""
     owner = owner_of(action.record)
     # Writing a version changes nothing that `_check_epoch` reads. If the previous action passed the
     # check with the same key, as is usual in a bundle, this one would too.

@@ -1,8 +1,8 @@
 """Tracks which epochs of a patient's category keys are current, and which categories are erased.
 
-A revocation must end the epochs of all authors in the same block, with a bounded number of writes
+Revoking a consent must retire the keys of all authors at once, with a bounded number of writes
 (invariant 4 of docs/ledger.md). It therefore writes one timestamp to the patient's `ScopeEntry`,
-and only epochs that start after that time are current. The same entry marks erased data.
+and only keys created after that time may encrypt new records. The same entry marks erased data.
 """
 
 from collections.abc import Sequence
@@ -62,8 +62,8 @@ def set_tombstone(request: Request, erased: bytes, entry: TombstoneEntry) -> Non
 def check_fresh(
     state: EntryReader, owner: bytes, category: bytes, author: bytes, epoch: int, at_ms: int
 ) -> None:
-    """Rejects a write if its category is erased, or if its key's `epoch` has ended by block time
-    `at_ms` because of a revocation or a member's new encryption key."""
+    """Rejects a write if its category is erased, or if its key was retired by block time `at_ms`
+    because a consent was revoked or a member changed its encryption key."""
     fresh_after_ms = rekeyings(state).fresh_after_ms(at_ms)
     scope = state.read(SCOPE.key(owner), SCOPE)
     if scope is not None:
@@ -84,8 +84,8 @@ def revoked_ms(scope: ScopeEntry, category: bytes) -> int:
 
 
 def note_opening(request: Request, owner: bytes, category: bytes, seals: bytes) -> None:
-    """Records when a new category's first key was created, if any revocation precedes it. Without
-    this entry, the key would count as older than the revocation and could not be used."""
+    """Records when a new category's first key was created, so that the key is not mistaken for one
+    that an earlier revocation retired. Does nothing if there was no revocation or key change."""
     if SCOPE.get(request.state, owner) is None and not rekeyings(request.state).members:
         return
     entry = EpochEntry(request.block.timestamp_ms, seals)

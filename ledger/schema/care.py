@@ -228,7 +228,7 @@ ErasureStatus = Literal["requested", "examining", "burying", "erased", "refused"
 
 
 class Walk(Record, frozen=True):
-    """An erasure's progress: the key range being scanned (`place`) and the last key processed."""
+    """How far an erasure has scanned the state: the key range (`place`) and the last key read."""
 
     place: Unsigned
     after: bytes
@@ -301,8 +301,8 @@ EMERGENCY_LATEST: Final = Table(
 EMERGENCY_REVIEW: Final = Table(
     "emergency-review/", CaseEntry, binary("reviewer") + uint64("deadline") + binary("emergency")
 )
-"""Emergencies awaiting review, by reviewer and then deadline, so that the most overdue is first.
-The reviewer is all zeros (`authority.OUTSIDERS`) if the patient's hospital cannot review."""
+"""Emergencies awaiting review, by reviewer and then deadline. If the patient's hospital cannot
+review one, it is listed under an all-zero reviewer id, for any outside reviewer."""
 EMERGENCY_UNREVIEWED: Final = Table(
     "emergency-unreviewed/",
     CaseEntry,
@@ -326,8 +326,8 @@ ERASURE_OPEN: Final = Table(
 TOMBSTONE: Final = Table("tombstone/", TombstoneEntry, binary("hash"))
 """Erased attachments, which no transaction may reference again."""
 ERASED_RECORD: Final = Table("erased-record/", TombstoneEntry, binary("record"))
-"""Records that were erased individually or moved. They are separate from the tombstones because an
-author could choose the hash of any attachment as a record id."""
+"""Records that were erased individually or moved. They do not share the table of erased
+attachments, because an author could choose a record id that equals an attachment's hash."""
 ATTESTATION: Final = Table(
     "attestation/", AttestationEntry, binary("erasure") + binary("organization")
 )

@@ -95,7 +95,7 @@ class ConsentGrant(Record, frozen=True, tag="consent.grant"):
 
 
 class ConsentRevoke(Record, frozen=True, tag="consent.revoke"):
-    """Ends a consent. Revoking a permission also ends the current epochs of its categories.
+    """Ends a consent. If it permitted access, later records in its categories get new keys.
 
     Sender: the patient or a proxy.
     """
@@ -197,7 +197,7 @@ ConsentAction: TypeAlias = (
 
 
 ACTIVE_CONSENTS_MAX: Final = 256
-"""The upper limit of the policy `active_consents_max`."""
+"""The highest allowed value of `active_consents_max`, the limit on consents per grantee."""
 
 
 class AppointmentEntry(Record, frozen=True):
@@ -280,7 +280,7 @@ class DisputeEntry(Record, frozen=True):
 
 
 class AccessedContent(Record, frozen=True):
-    """Identifies the category key under which accessed content is sealed."""
+    """The category and author of records that were read, which identify their category key."""
 
     category: CategoryId
     author: PrincipalId
@@ -358,8 +358,8 @@ DISPUTE: Final = Table("access-dispute/", DisputeEntry, binary("access"))
 DISPUTE_OPEN: Final = Table(
     "dispute-open/", DisputedEntry, binary("resolver") + uint64("time") + binary("access")
 )
-"""Unresolved disputes. The resolver is all zeros (`authority.OUTSIDERS`) if the patient's hospital
-cannot resolve the dispute."""
+"""Unresolved disputes, by the hospital that must resolve them. If the patient's hospital cannot,
+the dispute is listed under an all-zero id, for any outside reviewer."""
 LOCAL_LOG: Final = Table("local-log/", LocalLogEntry, binary("organization"))
 """The last hash and the count of the reads that each organization logged without a quorum."""
 READER: Final = Table("reader/", ReaderEntry, binary("patient") + binary("reader"))

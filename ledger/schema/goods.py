@@ -154,9 +154,9 @@ HELD_BY_EVENT: Final = 32
 HELD_QUARANTINED: Final = (
     HELD_BY_CUSTODIAN | HELD_BY_MANUFACTURER | HELD_BY_REGULATOR | HELD_BY_EVENT
 )
-"""The bits of `holds` that mean quarantine: one each for the custodian, the manufacturer and a
-regulator, and one that is set when the custodian's own event reports a problem. Unpacked items
-inherit their container's bits. Expiry and recalls are looked up on lots and products instead."""
+"""All flags in an item's `holds` that mean quarantine: by the custodian, the manufacturer or a
+regulator, or because the custodian's event reported a problem. Items inherit their container's
+flags when they are unpacked."""
 EventNumber = Unsigned
 """The sequence number of an EPCIS event on the chain, starting at 1."""
 
@@ -215,8 +215,8 @@ class LotEntry(Record, frozen=True):
 
 
 class Packed(Record, frozen=True):
-    """The container that an item is in. At the time of packing, the container had been emptied
-    `generation` times and had spent `exposure_ms` outside the temperature range."""
+    """The container that an item is in, with a snapshot of that container at the time of packing:
+    how often it had been emptied (`generation`), and its time out of temperature range."""
 
     container: Item
     generation: Unsigned
@@ -289,7 +289,7 @@ class ContainerEntry(Record, frozen=True):
 
 
 class EmptiedEntry(Record, frozen=True):
-    """A snapshot of a container when it was emptied. The items that were inside inherit it."""
+    """A container's state when it was emptied, from which its former contents derive theirs."""
 
     custodian: MemberId
     holds: Unsigned
@@ -309,8 +309,8 @@ class HoldingEntry(Record, frozen=True):
 
 
 class OutcomeEntry(Record, frozen=True):
-    """A linked-list node for a lot that was made from another lot. `events` counts the
-    transformations between the two that were not reversed. `next` names the next lot, or is ""."""
+    """A node in the linked list of lots made from one source lot. `events` counts the
+    transformations that link the two, less any reversed. `next` names the next lot, or is ""."""
 
     next: str
     events: Unsigned
@@ -344,9 +344,9 @@ class ShipmentEntry(Record, frozen=True):
 class EventEntry(Record, frozen=True):
     """A captured event: its position on the chain and the fields that histories display.
 
-    `facts` is the hash of its content (`ledger.supply.events.facts`). `before` is the status of all
-    items before a final event. `error` is the number of the event that reversed this one or, if
-    `declares_error` is set, of the event that this one reverses.
+    `facts` is the hash of its content. If the event gave its items a final status, such as
+    dispensed, `before` is their previous one. `error` is the number of the event that reversed this
+    one or, if `declares_error` is set, of the event that this one reverses.
     """
 
     transaction: Hash
@@ -434,7 +434,7 @@ STOCKED: Final = Table("stocked/", NumberEntry, terminated("member") + text("cla
 """The lots that each member has in stock."""
 OUTCOME: Final = Table("outcome/", OutcomeEntry, terminated("source") + text("class"))
 """The lots that were made from each source lot or product (`01/GTIN/`), as linked lists. The entry
-with an empty class is the head of its list."""
+with an empty lot name is the head of its list."""
 DISPENSING: Final = Table(
     "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )

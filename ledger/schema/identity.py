@@ -59,7 +59,7 @@ class KeyRotate(Record, frozen=True, tag="key.rotate"):
 class OrganizationRekey(Record, frozen=True, tag="organization.rekey"):
     """Replaces an organization's encryption key.
 
-    All category key epochs end immediately, and again at block time + `overlap_ms`.
+    All category keys are retired immediately, and again at block time + `overlap_ms`.
 
     Sender: an administrator.
     """
@@ -190,8 +190,8 @@ class RekeyingsEntry(Record, frozen=True):
         return next((each for each in self.members if each.organization == member), None)
 
     def fresh_after_ms(self, at_ms: int) -> int:
-        """Returns the cutoff that members' key replacements impose as of block time `at_ms`, or 0.
-        Only category key epochs that started after it can be used for new records."""
+        """Returns the time up to which category keys are retired because a member replaced its
+        encryption key, as of block time `at_ms`, or 0. New records need a key created later."""
         latest_ms = 0
         for each in self.members:
             over = each.overlap_until_ms <= at_ms

@@ -11,7 +11,7 @@ from ledger.schema.table import Table, binary
 
 
 class PatientMerge(Record, frozen=True, tag="patient.merge"):
-    """Declares that `patient` and `into` are the same person, and ends all epochs of both.
+    """Declares that `patient` and `into` are the same person, and retires their category keys.
 
     `into` is the id to use from now on. `actor` made the decision: either the sender, or a
     colleague on whose behalf a service signs.
@@ -25,7 +25,7 @@ class PatientMerge(Record, frozen=True, tag="patient.merge"):
 
 
 class PatientSeparate(Record, frozen=True, tag="patient.separate"):
-    """Declares that `patient` and `other` are different people, and ends all epochs of both.
+    """Declares that `patient` and `other` are different people, and retires their category keys.
 
     `actor` has the same meaning as in `patient.merge`.
 

@@ -19,7 +19,7 @@ MINUTE_MS: Final = 60_000
 HOUR_MS: Final = 60 * MINUTE_MS
 DAY_MS: Final = 24 * HOUR_MS
 EMERGENCIES_MAX: Final = 200
-"""The upper limit of the policy `emergencies_max`. `emergency.open` reads this many entries."""
+"""The highest allowed value of `emergencies_max`, the limit on unreviewed emergencies."""
 
 
 class Policies(Record, frozen=True):
@@ -76,15 +76,12 @@ _SUPPLY_DEFAULTS: Final = SupplyPolicies()
 
 
 def policies(state: EntryReader) -> Policies:
-    """Returns the care and privacy policies."""
     return POLICIES.get(state) or _DEFAULTS
 
 
 def voting_rules(state: EntryReader) -> VotingRules:
-    """Returns the voting rules."""
     return VOTING_RULES.get(state) or _VOTING_DEFAULTS
 
 
 def supply_policies(state: EntryReader) -> SupplyPolicies:
-    """Returns the supply chain policies."""
     return SUPPLY_POLICIES.get(state) or _SUPPLY_DEFAULTS

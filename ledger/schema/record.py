@@ -131,7 +131,7 @@ SCOPED_CATEGORIES_MAX: Final = 256
 
 
 class CategoryScope(Record, frozen=True):
-    """Whether a category is erased, and the time after which its key epochs must have started."""
+    """Whether a category is erased, and the time up to which its keys are retired."""
 
     category: CategoryId
     fresh_after_ms: Milliseconds
@@ -141,7 +141,7 @@ class CategoryScope(Record, frozen=True):
 class ScopeEntry(Record, frozen=True):
     """The effect of revocations and erasures on a patient's categories.
 
-    A key epoch can be used for new records only if it started after both the patient's and the
+    A category key can encrypt new records only if it was created after both the patient's and the
     category's `fresh_after_ms`. `erased` blocks all reads and writes of the patient's data.
     """
 
@@ -158,8 +158,8 @@ class EpochEntry(Record, frozen=True):
 
 
 class ReleaseEntry(Record, frozen=True):
-    """A key grant, made for an `access` or with a `consent` (a standing key). If neither is set,
-    the key was resealed to the patient's new key."""
+    """A category key granted to a reader, for a logged `access` or as part of a `consent`. If
+    neither is set, the key was sealed again because the patient's own key changed."""
 
     sealed: Hash
     access: AccessId | None

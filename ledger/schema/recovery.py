@@ -56,7 +56,7 @@ class RecoveryOverrule(Record, frozen=True, tag="recovery.overrule"):
 
 
 class RecoveryComplete(Record, frozen=True, tag="recovery.complete"):
-    """Activates the announced keys, and ends the epochs that the old encryption key can open.
+    """Completes a key recovery: activates the new keys and retires the patient's category keys.
 
     `signing_key` identifies the recovery.
 
@@ -68,7 +68,7 @@ class RecoveryComplete(Record, frozen=True, tag="recovery.complete"):
 
 
 class KeyReseal(Record, frozen=True, tag="key.reseal"):
-    """Seals one epoch of a category key to the encryption key that a patient set at `changed_ms`.
+    """Seals an existing category key to a patient's new encryption key, set at `changed_ms`.
 
     Sender: an administrator, clinician or service of the author, or the patient for self-reports.
     """
@@ -158,7 +158,7 @@ state key includes every field of the entry, so that no entry can overwrite anot
 KEY_CHANGE: Final = Table("key-change/", KeyChangeEntry, binary("patient or proxy"))
 """The time of each person's latest encryption key change. Earlier key grants use an old key."""
 HELD_KEYS: Final = Table("held-keys/", HeldKeysEntry, binary("proxy"))
-"""The patients whose category keys each proxy has. They need new keys if the proxy's changes."""
+"""The patients whose category keys each proxy has, to replace if the proxy's own key changes."""
 GIVEN_KEYS_CURSOR_BYTES: Final = 8 + 16 + 16 + 1
 
 

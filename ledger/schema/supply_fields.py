@@ -28,7 +28,7 @@ MIXED_LOTS_MAX: Final = 64
 EVENT_LOTS_MAX: Final = 256
 """The maximum number of lots that one event moves."""
 EVENT_CONTAINERS_MAX: Final = 256
-"""The maximum number of enclosing containers that one event updates when quality holds change."""
+"""The most containers that one event may update because their contents' quality holds change."""
 NESTED_LEVELS_MAX: Final = 8
 """The maximum number of nested containers around one item."""
 LOT_AMOUNT_MAX: Final = 10**9

@@ -102,7 +102,6 @@ class Table(Codec[E], Generic[E, *Parts]):
         return self.prefix + b"".join(map(call, self._encoders, leading))
 
     def get(self, state: EntryReader, *parts: *Parts) -> E | None:
-        """Returns the entry with these key parts, or None."""
         return state.read(self.key(*parts), self)
 
     def put(self, state: Overlay, *parts: *Parts, entry: E | None) -> None:

@@ -13,7 +13,6 @@ LOT_MILLIONTHS_MAX: Final[int] = LOT_AMOUNT_MAX * 10**-EXPONENT_MIN
 
 
 def millionths(amount: Amount) -> int:
-    """Converts an amount to millionths of its unit."""
     scale: int = 10 ** (amount.exponent - EXPONENT_MIN)
     return amount.mantissa * scale
 

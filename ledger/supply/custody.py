@@ -75,7 +75,7 @@ class Custody(NamedTuple):
 
 
 def item_of(state: EntryReader, item: str) -> ItemEntry | None:
-    """Returns an item's entry (as unpacked if its container was emptied), or None if unknown."""
+    """Returns an item's entry, or None. If its container was emptied, it appears as unpacked."""
     entry = state.read(ITEM.key(item), ITEM)
     return (
         entry
@@ -92,8 +92,8 @@ def container_of(state: EntryReader, item: str) -> ContainerEntry:
 
 
 def resolve_emptied(state: EntryReader, entry: ItemEntry, packed: Packed) -> ItemEntry:
-    """Returns `entry` as unpacked if its container has been emptied since it was packed. It then
-    takes the container's custodian, quality holds and exposure."""
+    """Brings an item's entry up to date if its container was emptied since it was packed. The item
+    becomes unpacked, with the container's custodian, quality holds and time out of range."""
     if container_of(state, packed.container).generation == packed.generation:
         return entry
     emptied = EMPTIED.get(state, packed.container, packed.generation)
@@ -113,7 +113,7 @@ def exposure_inside(entry: ItemEntry, packed: Packed, outer_ms: int, cleared_ms:
 
     `cleared_ms` is the container's exposure when the manufacturer last released its contents. If
     the item was inside then, only later exposure counts. All exposure counts if that is uncertain,
-    or if the item has contents or devices, whose exposures are stored relative to its own.
+    or if the item itself has contents or devices.
     """
     if packed.exposure_ms < cleared_ms and not entry.contains:
         return outer_ms - cleared_ms
@@ -177,7 +177,7 @@ def class_holds(state: EntryReader, item_class: str) -> ClassHolds:
 
 
 def active_recalls(state: EntryReader, recalls: tuple[Recalled, ...]) -> tuple[Recalled, ...]:
-    """Filters out lifted recalls. Lifting a recall does not update its lots, which may be many."""
+    """Returns the recalls that have not been lifted. Lots keep listing a recall after that."""
     return tuple([each for each in recalls if not _is_lifted(state, each.recall)])
 
 

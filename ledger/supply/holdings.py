@@ -22,7 +22,7 @@ from ledger.supply.tallies import Tally
 _STATUSES: Final[dict[str, Status]] = {status: status for status in get_args(Status)}
 
 NOWHERE: Final = None
-"""The placeholder location that new goods come from, and return to if commissioning is reversed."""
+"""The placeholder stock location from which newly commissioned goods are moved."""
 
 Location = str | None
 
@@ -69,12 +69,12 @@ class Moves:
         self._changes: dict[tuple[str, str], list[int]] = {}
         self._units: dict[str, str] = {}
         self._targets: dict[tuple[str, str], str] = {}
-        """Maps (lot, source location) to the destination of the unpacked amounts that leave it."""
+        """The destination of unpacked goods that this event moves, by (lot, source location)."""
         self._hold_changes: dict[tuple[str, str], int] = {}
         """The change in the amount on quality hold, in millionths, for each (lot, location)."""
 
     def carry(self, tally: Tally, source: Location, target: Location) -> None:
-        """Moves the serialized items and packed amounts in `tally` from `source` to `target`."""
+        """Moves the serialized items and packed amounts in `tally` between two stock locations."""
         self._units.update(tally.units)
         for item_class, pieces in tally.pieces.items():
             self._change(item_class, source, -pieces, 0, 0)

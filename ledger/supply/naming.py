@@ -47,7 +47,6 @@ def is_class(name: str) -> bool:
 
 
 def product_name(gtin: str) -> str:
-    """Returns `01/GTIN`."""
     return _GTIN + gtin
 
 
@@ -57,5 +56,4 @@ def lots_stem(gtin: str) -> str:
 
 
 def lot_name(gtin: str, lot: str) -> str:
-    """Returns `01/GTIN/10/LOT`."""
     return lots_stem(gtin) + lot

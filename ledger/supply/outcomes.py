@@ -40,8 +40,8 @@ def link(state: Overlay, sources: Iterable[str], outcomes: Iterable[str], change
 
 
 def next_outcome(state: EntryReader, source: str, after: str = _END) -> tuple[str, bool] | None:
-    """Returns the lot that follows `after` among those made from `source`, or None at the end. The
-    result includes a flag that is False if all events that made that lot were reversed."""
+    """Returns the next lot made from `source` after the lot `after`, or None at the end. A flag in
+    the result is False if all events that made that lot were reversed."""
     entry = OUTCOME.get(state, source, after)
     if entry is None or entry.next == _END:
         return None
@@ -77,7 +77,7 @@ def all_outcomes(state: EntryReader, item_class: str, limit: int) -> tuple[list[
 
 
 def whole_product(gtin: str) -> str:
-    """Returns the name under which the lots made from any lot of a product are listed."""
+    """Returns the index key that lists the lots made from any lot of a product."""
     return f"{product_name(gtin)}/"
 
 
@@ -97,5 +97,5 @@ def own_lot(number: int) -> str:
 
 
 def shared_lot(organization: str, transformation: bytes) -> str:
-    """Returns the generated lot name that links the inputs and outputs of a multi-event process."""
+    """Returns the lot name that links the inputs and outputs of a multi-event transformation."""
     return f"made/{organization}/{transformation.hex()}"

@@ -16,7 +16,6 @@ class Tally:
     def __init__(self, contents: tuple[Content, ...] = ()) -> None:
         self.pieces: dict[str, int] = {}
         self.amounts: dict[str, int] = {}
-        """Amounts in millionths, by lot."""
         self.units: dict[str, str] = {}
         self.add(contents)
 
@@ -41,7 +40,6 @@ class Tally:
         return bool(self.pieces or self.amounts)
 
     def classes(self) -> list[str]:
-        """Returns the sorted names of the lots in the tally."""
         return sorted({**self.pieces, **self.amounts})
 
     def contents(self) -> tuple[Content, ...]:

@@ -21,7 +21,7 @@ from testnet.network import operating
 from testnet.state import Testnet
 
 BUNDLE_RESOURCES: Final = 70
-"""The number of resources in each FHIR transaction bundle: one patient and their observations."""
+"""The resources in each benchmark bundle: one patient and their observations."""
 CONCURRENT_BUNDLES: Final = 4
 WAIT_S: Final = 120.0
 BASE: Final = "/fhir/R4"

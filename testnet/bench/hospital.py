@@ -40,7 +40,6 @@ _CODES: Final = 13
 
 
 def pseudonym(number: int) -> bytes:
-    """Returns the pseudonym of patient `number`."""
     return sha256(b"patient %d" % number).digest()[:16]
 
 

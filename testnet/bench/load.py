@@ -31,7 +31,7 @@ _LENGTH_BYTES: Final = 4
 
 @dataclass(frozen=True, slots=True)
 class Author:
-    """A hospital that writes its own records under one category key."""
+    """A benchmark hospital that writes records, all under one category key."""
 
     network: Network
     wallet: Wallet

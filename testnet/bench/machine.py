@@ -66,12 +66,10 @@ class VerificationMeter:
 
 
 def cores() -> int:
-    """Returns the number of cores that this process may use."""
     return len(os.sched_getaffinity(0))
 
 
 def resident_mb(pid: int) -> float:
-    """Returns the resident memory of a process, in MB."""
     with open(f"/proc/{pid}/status", encoding="ascii") as status:  # noqa: PTH123 - not a real file
         for line in status:
             if line.startswith("VmRSS:"):
@@ -80,7 +78,6 @@ def resident_mb(pid: int) -> float:
 
 
 def cpu_time_s(pid: int) -> float:
-    """Returns the CPU time that a process has used, in seconds."""
     with open(f"/proc/{pid}/stat", encoding="ascii") as stat:  # noqa: PTH123 - not a real file
         # The name in parentheses may contain spaces. Fields 12 and 13 after it are utime and stime.
         fields = stat.read().rpartition(")")[2].split()

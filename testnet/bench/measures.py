@@ -22,13 +22,13 @@ WAIT_S: Final = 120.0
 GROWTH_FROM: Final = 10_000
 GROWTH_STEP: Final = 10_000
 GROWTH_SAMPLES: Final = 3
-"""The number of cost measurements whose median is reported, since compaction comes in bursts."""
+"""How many times the cost is measured. The median is reported, since LevelDB compacts in bursts."""
 MANY_ACTIONS: Final = 50
 """The number of actions in a large transaction, such as a bundle or a hospital's nightly batch."""
 IDLE_S: Final = 0.5
 IDLE_SHARE: Final = 0.4
 """The CPU usage, as a fraction of one core, below which the network counts as idle. It is well
-above the 5% that each of four gateways uses to index a backlog, to keep results stable."""
+above the 5% that each of the four gateways uses for background indexing."""
 _COMMITTED: Final = b'medlock_transactions_committed_total{result="ok"} '
 
 
@@ -84,7 +84,8 @@ async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: in
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """The CPU time per transaction on all nodes, and the time of one signature verification."""
+    """The CPU time that all nodes spend per transaction, with the machine's speed for
+    comparison."""
 
     cpu_us: float
     verification_us: float

@@ -40,9 +40,9 @@ ROUTE: Final = (
     "hospital-a",
     "hospital-b",
 )
-"""The members that the traced pack passes through."""
+"""The members through which the benchmark ships the pack whose trace it measures."""
 LEVELS: Final = 3
-"""The number of nested containers around the traced pack."""
+"""The number of nested containers around the pack whose trace is measured."""
 PRODUCT_NUMBER: Final = 30_000
 SAMPLES: Final = 3
 """The number of times that the cost of an event is measured. The median is reported."""
@@ -60,7 +60,6 @@ class Goods:
     authors: dict[str, Author]
     product: str
     administrator: Wallet
-    """The manufacturer's administrator."""
     lots: list[str] = field(default_factory=list)
     """The lot numbers created so far, one for each call to `commissionings`, oldest first."""
 
@@ -149,7 +148,7 @@ async def travel(goods: Goods) -> str:
 
 
 async def _commit_capture(goods: Goods, member: str, event: Event) -> None:
-    """Commits a capture and waits for all nodes, since the next member's node may lag."""
+    """Commits an event and waits for all nodes, so that the next member's node has seen it."""
     await goods.commit(member, _signed(goods.capture(member, event)))
     await await_agreement(goods.testnet, 1, lambda _: None, WAIT_S)
 

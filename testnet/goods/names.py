@@ -36,22 +36,18 @@ def sscc(number: int) -> str:
 
 
 def pack(product: str, serial: str) -> str:
-    """Returns the ledger identifier of a serialized pack."""
     return f"01/{product}/21/{serial}"
 
 
 def lot(product: str, number: str) -> str:
-    """Returns the ledger identifier of a lot."""
     return f"01/{product}/10/{number}"
 
 
 def asset(number: int) -> str:
-    """Returns the ledger identifier of a sensor."""
     return f"8004/{PREFIX}LOGGER{number:03}"
 
 
 def link(name: str) -> str:
-    """Returns the GS1 Digital Link of a ledger identifier."""
     return WEB + name
 
 

@@ -35,7 +35,7 @@ class Volumes:
 
 @dataclass(frozen=True, slots=True)
 class Capture:
-    """The events of one transaction. `packs` counts the affected packs, including nested ones."""
+    """The EPCIS events of one transaction. `packs` counts the packs that they affect."""
 
     member: str
     events: tuple[Event, ...]
@@ -44,7 +44,7 @@ class Capture:
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """One supply chain `step`, whose transactions can run in parallel after the previous step."""
+    """The transactions of one supply chain `step`. They can be submitted in parallel."""
 
     step: str
     captures: tuple[Capture, ...]
@@ -52,7 +52,7 @@ class Round:
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """The members that the goods pass through."""
+    """The members that generated goods pass through, from manufacture to dispensing."""
 
     manufacturer: str = "manufacturer"
     wholesaler: str = "wholesaler"

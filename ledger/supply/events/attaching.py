@@ -63,7 +63,7 @@ def unpack_named(context: EventContext) -> None:
 
 
 def detach_devices(context: EventContext, parent: str, devices: tuple[PrincipalId, ...]) -> None:
-    """Detaches `devices` from `parent`, and resets its sensor tracking if none remain."""
+    """Detaches `devices` from `parent`. If none remain, `parent` is no longer monitored."""
     state, container = context.state, context.container(parent)
     for index, device in enumerate(devices):
         if device not in container.devices:

@@ -45,9 +45,9 @@ CAPTURER_KINDS: Final[tuple[PrincipalKind, ...]] = (
     "service",
 )
 _ADDING: Final = ("commission", "pack", "attach")
-"""Effects that add an item or device, and so must be applied before the event's sensor readings."""
+"""Kinds of event that add an item or device. They are applied before their sensor readings."""
 _REMOVING: Final = ("unpack", "detach")
-"""Effects that are applied after the container's quality holds change, so contents inherit them."""
+"""Kinds of event that remove contents. Quality holds apply first, so the contents inherit them."""
 
 _NOTHING: Final = NumberEntry(0)
 
@@ -118,7 +118,7 @@ def _own_key(action: SupplyCapture) -> bytes:
 
 
 def _take(context: EventContext) -> int | None:
-    """Applies an event's effect. Returns the number of the event that it reverses, if any."""
+    """Applies an EPCIS event to the state. Returns the number of the event it reverses, if any."""
     if context.action.declares_error:
         number = undoing.undo(context)
         context.settle()

@@ -72,8 +72,8 @@ def label(context: EventContext, item: str) -> ItemEntry:
 
 
 def _recommissioned(new: ItemEntry, known: ItemEntry, history: History) -> ItemEntry:
-    """Returns `new` with the quality holds and exposure of the item's earlier entry, `known`. Thus
-    relabeling cannot lift a quarantine or change the exposure of the item's former contents."""
+    """Returns the entry for a container that is commissioned again. It keeps the quality holds and
+    time out of range of its earlier entry, `known`, so that relabeling cannot clear them."""
     return replace(
         new,
         holds=known.holds,
@@ -147,7 +147,7 @@ class _Commissioner:
     def __init__(self, context: EventContext) -> None:
         self._context = context
         self._packs: dict[str, ItemEntry] = {}
-        """The entry for a new pack, by GTIN."""
+        """The state entry that all new packs of a product get, by GTIN."""
         self._lots: dict[str, LotEntry] = {}
         self._pieces = Tally()
         self._loose = Tally()
@@ -188,7 +188,6 @@ class _Commissioner:
         context.write(item, entry)
 
     def make_amount(self, quantity: ClassQuantity, field: str) -> None:
-        """Commissions an amount of a lot."""
         item_class, amount = quantity.item_class, quantity.amount
         lot = self._open(item_class, f"{field}.item_class")
         if lot.unit not in {None, amount.unit}:
@@ -219,7 +218,7 @@ class _Commissioner:
         return list(self._lots)
 
     def _first(self, gtin: str) -> ItemEntry:
-        """Builds the entry that all new packs of a GTIN share."""
+        """Builds the state entry for this event's new packs of a GTIN, and checks their expiry."""
         context = self._context
         item_class = class_of(gtin, context.action.lot)
         lot, product = self._open(item_class), product_of(context.state, item_class)
@@ -234,7 +233,8 @@ class _Commissioner:
         return pack
 
     def _open(self, item_class: str, field: str = "") -> LotEntry:
-        """Returns a lot's entry, with any new expiry. The sender must be its manufacturer."""
+        """Returns a lot's entry with this event's expiry date. Only its manufacturer may add to
+        it."""
         opened = self._lots.get(item_class)
         if opened is not None:
             return opened

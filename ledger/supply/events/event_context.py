@@ -73,9 +73,9 @@ class EventContext:
         self.shipment: int | None = None
         """The number of the shipment that the event affects, if there is exactly one."""
         self.before: Status | None = None
-        """The items' common status before the event made it final. Used to reverse the event."""
+        """The items' status before this event gave them a final one. It is kept for reversals."""
         self.guard: Callable[[str], None] | None = None
-        """A check that runs on every item before it is processed."""
+        """An optional check that runs on each of the event's items before it is processed."""
         self._class_holds: dict[str, Hold | None] = {}
 
     def named(self) -> Iterator[str]:
@@ -85,7 +85,8 @@ class EventContext:
         yield from names_in(self.action.items)
 
     def each(self, groups: ItemGroups, field: str, touch: Callable[[str], None]) -> None:
-        """Calls `touch` on each item in `groups`, adding the item's field path to a rejection."""
+        """Calls the handler `touch` for each item in `groups`. A rejection names the item's
+        field."""
         touch = self._guarded(touch)
         for index, group in enumerate(groups):
             stem = f"{group.stem}/" if group.stem else ""
@@ -98,7 +99,8 @@ class EventContext:
                 raise Rejected(rejection.code, path) from None
 
     def at(self, field: str, touch: Callable[[str], None], item: str) -> None:
-        """Calls `touch` on `item`, reporting any rejection at the field path `field`."""
+        """Calls the handler `touch` for `item`. A rejection is reported at the field path
+        `field`."""
         touch = self._guarded(touch)
         try:
             touch(item)
@@ -117,7 +119,7 @@ class EventContext:
         return guarded
 
     def each_subject(self, touch: Callable[[str], None]) -> None:
-        """Calls `touch` for the event's parent if it has one, and otherwise for each item.
+        """Calls the handler `touch` for the event's parent container or, without one, each item.
 
         Items listed with a parent must be inside it, and only their history is updated.
         """
@@ -138,7 +140,7 @@ class EventContext:
         self.write(item, entry)
 
     def amounts(self, *, check_held: bool) -> Tally:
-        """Checks and returns the event's unserialized amounts.
+        """Checks and returns the event's amounts of goods that have no serial numbers.
 
         Unless the event packs or unpacks, amounts listed with a parent must be inside it. They move
         with the parent and are not returned here.
@@ -196,7 +198,7 @@ class EventContext:
             raise Rejected("supply.in_transit")
 
     def history(self, subject: str, history: History) -> History:
-        """Appends this event to `history`, that of the item or lot `subject`, and returns it."""
+        """Returns the `history` of the item or lot `subject` with this event appended."""
         return append_event(self.state, subject, history, self.number)
 
     def write(self, item: str, entry: ItemEntry) -> None:
@@ -205,11 +207,10 @@ class EventContext:
         self.state.write(ITEM.key(item), ITEM, replace(entry, history=history))
 
     def container(self, item: str) -> ContainerEntry:
-        """Returns the contents of an item."""
         return CONTAINER.get(self.state, item) or EMPTY
 
     def tally(self, item: str, entry: ItemEntry, tally: Tally) -> None:
-        """Adds an item and its contents to `tally`."""
+        """Adds an item and its contents to the running per-lot totals in `tally`."""
         if entry.lot:
             tally.count(entry.lot)
         if entry.contains:
@@ -256,7 +257,7 @@ class EventContext:
 
     @property
     def _moves_held(self) -> bool:
-        """True if the event may move amounts on quality hold. Packing would drop the hold."""
+        """True if this event may move amounts that are on quality hold. Packing never may."""
         rule, action = self.rule, self.action
         if rule.effect == "ship":
             return action.declares_error or self.ships_held
@@ -265,8 +266,8 @@ class EventContext:
 
     @property
     def ships_held(self) -> bool:
-        """True if the shipment may contain held goods, because its sender marks them as returned or
-        unsellable. They stay on quality hold at the destination."""
+        """True if this shipment may contain goods on quality hold, because its sender marks them as
+        returned or unsellable. They stay on hold at the destination."""
         returned = self.action.disposition == RETURNED
         return self.action.receiver is not None and (returned or self.verdict == "hold")
 
@@ -277,5 +278,4 @@ class EventContext:
 
 
 def is_empty(container: ContainerEntry) -> bool:
-    """Returns True if a container has no contents."""
     return not container.children and not container.loose

@@ -116,9 +116,9 @@ def _check_dispenser(context: EventContext) -> None:
 def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]) -> Tally:
     """Gives the event's goods a final `status`, such as `destroyed`, and returns their quantities.
 
-    `before` lists the statuses that they may currently have. If the event is allowed for goods on
-    quality hold (as destruction is), goods that are packed or in transit keep their status and are
-    put on quality hold instead (`ledger.supply.quality.verdicts`).
+    `before` lists the statuses that they may currently have. If the event is one that is allowed
+    despite a quality hold, such as destruction, then goods that are packed or in transit cannot get
+    the status yet, and are put on quality hold instead.
     """
     tallies = {each: Tally() for each in before}
     found: dict[Status | None, None] = {}
@@ -206,5 +206,5 @@ def _sum(*tallies: Tally) -> Tally:
 
 
 def location_of(member: str, status: Status) -> str:
-    """Returns the location under which a member's items with this status are counted."""
+    """Returns the stock location (`ledger.supply.holdings`) for a member's items with `status`."""
     return member if status == "active" else ended(member, status)

@@ -63,7 +63,8 @@ class Observer:
         context.write(item, entry)
 
     def _outer(self, container: str) -> ItemEntry:
-        """Returns the entry of the outermost container, searching outward from `container`."""
+        """Returns the entry of the outermost container around `container`, or its own if
+        unpacked."""
         found = self._outermost.get(container)
         if found is None:
             found = self._context.known(container)
@@ -97,7 +98,7 @@ class Observer:
 
 
 def _measured(context: EventContext) -> dict[str, None]:
-    """Returns the items that carry the devices that took the event's readings."""
+    """Returns the items to which the devices that took the event's readings are attached."""
     found: dict[str, None] = {}
     for reading in context.action.readings:
         if reading.device is None:

@@ -54,7 +54,6 @@ def take_out(context: EventContext) -> None:
 
 
 def parent_of(context: EventContext) -> str:
-    """Returns the event's parent container."""
     assert context.action.parent is not None, "wellformed"
     return context.action.parent
 
@@ -84,7 +83,6 @@ class Packer:
         self._worst_ms = None if is_empty(self._container) else self._container.worst_ms
 
     def add(self, item: str) -> None:
-        """Packs one item into the container."""
         if item == self._parent:
             raise Rejected("supply.packed_in_itself")
         context = self._context
@@ -189,8 +187,8 @@ class Unpacker:
                 place_excursion(context.state, item, excursion)
 
     def take_amounts(self, loose: Tally) -> None:
-        """Unpacks unserialized amounts. Rejected if the container is on quality hold, unless an
-        event of the custodian placed the hold, in which case the amounts inherit it."""
+        """Unpacks goods that have no serial numbers. Rejected if the container is on quality hold,
+        unless the custodian's own event placed the hold, which the goods then inherit."""
         context = self._context
         inside = Tally(self._container.loose)
         for index, quantity in enumerate(context.action.quantities):

@@ -20,7 +20,7 @@ from ledger.supply.tallies import Tally
 RECEIPTS_MAX: Final = 16
 """The number of recent receiving events kept in a shipment's entry."""
 LOOSE_SHIPMENTS_MAX: Final = 64
-"""The maximum number of shipments that one received unserialized amount is deducted from."""
+"""The most shipments from which one received amount of unserialized goods can be taken."""
 
 
 def receive(context: EventContext) -> None:
@@ -112,7 +112,8 @@ class Arrivals:
                 raise Rejected("supply.not_in_transit", f"quantities[{index}].amount")
 
     def _draw(self, receiver: str, item_class: str, wanted: int) -> int:
-        """Takes up to `wanted` millionths from the oldest shipments and returns the total."""
+        """Deducts up to `wanted` millionths of a lot from the shipments in transit to `receiver`,
+        oldest first. Returns the amount deducted."""
         state, found, looked = self._context.state, 0, 0
         prefix = SHIPMENT_LOOSE.prefix_for(receiver, item_class)
         for key, entry in list(state.scan(prefix, SHIPMENT_LOOSE)):

@@ -84,7 +84,6 @@ def _open(context: EventContext, receiver: str, count: int, carried: Tally, loos
 
 
 def read_shipment(state: Overlay, number: int) -> ShipmentEntry:
-    """Returns a shipment that is known to exist."""
     shipment = SHIPMENT.get(state, number)
     assert shipment is not None, "an item in transit has no shipment"
     return shipment

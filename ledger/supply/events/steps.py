@@ -31,8 +31,8 @@ pharmacy. `party` is the custodian, either side of the shipment, a carrier or a 
 
 
 class Rule(NamedTuple):
-    """What an event does and who may capture it. If `held` is true, it is allowed for items on
-    quality hold. It changes the items' status from one of `before` to `status`."""
+    """What an EPCIS event does and who may capture it. `held` allows it for items on quality hold.
+    It changes an item's status from one of those in `before` to `status`."""
 
     effect: Effect
     who: Who
@@ -55,10 +55,10 @@ class Row(NamedTuple):
 
 _MOVED: Final[tuple[EventKind, ...]] = ("object", "aggregation", "transaction")
 _SEEN: Final[tuple[EventAction, ...]] = ("OBSERVE", "ADD")
-"""EPCIS actions for events about existing items. ADD is for transaction events, such as orders."""
+"""The EPCIS actions of events that concern existing items. Transaction events use ADD."""
 _ENDED: Final[tuple[EventAction, ...]] = ("ADD", "OBSERVE", "DELETE")
-"""EPCIS actions for events that dispense or destroy a pack. In practice, DELETE comes from object
-events, and ADD from transaction events (such as a prescription)."""
+"""The EPCIS actions of events that dispense or destroy a pack: DELETE in object events, and ADD in
+transaction events, such as a prescription."""
 ADMINISTERING: Final = "administering"
 PARTIALLY_DISPENSED: Final = "partially_dispensed"
 """The disposition of a pack that stays in use for other patients."""

@@ -127,7 +127,7 @@ def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # 
 
 
 def _mark(context: EventContext) -> None:
-    """Reverses an observation, which only requires adding the declaration to the histories."""
+    """Reverses an observation by adding its error declaration to the items' histories."""
     context.guard = None
 
     def touch(item: str) -> None:

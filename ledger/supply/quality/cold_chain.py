@@ -22,7 +22,7 @@ from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.quality.holds import place_excursion
 
 OUTSIDE_MAX = 8
-"""The number of recent out-of-range periods stored, so that overlapping reports count only once."""
+"""The out-of-range periods kept per container, so that overlapping reports count only once."""
 
 
 class Limits(NamedTuple):
@@ -37,8 +37,8 @@ class Limits(NamedTuple):
 def measure(context: EventContext) -> None:
     """Applies an event's temperature readings to its items.
 
-    If a reading does not come from an attached device, it cannot prove that the goods were in
-    range. If it is out of range, it still counts as the custodian's report that they are unusable.
+    A reading that does not come from an attached device cannot prove that the goods were in range.
+    But if it is out of range, it counts as the custodian's report that they are unusable.
     """
     around: dict[str, None] = {}
     for index, reading in enumerate(context.action.readings):

@@ -12,7 +12,7 @@ from ledger.schema.goods import EventEntry, SupplyCapture
 from ledger.schema.supply_fields import ENDS
 
 Verdict = Literal["hold", "release"]
-"""`hold` means that the goods must not be sold or used, and `release` that they may."""
+"""An event's effect on goods: `hold` blocks their sale and use, and `release` allows them."""
 
 STEPS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
     {
@@ -123,7 +123,7 @@ _OPPOSITE: Final[Mapping[Verdict | None, Verdict | None]] = MappingProxyType(
 
 
 def verdict_of(event: SupplyCapture | EventEntry) -> Verdict | None:
-    """Returns whether an event implies `hold` or `release` for its goods, or None. `hold` wins."""
+    """Returns whether an event puts its goods on quality hold or releases them, or None."""
     found = dict(_terms(event)).values()
     return "hold" if "hold" in found else "release" if "release" in found else None
 

@@ -52,8 +52,9 @@ def dispose(request: Request, action: ExcursionDispose) -> None:
 
 
 def _reset_exposure(request: Request, item: str) -> None:
-    """Resets the time out of range of an item and its contents. A non-empty container keeps its
-    value, which its contents depend on, and stores it as their new baseline (`cleared_ms`)."""
+    """Resets the time out of range of an item and its contents. A non-empty container stores its
+    current value as a baseline instead (`cleared_ms`), because its contents' values derive from it.
+    """
     entry = item_of(request.state, item)
     assert entry is not None, "the item must exist in the state before this call"
     container = CONTAINER.get(request.state, item)
@@ -65,7 +66,7 @@ def _reset_exposure(request: Request, item: str) -> None:
 
 
 def _inherited(request: Request, found: Custody) -> ExcursionEntry:
-    """Builds the excursion entry for an item that inherited the hold from a container."""
+    """Builds the excursion entry for an item whose quality hold came from its container."""
     return ExcursionEntry(
         found.custodian,
         device=None,

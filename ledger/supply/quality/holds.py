@@ -39,7 +39,7 @@ def reject_for_hold(hold: Hold, field: str = "") -> NoReturn:
 
 
 def check_bits(bits: int, field: str = "") -> None:
-    """Raises `Rejected` if `bits` contains any quality hold."""
+    """Raises `Rejected` if any quality hold flag is set in `bits`."""
     if bits:
         reject_for_hold(holds_in(bits)[0], field)
 
@@ -75,7 +75,7 @@ def _set(state: Overlay, item: Item, holds: int) -> None:
 
 
 def next_event(state: EntryReader) -> EventNumber:
-    """Returns the number of the event being executed, which `capture` has not stored yet."""
+    """Returns the sequence number that the event being executed will get."""
     events = EVENT_COUNT.get(state)
     return 1 if events is None else events.number + 1
 

@@ -46,7 +46,7 @@ BITS: Final[Mapping[Right, int]] = MappingProxyType(
 
 
 def place(request: Request, action: QuarantinePlace) -> None:
-    """Quarantines goods as a regulator, manufacturer or custodian: the first role that applies."""
+    """Quarantines an item, lot or product, as its regulator, manufacturer or custodian."""
     organization = signs_for(request, SITE_KINDS)
     if organization is None:
         raise Rejected("quarantine.not_permitted", "subject")
@@ -68,10 +68,9 @@ def release(request: Request, action: QuarantineRelease) -> None:
     """Lifts a quarantine. The sender must be a person at a regulator or at the member that placed
     it.
 
-    An item that inherited the hold from a container has no quarantine entry. An organization that
-    now has the same role can lift that hold by naming itself in the action. When a custodian sends
-    the action, it also lifts the holds that its own events placed on the item or unpacked amount
-    (`ledger.supply.quality.conditions`).
+    A quarantine that an item inherited from its container can be lifted by any organization that
+    now has the same role, such as its new custodian. A custodian's action also lifts the holds that
+    its own events placed on the goods.
     """
     organization = signs_for(request, PERSON_KINDS)
     if organization is None or not decides_for(request, PERSON_KINDS, action.organization):
@@ -99,7 +98,8 @@ def release(request: Request, action: QuarantineRelease) -> None:
 
 
 def _inherited(request: Request, subject: str, organization: str) -> tuple[Right, ...]:
-    """Returns the roles whose quarantines the item inherited and the sender may lift."""
+    """Returns the quarantines, by role, that an item got from a container and the sender may
+    lift."""
     entry = None if is_class(subject) else item_of(request.state, subject)
     if entry is None:
         raise Rejected("quarantine.unknown", "subject")

@@ -118,7 +118,7 @@ def _follow(state: Overlay, recall: bytes, entry: RecallEntry, ahead: Ahead) -> 
 
 
 def _links_of(covered: CoveredEntry) -> str:
-    """Returns the name under which the lots made from a recalled lot or product are listed."""
+    """Returns the index key that lists the lots made from a recalled lot or product."""
     gtin = gtin_of(covered.item_class)
     named = covered.source is None and is_product(covered.item_class)
     return whole_product(gtin) if named and gtin is not None else covered.item_class

@@ -36,8 +36,8 @@ def signs_for(request: Request, kinds: tuple[PrincipalKind, ...]) -> str | None:
 
 
 def decides_for(request: Request, kinds: tuple[PrincipalKind, ...], member: str) -> bool:
-    """Returns True if the sender is a principal of one of `kinds` and belongs to a regulator, to
-    `member`, or to the member that succeeded it."""
+    """Returns True if the sender may make quality decisions for `member`. The sender must be of one
+    of `kinds`, and belong to that member, its successor or a regulator."""
     organization = signs_for(request, kinds)
     return organization is not None and (
         organization == acting_for(request.state, member) or is_regulator(request)

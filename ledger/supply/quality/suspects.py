@@ -67,7 +67,7 @@ def report(request: Request, action: SuspectReport) -> None:
 
 
 def _hold(request: Request, report: SuspectEntry) -> None:
-    """Puts the reported goods on hold, and stores the report so that a scan can show the reason."""
+    """Puts goods that were reported as suspect on quality hold, and stores the report."""
     if is_class(report.item):
         change_holds(request, report.item, bit=HELD_SUSPECT, held=True)
     else:

@@ -98,9 +98,9 @@ def _take_effect(request: Request, action: VerificationRespond, entry: Verificat
 
 
 def _find_genuine(request: Request, entry: VerificationEntry) -> None:
-    """Closes an item's suspect reports if the manufacturer's quality unit found it genuine and the
-    item contains no other manufacturer's goods. Rejects any other response for an item on hold as
-    suspect: confirming that a serial number exists does not rule out a copy."""
+    """Handles the response "genuine" to a verification request. From the manufacturer's quality
+    unit, it closes the item's suspect reports. From other staff, it is rejected for a suspect item,
+    because confirming that a serial number exists does not rule out a copy."""
     item = item_of(request.state, entry.item)
     if request.principal.kind in QUALITY_KINDS:
         if manufacturer_of_item(request.state, entry.item, item) == entry.manufacturer:

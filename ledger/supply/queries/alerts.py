@@ -40,7 +40,7 @@ from ledger.supply.queries.recalled import LOTS_READ_MAX, covered_lots
 ENTRIES_READ_MAX: Final = 1_000
 """The maximum number of state entries read for one page of alerts."""
 OPEN_RECALL_COST: Final = 50
-"""How much an open recall counts toward `ENTRIES_READ_MAX`, since all of its lots are read."""
+"""The number of entries that one open recall counts as, toward the limit per page of alerts."""
 DETAILS_MAX: Final = 16
 
 SupplyAlertKind = Literal[
@@ -61,8 +61,8 @@ SupplyAlertKind = Literal[
     "verification",
 ]
 """The kind of an alert. The `recall.…` kinds say how recalled goods affect the member.
-`recall.dispensed` lasts until it acknowledges, and `recall.unclear` means too many lots to check.
-"""
+`recall.dispensed` lasts until the member acknowledges the recall. `recall.unclear` means that the
+recall has too many lots to check."""
 
 
 class SupplyAlert(NamedTuple):
@@ -113,7 +113,6 @@ def alerts(
 
 
 def _recalls(view: _View, after: bytes) -> _Found:
-    """Yields the alerts for open recalls."""
     for key, raw in view.state.scan(RECALL.prefix, after):
         entry = RECALL.decode(raw)
         if entry.closed_ms is None:

@@ -42,7 +42,7 @@ EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType
         "supply.not_enough": ("rejected.quantity", (*_LEAVING, "receive", "pack")),
     }
 )
-"""Maps suspicious rejection codes to a kind of evidence and the event effects that qualify."""
+"""Maps each suspicious rejection code to its kind of evidence and the events it applies to."""
 
 _PATH: Final = re.compile(
     r"actions\[(?P<action>[0-9]{1,6})\]\."
@@ -71,7 +71,7 @@ def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attem
 
 
 def _subjects(action: SupplyCapture, path: re.Match[str]) -> tuple[str, ...]:
-    """Returns the item or class at a rejection's field path, or nothing if it is ambiguous."""
+    """Returns the item or lot that a rejected event failed on, or nothing if that is ambiguous."""
     match path["list"]:
         case "items":
             return _named(action.items, path)

@@ -79,7 +79,6 @@ def lot(state: StateReader, item_class: str) -> LotEntry | None:
 
 
 def product(state: StateReader, gtin: str) -> ProductEntry | None:
-    """Returns a product, or None."""
     return PRODUCT.get(decoded(state), gtin)
 
 
@@ -111,7 +110,6 @@ def holders(
 
 
 def event(state: StateReader, number: int) -> EventEntry | None:
-    """Returns an event, or None."""
     return EVENT.get(decoded(state), number)
 
 

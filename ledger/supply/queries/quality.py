@@ -47,7 +47,6 @@ class Suspect(NamedTuple):
 
 
 def recall(state: StateReader, recall: bytes) -> RecallEntry | None:
-    """Returns a recall, or None."""
     return RECALL.get(decoded(state), recall)
 
 
@@ -113,7 +112,6 @@ def excursions_of_event(state: StateReader, event: bytes, organization: str) -> 
 
 
 def suspect(state: StateReader, report: bytes) -> Suspect | None:
-    """Returns a suspect report, or None."""
     entry = SUSPECT.get(decoded(state), report)
     return None if entry is None else _suspect(state, report, entry)
 
@@ -135,7 +133,6 @@ def is_open(state: StateReader, entry: SuspectEntry) -> bool:
 
 
 def verification(state: StateReader, verification: bytes) -> VerificationEntry | None:
-    """Returns a verification request with its response, or None."""
     return VERIFICATION.get(decoded(state), verification)
 
 

@@ -22,11 +22,12 @@ LOTS_READ_MAX: Final = 10_000
 TO_PATIENTS: Final = ("administered", "dispensed")
 LAST: Final = (1 << 63) - 1
 _PIECE: Final = 10**-EXPONENT_MIN
-"""One serialized item expressed in millionths, the scale in which amounts are added."""
+"""The value of one serialized item in millionths of a unit, the scale used for totals."""
 
 
 class DispensingCursor(NamedTuple):
-    """A pagination cursor: the last lot and event read, and the lot's position in `covered`."""
+    """A position in the list of a recall's dispensings: the last lot, its index, and its last
+    event."""
 
     position: int
     lot: str
@@ -79,7 +80,7 @@ def covered_lots(
     state: StateReader, recall: bytes, position: int = 0, after: str = ""
 ) -> Iterator[tuple[int, str]]:
     """Yields (index, lot) for each distinct lot that a recall covers, expanding products into lots.
-    Resumes after the lot named `after`, at the index `position` of `covered`."""
+    `position` and `after` are the index and lot at which an earlier call stopped."""
     entry = RECALL.get(decoded(state), recall)
     scope = () if entry is None else entry.scope
     for at, each in covered(state, recall, position):
@@ -164,7 +165,7 @@ def dispensings(
 
 
 def _from(state: StateReader, recall: bytes, cursor: DispensingCursor) -> Iterator[tuple[int, str]]:
-    """Yields the lots from `cursor` on, including the one that may be only partly read."""
+    """Yields the recalled lots from `cursor` on, starting with the lot at which it stopped."""
     if cursor.lot:
         yield cursor.position, cursor.lot
     yield from covered_lots(state, recall, cursor.position, cursor.lot)

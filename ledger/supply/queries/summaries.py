@@ -176,7 +176,7 @@ def _marked(state: DecodedState, subject: str, holds: int) -> Iterator[Reason]:
 
 
 def _reported(state: DecodedState, subject: str) -> Reason:
-    """Returns the reason for a suspect hold, without details if a container passed it on."""
+    """Returns why goods are on hold as suspect. There are no details if the hold is inherited."""
     report = SUSPECT_HOLD.get(state, subject)
     if report is None or not is_open(state, report):
         return Reason("suspect", subject)

@@ -55,7 +55,7 @@ class Step(Record, frozen=True):
 
 
 Way = Literal["itself", "origin", "outcome"]
-"""How a `Leg` relates to the traced item: the item itself, an input to it, or made from it."""
+"""How goods in a trace relate to the traced item: itself, an input to it, or made from it."""
 
 
 class Leg(Record, frozen=True):
@@ -73,8 +73,8 @@ class Leg(Record, frozen=True):
 
 
 class Trace(Record, frozen=True):
-    """The history of an item or lot and of related goods, with one `Leg` each. `cut` is true if
-    anything was omitted. If the first leg was truncated, `after` is the event number to resume at.
+    """The history of an item or lot, and of the goods that it was made from or went into. `cut` is
+    true if anything was omitted. `after` is the event number at which to resume the first history.
     """
 
     legs: Annotated[tuple[Leg, ...], Meta(min_length=1, max_length=LEGS_MAX)]
@@ -201,8 +201,8 @@ class _Tracer:
         return None
 
     def _ended(self, container: str, start: int, last: int) -> _Packing:
-        """Returns an item's period in `container` from event `start` to `last`, or to an earlier
-        event that emptied the container. Such an event is not in the item's own history."""
+        """Returns the period that an item spent in `container`, from event `start` until event
+        `last` or until the container was emptied, which the item's own history does not show."""
         history = history_of(self.state, container)
         if history is not None and self._was_emptied(container):
             for number, event in self._events(container, history, start + 1, last):
@@ -226,8 +226,8 @@ class _Tracer:
                 yield number, event
 
     def _beyond(self, subject: str, step: Step, way: Way) -> Iterator[tuple[str, Way]]:
-        """Yields the inputs of a transformation that made `subject`, or the outputs of one that
-        consumed it. The trace never reverses its direction, `way`."""
+        """Yields the next goods to trace: the inputs of a transformation that made `subject`, or
+        the outputs of one that consumed it. A trace keeps going in one direction, `way`."""
         event = step.event
         action = self.action_at(event.transaction, event.action_index)
         if action is None:
@@ -303,7 +303,7 @@ def _moves(event: EventEntry) -> bool:
 
 
 def _concerns_content(event: EventEntry, container: str) -> bool:
-    """Returns True if a container's event affects its contents. Packing or unpacking other items
-    does not, unless the event has readings."""
+    """Returns True if a container's event belongs in the trace of an item inside it. Packing or
+    unpacking other items does not, unless the event has temperature readings."""
     others = event.kind in {"aggregation", "association"} and event.parent == container
     return not (others and event.action in {"ADD", "DELETE"}) or event.min_mc is not None
