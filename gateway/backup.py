@@ -1,4 +1,4 @@
-"""Backup of the data that cannot be rebuilt from the chain: staff names, queries, subscriptions.
+"""Backs up the gateway data that is not on the chain: staff names, queries and subscriptions.
 
 A backup contains no patient data, so restoring it cannot undo an erasure. It is encrypted with the
 vault key and can be restored to either SQLite or PostgreSQL.
@@ -20,7 +20,7 @@ _MAGIC: Final = b"medlock gateway backup 1\n"
 
 
 def back_up(database: Database) -> tuple[bytes, dict[str, int]]:
-    """Returns an encrypted backup and the number of entries that it has in each of `NAMESPACES`."""
+    """Returns an encrypted backup of the gateway, and its number of entries of each kind."""
     maps = {namespace: EncryptedMap(database, namespace) for namespace in NAMESPACES}
     with database.reading():
         items = {namespace: each.items() for namespace, each in maps.items()}

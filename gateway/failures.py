@@ -42,7 +42,7 @@ class FailurePosition(Record, frozen=True):
 
 
 class _StoredFailure(Record, frozen=True):
-    """A stored failure. It counts against the quota of `sender`, who signed the transaction."""
+    """A failed action as stored. It counts against the quota of the transaction's `sender`."""
 
     place: FailurePosition
     sender: Annotated[bytes, Meta(max_length=32)]
@@ -72,8 +72,8 @@ class Failures:
         self._counts: dict[str, int] = {}
 
     async def load(self) -> None:
-        """Loads the stored failures on the first call. All are due immediately, because a restart
-        or an upgrade may have fixed the cause."""
+        """Loads the stored failures on the first call. All are retried immediately, because a
+        restart or an upgrade may have fixed the cause."""
         items = await run_with_retries(self._backend, self._storage.items)
         if self._is_loaded:
             return
@@ -117,7 +117,8 @@ class Failures:
         self._waiting.pop(sender, place)
 
     def next(self, consumer: str) -> tuple[float, FailurePosition, bytes] | None:
-        """Returns the due time, position and sender of the failure that `consumer` retries next."""
+        """Returns the due time, position and sender of the failed action that `consumer` retries
+        next."""
         return min(
             (
                 (waiting.due_s, place, sender)

@@ -31,12 +31,12 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 QUEUED_BLOCKS_MAX: Final = 64
 """Capacity of each consumer's block queue. The follower waits while a queue is full."""
 CHECKPOINT_BLOCKS: Final = 256
-"""Blocks between saves of a consumer's progress, which limits the replay after a crash."""
+"""How many blocks a consumer processes between saves of its progress."""
 READY_POLL_S: Final = 0.05
 RETRY_S_MIN: Final = 0.1
 RETRY_S_MAX: Final = 10.0
 BUSY_S_MAX: Final = 60.0
-"""How long a consumer may keep raising `Busy` before the action is set aside for a later retry."""
+"""How long a block consumer may stay `Busy` with an action before it is set aside for later."""
 
 
 class FollowedAction(Value, frozen=True):
@@ -80,7 +80,7 @@ class BatchConsumer(Protocol):
     It receives them as one merged block with the first block's height and timestamp."""
 
     batch_actions: int
-    """Maximum total number of actions in a merged block."""
+    """The most actions that the consumer accepts in one batch of merged blocks."""
 
 
 class CursorStore(Protocol):
@@ -112,7 +112,7 @@ class _ConsumerState:
         return self.done if self.busy or self.queue.qsize() else self.offered
 
     def batches(self, first: FollowedBlock) -> Iterator[list[FollowedBlock]]:
-        """Yields `first` and, for a `BatchConsumer`, the blocks queued behind it, in batches."""
+        """Yields the block `first`, merged with the queued ones if the consumer accepts batches."""
         batch, size = [first], len(first.actions)
         for _ in range(self.queue.qsize() if self.batch_actions else 0):
             block = self.queue.get_nowait()
@@ -368,7 +368,6 @@ async def _try_batch(consumer: BlockConsumer, blocks: Sequence[FollowedBlock]) -
 
 
 def tip_height(backend: Backend) -> int:
-    """Returns the height of the node's latest committed block."""
     tip = backend.store.tip()
     assert tip is not None, "the store has no genesis block"
     return tip.header.height

@@ -238,7 +238,7 @@ class Gateway:
         return max((each.heights().get(name, 0) for each in self._followers), default=0)
 
     def usage(self) -> Iterator[Usage]:
-        """Yields the current size and limit of each queue, log and table that others can fill."""
+        """Yields the usage and limit of each gateway queue, log and table that clients can fill."""
         yield self.reader.access_logger.usage()
         yield self.local_log.usage()
         yield self.failures.usage()

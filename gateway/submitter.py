@@ -31,8 +31,8 @@ COMMIT_S: Final = 10.0
 """Default timeout for a commit."""
 MANY_ATTACHMENTS: Final = 256
 LARGE_PENDING_MAX: Final = 3
-"""Maximum number of pending transactions with over `MANY_ATTACHMENTS` attachments. A primary can
-track only `replication.HOLDINGS_MEMBER_MAX` attachments per member when proposing blocks."""
+"""The most pending transactions with many attachments. The limit exists because a primary tracks
+only `replication.HOLDINGS_MEMBER_MAX` attachments per member when it proposes blocks."""
 
 
 class NoQuorum(Exception):  # noqa: N818 - nobody here is at fault
@@ -88,7 +88,6 @@ class Submitter:
         return next_block_ms(self.clock.wall_ms(), tip.header)
 
     def parameters(self) -> Parameters:
-        """Returns the consortium parameters at the tip of the chain."""
         return queries.parameters(self.backend.store.state)
 
     def sign(self, builder: TransactionBuilder) -> BuiltTransaction:

@@ -1,4 +1,4 @@
-"""Cursors, which store the height of the last block that each block consumer has processed."""
+"""Stores how far each of the gateway's background tasks (block consumers) has read the chain."""
 
 from gateway.database.database import Database, Rows
 

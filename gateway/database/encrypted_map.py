@@ -42,7 +42,6 @@ class EncryptedMap:
             return int(rows.value("SELECT count(*) FROM item WHERE shelf = ?", (self._namespace,)))
 
     def put(self, name: bytes, content: bytes) -> None:
-        """Durably sets the value of `name`."""
         place = self._row_key(name)
         sealed = self._database.keys.seal(len(name).to_bytes(4) + name + content, "item", *place)
         with self._database.writing() as rows:

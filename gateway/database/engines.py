@@ -16,7 +16,8 @@ class PostgresqlDatabase(Database):
         self._url = url
 
     def purge(self) -> None:
-        """Does nothing, because a client cannot reach the server's files, log or backups."""
+        """Does nothing, because a client cannot wipe a PostgreSQL server's files, log or
+        backups."""
 
     def _connect(self, *, writes: bool) -> Connection:  # noqa: ARG002 - sessions are all alike
         try:

@@ -20,8 +20,8 @@ import apsw
 
 PAGE_BYTES: Final = 8_192
 PAGES_MAX: Final = (2 << 24) - 1
-"""The maximum number of database pages. It keeps the first byte of a page number at 0 or 1, so that
-overflow and freelist pages, which start with one, are never mistaken for b-tree pages."""
+"""The most pages in the database file. Below this limit, a page that starts with a page number
+(overflow or freelist) cannot be mistaken for a b-tree page when deleted data is wiped."""
 _HEADER_BYTES: Final = {2: 12, 5: 12, 10: 8, 13: 8}
 """The header size of each b-tree page type (https://sqlite.org/fileformat2.html, section 1.6)."""
 _HEADER: Final = struct.Struct(">B2xHH")

@@ -34,7 +34,7 @@ _BEGIN_WRITING: Final = """
 """
 _BEGIN_READING: Final = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"
 _TIMEOUT_SLACK_S: Final = 0.1
-"""Seconds that a statement may overrun its deadline, so that `statement_timeout` is set rarely."""
+"""Seconds by which a statement may overrun its deadline, to avoid resetting its timeout often."""
 _PROBLEMS: Final = {
     "53100": "database.full",
     "55P03": "database.locked",
@@ -56,7 +56,7 @@ _PROBLEMS: Final = {
 class PostgresqlConnection(Connection):
     def __init__(self, url: str) -> None:
         self._timeout: tuple[float | None, float] = (None, 0.0)
-        """The deadline last sent to the server, and the time at which it was sent."""
+        """The statement deadline last sent to PostgreSQL, and the time at which it was sent."""
         try:
             options: dict[str, Any] = {**_DEFAULTS, **conninfo_to_dict(url)}
             self._raw = psycopg.connect(make_conninfo(**options), autocommit=True)

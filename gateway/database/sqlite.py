@@ -22,8 +22,8 @@ PURGE_WAIT_MS: Final = 10_000
 LOG_PAGES: Final = 4_096
 """The size of the write-ahead log, in pages, that triggers a checkpoint."""
 LOG_OVERRUN: Final = 16
-"""Overlapping reads can make the write-ahead log grow without limit. After every `LOG_OVERRUN *
-LOG_PAGES` pages of growth, the writer waits for the readers and empties the log."""
+"""The multiple of `LOG_PAGES` at which the writer waits for readers and empties the write-ahead
+log. Overlapping reads could otherwise make the log grow without limit."""
 WRITER_CACHE_KIB: Final = 32_768
 READER_CACHE_KIB: Final = 8_192
 _STEPS: Final = 100_000
@@ -201,8 +201,9 @@ class SqliteDatabase(Database):
         raw.pragma("key", "raw:" + self.keys.derive(b"pages").hex())
 
     def _check_encrypted(self) -> None:
-        """Verifies that the file is encrypted, because plain SQLite silently ignores a key. Reads
-        through SQLite, since closing our own descriptor would release this process's file locks."""
+        """Verifies that the file is encrypted, because plain SQLite silently ignores a key. It
+        reads through SQLite, because closing a separate descriptor would release SQLite's file
+        locks."""
         with closing(apsw.Connection(str(self.path), flags=apsw.SQLITE_OPEN_READONLY)) as keyless:
             if keyless.read("main", 0, 0, 16)[1] == b"SQLite format 3\0":
                 raise DatabaseProblem("database.not_encrypted")

@@ -24,7 +24,7 @@ from node.api.server.routing import Extension, Route
 
 
 def _await_complete_index(gateway: Gateway, route: Route) -> Route:
-    """Wraps `route` to wait until the record index is complete, unless it reads by ID."""
+    """Makes `route` wait for a complete record index, unless it is public or reads by ID."""
     is_read = route.method == "GET" and route.path.endswith(("{id}", "{version}"))
     if is_read or (route.access is not None and route.access.public):
         return route

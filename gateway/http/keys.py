@@ -29,8 +29,6 @@ class StaffName(Record, frozen=True):
 
 
 class StaffNameList(Record, frozen=True):
-    """All staff names known to the gateway."""
-
     names: tuple[StaffName, ...]
 
 
@@ -72,7 +70,8 @@ async def list_staff_names(call: Call) -> web.Response:
 
 
 def _require_administrator(call: Call) -> ServiceKeys:
-    """Requires an administrator, because a stolen service key could be used to fill the wallet."""
+    """Raises 403 unless the caller is an administrator. A stolen service key must not be able to
+    fill the wallet with new keys."""
     if call.authenticated.kind != "administrator":
         raise Problem(
             403,

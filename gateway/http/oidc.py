@@ -64,14 +64,14 @@ class StaffSession(Record, frozen=True):
 
 
 class RenewLease(Record, frozen=True):
-    """A request to lease the session's key. `kind` must not change within a session."""
+    """A request to keep a session's key valid. `kind` must not change within a session."""
 
     session: _Secret
     kind: LeasedKind
 
 
 class LeaseDocument(Record, frozen=True):
-    """A key lease: the session's key can sign as `principal` for the next `valid_ms` ms."""
+    """Confirms that the session's key can sign as `principal` for the next `valid_ms` ms."""
 
     principal: PrincipalId
     valid_ms: Milliseconds
@@ -107,7 +107,7 @@ async def begin_sign_in(call: Call) -> web.Response:
     problems=(400, 401, 403, 404, 413, 415, 502),
 )
 async def finish_sign_in(call: Call) -> web.Response:
-    """Exchanges an authorization code for a session bound to a signing key."""
+    """Completes a sign-in: exchanges the provider's code for a session tied to a signing key."""
     body = from_document(FinishSignIn, await read_document(call.request), "body")
     check_public_key(body.signing_key, "body.signing_key")
     with _sessions(call) as sessions:
@@ -125,7 +125,7 @@ async def finish_sign_in(call: Call) -> web.Response:
     problems=(400, 401, 403, 404, 413, 415, 422, 502, 503),
 )
 async def renew_lease(call: Call) -> web.Response:
-    """Leases a session's key for a few minutes, after rechecking with the provider."""
+    """Keeps a session's key valid for a few more minutes, after rechecking with the provider."""
     body = from_document(RenewLease, await read_document(call.request), "body")
     with _sessions(call) as sessions:
         return call.reply(LeaseDocument(*await sessions.renew(body.session, body.kind)))
@@ -139,7 +139,7 @@ async def renew_lease(call: Call) -> web.Response:
     problems=(400, 404, 413, 415, 422, 503),
 )
 async def sign_out(call: Call) -> web.Response:
-    """Ends a session and its key lease."""
+    """Ends a staff session and invalidates its signing key."""
     body = from_document(SignOut, await read_document(call.request), "body")
     with _sessions(call) as sessions:
         await sessions.end(body.session)

@@ -50,8 +50,6 @@ class DuplicateDocument(Record, frozen=True):
 
 
 class Duplicates(Record, frozen=True):
-    """A list of possible duplicate patients."""
-
     duplicates: tuple[DuplicateDocument, ...]
 
 

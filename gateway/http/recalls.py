@@ -31,7 +31,7 @@ from storage.errors import AttachmentErased, AttachmentMissing
 _LOG: Final = logging.getLogger("medlock.gateway")
 CANDIDATES_MAX: Final = 5_000
 DISPENSINGS_MAX: Final = 50
-"""Maximum dispensing events per page. Each costs one MAC for every patient in the request."""
+"""The most dispensing events per page. Each must be checked against every patient name."""
 _BODY_BYTES_MAX: Final = 1 << 20
 RECALL_ROUTES: Final = Router()
 

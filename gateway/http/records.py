@@ -48,8 +48,6 @@ RECORD_ROUTES: Final = Router()
 
 
 class NoteDocument(Record, frozen=True):
-    """The decrypted text of a note."""
-
     text: str
 
 

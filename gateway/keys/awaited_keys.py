@@ -31,7 +31,8 @@ Found = dict[CategoryName, CategoryKey | ReadError]
 
 @dataclass(frozen=True, slots=True)
 class WantedKey:
-    """A category key that a read needs. `is_logged` is true if the read is logged on the chain."""
+    """A category key that a read needs. `is_logged` is true once the read is logged on the
+    chain."""
 
     name: CategoryName
     is_logged: bool
@@ -97,8 +98,8 @@ class AwaitedKeys:
             return
 
     async def _next_height(self, height: int) -> int:
-        """Returns the next block height, or `height` again after a short timeout, because the
-        attachment with a granted key can arrive later than its block."""
+        """Waits briefly for the block after `height`, and returns the latest height. It gives up
+        early because a granted key's attachment can arrive without a new block."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(POLL_S):
                 async for following in self._backend.heights(height):

@@ -60,7 +60,7 @@ class ConsentExpiry:
         self._database = database
         self._is_resumed = False
         self._soonest_ms: int | None = 0
-        """A lower bound on the next expiry, or None. Updated under the database's write lock."""
+        """A time before which no consent expires, or None. It is updated under the write lock."""
 
     def wants(self, block: FollowedBlock) -> bool:
         soonest_ms = self._soonest_ms
@@ -98,7 +98,7 @@ class ConsentExpiry:
         self._is_resumed = True
 
     def _assigned(self, height: int, failed: int) -> list[ConsentEnd]:
-        """Returns a page of the consent expiries due at `height`, skipping `failed` rows."""
+        """Returns a page of the consent expiries due at `height`, after the first `failed` ones."""
         with self._database.reading() as rows:
             found = []
             for at_ms, sealed, *tags in rows.all(

@@ -37,7 +37,7 @@ ATTEMPTS_MAX: Final = 3
 """How many times a rejected batch of key grants is recomputed from the current state."""
 STANDBY_POLL_S: Final = 0.5
 STANDBY_LAG_BLOCKS: Final = 4 * CHECKPOINT_BLOCKS
-"""How many blocks key granting may fall behind the tip before `run_standby` takes over."""
+"""How many blocks key granting may fall behind before the in-memory fallback takes over."""
 
 
 class PendingGrant(NamedTuple):
@@ -183,7 +183,6 @@ class KeyGranter:
 
 
 def _logged_accesses(block: FollowedBlock) -> Iterator[bytes]:
-    """Yields the IDs of the accesses logged in `block`."""
     for each in block.actions:
         if isinstance(each.action, AccessLog):
             yield access_id(each.action.access, block.timestamp_ms)

@@ -22,7 +22,7 @@ from ledger.state import StateReader, decoded
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
 
 FOREIGN_SEALS_MAX: Final = 65_536
-"""Size of the cache of attachments that are known not to be sealed to this organization."""
+"""How many attachments are remembered as having no key sealed to this organization."""
 
 
 class Keyring:
@@ -40,8 +40,8 @@ class Keyring:
     async def find(self, name: CategoryName) -> CategoryKey | None:
         """Returns a category key, or None if it is not sealed to us or not yet downloaded.
 
-        Searches the vault, the epoch's seals and then key grants, and works without the database.
-        Raises `Tampered` if a seal addressed to this organization cannot be decrypted.
+        It searches the vault, then the key's original sealed copies, then key grants. Raises
+        `Tampered` if a seal addressed to this organization cannot be decrypted.
         """
         return await self._submitter.backend.in_thread(lambda: self.search(name))
 
@@ -106,7 +106,8 @@ class Keyring:
                     store(key)
 
     def _seal_attachments(self, state: StateReader, name: CategoryName) -> Iterator[bytes]:
-        """Yields the hashes of the attachments that may seal the key to this organization."""
+        """Yields the hashes of the attachments that may contain this organization's copy of a
+        key."""
         place = (name.owner, name.category, name.author, name.epoch)
         epoch = patient_queries.epoch(state, *place)
         if epoch is not None:

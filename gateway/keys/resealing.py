@@ -1,7 +1,7 @@
 """Completes key recoveries, and restores a patient's access to records after a key change.
 
 The category keys of the records that this organization or a predecessor wrote are sealed to the
-patient's new key. This needs none of their private keys and reveals nothing new (ADR 0040).
+patient's new key. This needs none of the patient's private keys and reveals nothing new (ADR 0040).
 """
 
 import asyncio
@@ -83,8 +83,8 @@ class KeyResealer:
         return bool(principals_with_new_keys(block) or self._first_epochs(block))
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Rotates the category keys of patients whose own key changed, and seals the earlier
-        category keys to their new key. If one is missing, it raises after sealing the others."""
+        """Handles patients whose encryption key changed: rotates their category keys, and seals the
+        earlier ones to the new key. A missing key raises an error after the others are sealed."""
         in_thread = self._submitter.backend.in_thread
         for patient in principals_with_new_keys(block):
             current = await in_thread(partial(self._current, patient))
@@ -109,7 +109,8 @@ class KeyResealer:
         ]
 
     def _raced_epochs(self, block: FollowedBlock) -> list[CategoryName]:
-        """Returns the new category keys in `block` that may be sealed to a replaced key."""
+        """Returns the category keys created in `block` that may be sealed to a patient's old
+        key."""
         state = decoded(self._submitter.backend.store.state)
         return [
             name
@@ -160,7 +161,8 @@ class KeyResealer:
             )
 
     def _needs_rotation(self, patient: bytes, current: Sequence[CategoryName]) -> bool:
-        """Returns True if no `current` key was resealed since the patient's key change."""
+        """Returns whether the `current` category keys still need rotating after a patient's key
+        change, which is so until one of them has been sealed to the new key."""
         state = decoded(self._submitter.backend.store.state)
         changed_ms = key_changes.changed_ms(state, patient)
         return not any(

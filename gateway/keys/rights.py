@@ -126,7 +126,7 @@ def _versions(state: DecodedState, record: bytes) -> Iterator[RecordEntry]:
 
 
 def has_epoch_ended(state: DecodedState, name: CategoryName, at_ms: int) -> bool:
-    """Returns whether the epoch has ended, so that no new records may be written under it."""
+    """Returns whether a category key is retired, so that it may not encrypt new records."""
     try:
         check_fresh(state, name.owner, name.category, name.author, name.epoch, at_ms)
     except Rejected as error:
@@ -135,8 +135,8 @@ def has_epoch_ended(state: DecodedState, name: CategoryName, at_ms: int) -> bool
 
 
 def may_be_sealed_to_old_key(state: DecodedState, name: CategoryName) -> bool:
-    """Returns whether category key `name` may be sealed to a key that the patient has replaced,
-    because the category was created just after the change. Seals do not identify their key."""
+    """Returns whether a category was created so soon after its patient's key change that its key
+    may be sealed to the old one. A sealed key does not show which key it was sealed to."""
     changed = changed_ms(state, name.owner) if name.epoch == FIRST_EPOCH else 0
     validity_ms = queries.highest_parameters_in(decoded(state)).validity_ms_max
     return 0 < changed < _opened_ms(state, name) <= changed + validity_ms
@@ -203,7 +203,7 @@ def has_lapsed(state: DecodedState, name: CategoryName, at_ms: int) -> bool:
 
 
 def standing_readers(state: DecodedState, name: CategoryName, at_ms: int) -> list[bytes]:
-    """Returns the readers whose standing key is still valid and who get every new epoch."""
+    """Returns the readers whose active consent entitles them to every new key of the category."""
     found = dict.fromkeys(
         grant.reader
         for grant in reader_grants(state, name)
@@ -214,8 +214,8 @@ def standing_readers(state: DecodedState, name: CategoryName, at_ms: int) -> lis
 
 
 def next_end_ms(state: DecodedState, name: CategoryName, at_ms: int) -> int | None:
-    """Returns the block time at which the next consent that covers the current key expires.
-    Emergencies are excluded, because they end on review."""
+    """Returns the earliest time after `at_ms` at which a consent behind a grant of this key
+    expires, or None. Emergencies are not considered."""
     ends = []
     for grant in reader_grants(state, name):
         if grant.epoch == name.epoch or grant.entry.consent is not None:
@@ -244,7 +244,7 @@ def _is_basis_valid(state: DecodedState, name: CategoryName, grant: GrantedKey, 
 def _is_standing_consent_valid(
     state: DecodedState, name: CategoryName, consent: bytes, reader: bytes, at_ms: int
 ) -> bool:
-    """Returns whether the consent behind a standing key still lets its grantee read the whole
+    """Returns whether a consent that came with a category key still lets its grantee read the whole
     category for at least one purpose."""
     member = queries.organization_of_owner(state, reader)
     entry = _consent(state, consent)

@@ -196,7 +196,7 @@ class KeyRotator:
     def _inspect(
         self, names: Sequence[CategoryName], *, force: bool = False
     ) -> tuple[list[OverdueRotation], list[CategoryName]]:
-        """Returns the overdue rotations among `names`, and the current epoch of each name."""
+        """Returns which of the named category keys need rotating, and the current epoch of each."""
         with self._submitter.backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             at_ms = self._submitter.next_block_ms()
@@ -273,7 +273,8 @@ def _current(state: DecodedState, names: Iterable[CategoryName]) -> list[Categor
 
 
 def _recipients(state: DecodedState, name: CategoryName, at_ms: int) -> tuple[Recipient, ...]:
-    """Returns who gets the next epoch: the patient, the author and readers with standing keys."""
+    """Returns who gets a rotated key: the patient, the author, and readers whose consent included
+    it."""
     patient = queries.principal(state, name.owner)
     assert patient is not None, "only a patient's category keys can be rotated"
     found = {name.owner: Recipient(name.owner, patient.encryption_key)}

@@ -36,9 +36,8 @@ UpdateWallet: TypeAlias = Callable[[Callable[[Wallet], Wallet]], Wallet]
 
 
 class KeysDocument(Record, frozen=True):
-    """Whether the gateway has the keys registered on the ledger for its `service` and organization.
-    The times refer to the last replacement of the organization key. Once `overlap` is false, the
-    old key cannot decrypt newly written data."""
+    """The status of the gateway's keys: whether it has those that the ledger lists, and when the
+    organization key was last replaced. `overlap` is true while the old key can decrypt new data."""
 
     service: PrincipalId
     has_service_key: bool

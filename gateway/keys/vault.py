@@ -84,8 +84,8 @@ class Vault(Cursors):
         return next((key for key in found if key.name == name), None)
 
     def current_key(self, owner: bytes) -> CategoryKey | None:
-        """Returns our newest key for the general (default) category of `owner`, or None. After the
-        vault is rebuilt, the category of our Patient records is taken as the general one."""
+        """Returns our newest key for the general (default) category of `owner`, or None. In a
+        rebuilt vault, that is the category of this organization's Patient records."""
         with self.database.reading():
             first = self._category_keys("owner = ? AND general = 1", self._tag(owner))[:1]
             categories = {key.name.category for key in first} or {

@@ -42,7 +42,7 @@ class NoRole(Exception):  # noqa: N818 - what it is
 
 
 class Lease(NamedTuple):
-    """A key lease: the session's key can sign as `principal` for the next `valid_ms` ms."""
+    """Confirms that the session's key can sign as `principal` for the next `valid_ms` ms."""
 
     principal: bytes
     valid_ms: int
@@ -54,9 +54,9 @@ class _Session:
     signing_key: bytes
     ends_ms: int
     lease: KeyLease | None = None
-    """The last lease submitted, which may not have been committed."""
+    """The latest authorization of the session's key, which may not be committed yet."""
     changing: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Serializes refreshes, because providers end a session whose refresh token is used twice."""
+    """Allows one token refresh at a time. Providers end a session if a token is used twice."""
 
 
 class StaffSessions:
@@ -173,9 +173,9 @@ class StaffSessions:
             self._sessions.pop(owner, digest)
 
     def _principal(self, subject: str, kind: LeasedKind) -> bytes:
-        """Returns the principal ID for the provider's user `subject`. IDs are derived in a
-        sequence, and one that is taken is skipped, because another member could see an ID in a
-        pending transaction and enroll it first."""
+        """Returns the principal ID for the provider's user `subject`. If that ID is taken, the next
+        in a derived sequence is used, because another member could see an ID in a pending
+        transaction and enroll it first."""
 
         def is_usable(candidate: bytes) -> bool:
             entry = queries.principal(self._submitter.backend.store.state, candidate)

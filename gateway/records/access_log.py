@@ -27,11 +27,11 @@ COMMIT_S: Final = 5.0
 WAITING_MAX: Final = 4_096
 """Maximum number of accesses waiting to be logged."""
 BATCH_WEIGHT_SHARE: Final = 2
-"""Divisor of the transaction weight limit that gives the maximum weight of a batch of accesses."""
+"""A batch of accesses may use at most 1/`BATCH_WEIGHT_SHARE` of a transaction's weight limit."""
 BATCH_WEIGHT_MAX: Final = 1_024
-"""Absolute limit on the weight of a batch, because all other readers wait for it to commit."""
+"""The most state writes in one batch of accesses. Other readers wait while it commits."""
 _FRAME_BYTES: Final = 1_024
-"""Allowance for the size of a transaction without its actions."""
+"""The bytes reserved in a transaction for everything other than its actions."""
 
 
 @dataclass(frozen=True, slots=True)

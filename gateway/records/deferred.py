@@ -27,7 +27,7 @@ RETRY_S_MAX: Final = 10.0
 
 
 class Lines(Protocol):
-    """The part of `gateway.records.local_log.LocalLog` that is needed to commit its lines."""
+    """The interface of the local access log that is needed to commit its lines to the chain."""
 
     @property
     def problem(self) -> Exception | None:

@@ -30,7 +30,7 @@ CHUNK_HASHES_MAX: Final = 128
 """Maximum number of attachments overwritten per call, because the store is locked meanwhile."""
 
 Forget = Callable[[bytes, bytes | None, bytes | None], None]
-"""A blocking, idempotent hook that durably deletes the data of an owner, category or record."""
+"""A function that durably deletes local data about an owner, category or record. It may block."""
 
 
 class Eraser:
@@ -124,7 +124,8 @@ class Eraser:
 
     async def _attest(self, submitter: Submitter, erasure: bytes) -> None:
         def is_required() -> bool:
-            """Returns False for erasures that predate this member and need no attestation."""
+            """Returns whether this member must attest the erasure, which it need not if it joined
+            later."""
             listed = patient_queries.attestations(self._backend.store.state, erasure)
             return (submitter.member, None) in listed
 

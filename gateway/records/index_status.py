@@ -17,7 +17,8 @@ from node.backend import Backend, Busy
 WAIT_S: Final = 10.0
 POLL_S: Final = 0.01
 FIRST_LIVE: Final = "first live block"
-"""Name of the cursor that stores the first block height after the record index was created."""
+"""The name of the stored height from which the record index follows new blocks. Earlier blocks are
+indexed as part of a rebuild."""
 EVENTS_FIRST_LIVE: Final = "first live block of events"
 
 
@@ -27,7 +28,7 @@ class IndexStatus:
     def __init__(
         self, backend: Backend, database: Database, indexed: Callable[[], int], first_live: str
     ) -> None:
-        """`indexed()` gives the index's height. Cursor `first_live` stores when it was created."""
+        """`indexed()` returns the index's height. `first_live` names its stored starting height."""
         self._backend = backend
         self._database = database
         self._cursors = Cursors(database)
@@ -39,9 +40,8 @@ class IndexStatus:
         self._missed_at = 0
 
     async def start(self) -> None:
-        """Determines whether the index is being rebuilt. Returns once the node has caught up,
-        because the blocks that it downloads until then may contain this gateway's earlier writes.
-        """
+        """Records how far the index must get before it is complete. Waits until the node has caught
+        up, because the missing blocks may contain this gateway's earlier writes."""
         first = await run_with_retries(
             self._backend, partial(self._cursors.cursor, self._first_live)
         )
@@ -68,8 +68,8 @@ class IndexStatus:
         await self._wait_for(self._missed_at)
 
     async def wait_until_resumed(self) -> None:
-        """Waits like `wait_until_complete`, and also for the writes from before the last restart.
-        Without a quorum, it does not wait for those, because they cannot be indexed."""
+        """Waits until the index is complete, including writes from before the last restart. Without
+        a quorum, it waits only for writes that are known to be missing from the index."""
         await self._wait_for(
             self.awaited_height() if self._backend.can_commit() else self._missed_at
         )

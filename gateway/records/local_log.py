@@ -38,7 +38,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 FILE_BYTES_MAX: Final = 64 << 20
 """Maximum size of the local log file, which is emptied only when all its lines are committed."""
 LINE_BYTES_MIN: Final = 1_024
-"""Minimum number of bytes that one log line counts toward a reader's quota."""
+"""The least space that one line of the local access log counts toward a reader's quota."""
 LOG_FILE: Final = "local.log"
 MARK_FILE: Final = "local.mark"
 _NEW: Final = "local.new"
@@ -145,7 +145,7 @@ class LocalLog:
             return tuple(line.action for line in self._lines[self._committed :])
 
     def follow(self, known: LocalLogEntry) -> None:
-        """Checks the log against its on-chain position `known` and marks committed lines."""
+        """Checks the local log against the last line on the chain, and marks committed lines."""
         with self._changing:
             if self.problem is not None:
                 return
@@ -155,7 +155,6 @@ class LocalLog:
                 self._mark_broken(broken)
 
     def committed(self, head: bytes) -> None:
-        """Marks the lines up to the one with the hash `head` as committed, in memory only."""
         with self._changing:
             for index, line in enumerate(self._lines):
                 if line.head == head:
@@ -264,7 +263,8 @@ class LocalLog:
         self._advance_mark()
 
     def _check_mark(self, durable: int) -> None:
-        """Verifies the first `durable` lines against the MAC in the mark file."""
+        """Verifies the log's first `durable` lines against the MAC that was saved when they
+        synced."""
         if durable == 0 and not self._lines:
             return  # Nothing was ever deferred here, though the chain may have an earlier log.
         position = durable - self._base.entries

@@ -1,8 +1,8 @@
 """Merges duplicate patients, and separates two people who share one pseudonym.
 
-A separation first ends the epochs of the keys that both people could use. This organization's
-records about the other person are then copied to that person's pseudonym, with all versions, and
-the originals are erased. An interrupted separation resumes when the call is repeated with the other
+A separation first retires the category keys that both people could use. This organization's records
+about the other person are then copied to that person's pseudonym, with all versions, and the
+originals are erased. An interrupted separation resumes when the call is repeated with the other
 pseudonym. New IDs are derived from the old ones, so references stay valid.
 """
 
@@ -42,11 +42,10 @@ RECORDS_MAX: Final = 65_536
 VERSIONS_MAX: Final = 1_024
 """Maximum number of versions that a record can have and still be moved to another patient."""
 _CHUNK_VERSIONS: Final = 128
-"""Target number of versions moved per transaction. A record is never split."""
+"""The record versions to move per transaction. One record's versions are never split up."""
 
 
 _Request: TypeAlias = tuple[bytes, bytes | None, tuple[bytes, ...], bytes]
-"""The arguments of `PatientRepairs.separate`."""
 
 
 class Separation(NamedTuple):

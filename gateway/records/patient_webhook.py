@@ -81,8 +81,9 @@ class PatientWebhook:
                     yield patient
 
     def _is_routine(self, state: StateReader, action: Action) -> bool:
-        """Returns whether the hospital is reading its own record. The messaging system does this to
-        look up a phone number, which must not trigger another notification."""
+        """Returns whether an access is the hospital's read of its own record. That triggers no
+        notification, because the messaging system itself reads the record to find a phone number.
+        """
         return (
             isinstance(action, AccessLog)
             and action.basis == "author"

@@ -40,8 +40,8 @@ class Group:
     """All records of one owner with the same category and author.
 
     `decision` covers the whole group. It is None for an organization's own records, which every
-    member may read. `per_record` is true if the group is denied but a consent with a data period
-    may still permit some of its records.
+    member may read. `per_record` is true if the group is denied as a whole, but a consent limited
+    to a period may permit some of its records.
     """
 
     owner: bytes

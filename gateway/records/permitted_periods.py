@@ -21,11 +21,11 @@ from ledger.state import DecodedState
 ANY_STAFF: Final = b""
 """Placeholder for any staff member who is not named in one of the patient's consents."""
 END_MS: Final = (1 << 43) - 1
-"""A time after every block (the year 2248) that still fits into a 63-bit resource ID."""
+"""The end of an open-ended period: the latest time (in 2248) that fits into an index row id."""
 GRANTEES_MAX: Final = 4_096
 """Maximum number of distinct consent recipients that `named_staff` examines for one patient."""
 _DECISION_COST: Final = 10
-"""The base cost of one access decision, in units of the work needed to examine one consent."""
+"""The work of one access decision, as the equivalent number of consents examined."""
 
 Periods: TypeAlias = tuple[tuple[int, int], ...]
 """Half-open intervals of record write times, in Unix milliseconds."""
@@ -63,8 +63,8 @@ class PermittedPeriods:
     """Computes which of a patient's records `reader` may see at `at_ms`, as ranges of write times.
     Reader suspensions and erasures of individual records are not considered.
 
-    `cost` estimates the consents examined by one call to `of`. The result is valid until `until_ms`
-    unless the state changes.
+    `cost` estimates the work of one evaluation, in consents examined. The result is valid until
+    `until_ms` unless the state changes.
     """
 
     def __init__(
@@ -107,7 +107,7 @@ class PermittedPeriods:
         self.cost = (len(self._ends) - 1) * each_period
 
     def of(self, purpose: Purpose) -> dict[GroupKey, Periods]:
-        """Maps each unerased category and author to the write times readable for `purpose`."""
+        """Maps each category and author to the periods whose records may be read for `purpose`."""
         found: dict[GroupKey, Periods] = {}
         for groups in self._alike:
             found |= dict.fromkeys(groups, self._periods(groups[0], purpose))

@@ -67,7 +67,8 @@ class OpenedStream:
 
 @dataclass(frozen=True, slots=True)
 class _Permitted:
-    """A permitted read and its on-chain log entry, which is None if deferred or not required."""
+    """A permitted read and its access log entry, which is None if it is logged later or not at
+    all."""
 
     plan: ReadPlan
     logged: Logged | None
@@ -130,7 +131,8 @@ class AuditedReader:
     async def versions(
         self, requester: Requester, versions: Sequence[tuple[bytes, int | None]]
     ) -> tuple[_Outcome, ...]:
-        """Reads each (record, version), returning errors in place. Version None is the latest."""
+        """Reads each (record, version), with None for the latest. Failures are returned, not
+        raised."""
         wanted = tuple(dict.fromkeys(versions))
         plans = await self._evaluate(
             requester,
@@ -214,7 +216,8 @@ class AuditedReader:
     def _apply_size_limit(
         self, plans: Sequence[ReadPlan | ReadError]
     ) -> list[ReadPlan | ReadError]:
-        """Replaces plans that exceed the read size limit with `TooLarge`, before logging."""
+        """Replaces reads that exceed the size limit with `TooLarge`, so that they are not
+        logged."""
         remaining = WHOLE_BYTES_MAX
         fitting: list[ReadPlan | ReadError] = []
         for plan in plans:
@@ -266,7 +269,8 @@ class AuditedReader:
     async def _log_once(
         self, requester: Requester, plans: Sequence[ReadPlan]
     ) -> "dict[ReadPlan, ReadPlan | _Permitted | ReadError]":
-        """Makes one attempt to log `plans`. The result omits those that the ledger rejected."""
+        """Makes one attempt to log the reads in `plans`, and returns those that the ledger
+        accepted."""
         claims = _claims(requester, plans)
         if not self._backend.can_commit():
             return await self._defer(claims)

@@ -241,8 +241,8 @@ class RecordIndex:
             self._vault.store_person(item.record, item.version, item.category, item.author, person)
 
     def _withdraw_replaced(self, rows: Rows, records: Sequence[bytes]) -> None:
-        """Hides replaced versions of `records` from searches. Skips those that this gateway is
-        about to reindex, because a search in between would find neither version."""
+        """Hides the replaced versions of `records` from searches, except for records that this
+        gateway is about to reindex, which would otherwise vanish from searches for a moment."""
 
         def is_being_updated(record: bytes) -> bool:
             if record not in self._being_written:
@@ -283,8 +283,8 @@ class RecordIndex:
 
     @asynccontextmanager
     async def being_written(self, records: Collection[bytes]) -> AsyncIterator[None]:
-        """Makes `index` wait for `records` while this gateway writes them. The writer already has
-        the plaintext and indexes them itself."""
+        """Marks `records` as being written, so that background indexing waits for the writer, which
+        has the plaintext and indexes them itself."""
         fresh = set(records) - self._being_written
         self._being_written |= fresh
         try:
@@ -298,7 +298,8 @@ class RecordIndex:
         self, records: Sequence[bytes], height: int = 0, *, force: bool = False
     ) -> None:
         """Indexes those of `records` that this organization wrote or that an organization owns, and
-        hides replaced versions. `force` also reindexes current entries. For `height`, see `add`.
+        hides replaced versions. `force` also reindexes current entries. `height` is saved as the
+        last indexed block.
 
         Raises `Busy` if this node has not downloaded a record's content or key yet.
         """
@@ -430,8 +431,8 @@ def _listing(state: DecodedState, item: IndexItem, entry: bytes | None) -> Searc
 
 
 def _history(state: DecodedState, record: bytes, category: bytes, last: int) -> list[PastVersion]:
-    """Returns the versions up to `last` since the record entered `category`. A reader of that
-    category may not be permitted to see earlier ones."""
+    """Returns a record's versions up to `last`, starting when it entered `category`. A reader of
+    that category may not be permitted to see earlier ones."""
     count = min(last, HISTORY_VERSIONS_MAX)
     versions: list[PastVersion] = []
     for each in reversed(queries.record_versions(state, record, count, last - count)):

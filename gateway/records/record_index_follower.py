@@ -24,7 +24,7 @@ LAG_S: Final = 0.05
 SENDERS_MAX: Final = 65_536
 """Size of the cache that maps senders to their organizations."""
 THROTTLE_FACTOR: Final = 20
-"""Indexing a large block pauses between batches, so that it runs 1/THROTTLE_FACTOR of the time."""
+"""Background indexing pauses between batches, so that it runs 1/`THROTTLE_FACTOR` of the time."""
 
 Change: TypeAlias = RecordPut | RecordAmend | RecordRetract
 
@@ -66,8 +66,8 @@ class RecordIndexUpdater:
                 await asyncio.sleep((THROTTLE_FACTOR - 1) * (loop.time() - started_s))
 
     def _may_be_indexable(self, sender: bytes, change: Change) -> bool:
-        """Returns False for another organization's new patient record. Most records on a busy chain
-        are of this kind, and each would cost a state read."""
+        """Returns False for a new patient record by another organization, which is not indexed.
+        This quick test saves a state read for most records on a busy chain."""
         organization = self._organizations[sender]
         if organization == self._member or not isinstance(change, RecordPut):
             return True

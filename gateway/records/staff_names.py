@@ -189,7 +189,8 @@ class ReaderIntroducer:
 
 
 def _accesses(state: DecodedState, block: FollowedBlock) -> Iterator[tuple[bytes, bytes]]:
-    """Yields (access, actor) for new accesses, and for all accesses to patients with new keys."""
+    """Yields (access, reader) for each access whose reader's name may need sealing: new accesses,
+    and all accesses to patients whose keys changed."""
     for each in block.actions:
         if isinstance(each.action, AccessLog):
             yield access_id(each.action.access, block.timestamp_ms), each.action.actor

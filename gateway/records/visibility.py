@@ -98,11 +98,11 @@ AFFECTED_PATIENTS: Final[Mapping[type[Action], Callable[[Any], tuple[bytes, ...]
 """Maps each action type that can change staff access to the patients that it affects."""
 
 ID_SHIFT: Final = 20
-"""A resource ID in the index is the resource's write time, shifted left by this many bits."""
+"""The number of bits by which a write time is shifted left to form a search index row id."""
 UPDATE_COST_MAX: Final = 10_000
-"""Maximum `PermittedPeriods.cost` spent on one patient when their permissions change."""
+"""The most work, in consents examined, spent on one patient when their permissions change."""
 SEARCH_COST_MAX: Final = 500_000
-"""Maximum `PermittedPeriods.cost` that one search spends on access decisions not yet computed."""
+"""The most work, in consents examined, that a search spends on postponed access decisions."""
 STEP_PATIENTS_MAX: Final = 32
 """Maximum number of patients updated per database transaction."""
 RETRY_MS: Final = 60_000
@@ -130,8 +130,9 @@ Outdate: TypeAlias = Callable[[Rows, Sequence[bytes]], None]
 class RowFilter:
     """The SQL filter that restricts a search to the index rows that one requester may see.
 
-    `purpose` is the bit for the purpose of use, or 0 to hide everything. `reader` is 0 unless a
-    consent names them. `incomplete` is true if records are hidden pending an access decision.
+    `purpose` is the bit for the purpose of use, or 0 to hide everything. `reader` identifies the
+    requester if a consent names them, and is otherwise 0. `incomplete` is true if records are
+    hidden pending an access decision.
     """
 
     purpose: int
@@ -140,7 +141,7 @@ class RowFilter:
     incomplete: bool = False
 
     def condition(self, table: str) -> str:
-        """Returns the SQL condition for the visible rows of `table`, using its `id` and `grp`."""
+        """Returns the SQL condition that selects the rows of `table` that the requester may see."""
         if not self.purpose:
             return "1 = 0"
         reader = "0"
@@ -165,8 +166,8 @@ class RowFilter:
 
 @dataclass(slots=True)
 class _Decisions:
-    """Access decisions for one patient, as purpose bit masks. `permitted` is keyed by group,
-    reader, period start and period end, and `undecided` by reader."""
+    """The access decisions for one patient's records, as bit masks of purposes. `permitted` is
+    keyed by (record group, reader, period start, period end), and `undecided` by reader."""
 
     undecided: dict[bytes, int]
     permitted: dict[tuple[GroupKey, bytes, int, int], int] = field(default_factory=dict)
@@ -204,8 +205,8 @@ class Visibility:
             self._backend, frozenset({*AFFECTED_PATIENTS, RecordAmend, RecordRetract})
         )
         self.height = 0
-        """The last block whose permission changes are applied or scheduled in the `due` table.
-        Racing threads may lower the value, which only repeats work."""
+        """The last block whose permission changes have been applied or scheduled. If racing threads
+        lower it, some work is merely repeated."""
         self._stored: int | None = None
 
     # Index maintenance.
@@ -316,7 +317,8 @@ class Visibility:
                 await self._catch_up()
 
     def _can_skip(self, height: int) -> bool:
-        """Returns whether the block at `height` can be skipped, judging only from memory."""
+        """Returns True if the block at `height` is known, without disk reads, to change no
+        permission."""
         if height <= self.height:
             return True
         fresh = self._backend.fresh(height) if height == self.height + 1 else None
@@ -419,7 +421,8 @@ class Visibility:
         wanted: Callable[[], dict[bytes, int]],
         cost_max: int,
     ) -> _Decisions:
-        """Decides access for the `wanted` readers, up to `cost_max`. Denies all on error."""
+        """Computes the access decisions of the `wanted` readers, within a work limit. Errors
+        deny."""
         member, at_ms = self._submitter.member, self._submitter.next_block_ms()
         try:
             decided = _Decisions(wanted())
@@ -498,7 +501,8 @@ def _single_records(state: DecodedState, actions: Sequence[Action]) -> Iterator[
 
 
 def _groups_of(rows: Rows, owner: bytes) -> dict[GroupKey, tuple[int, int]]:
-    """Returns the ID of each of a patient's record groups, and the group set on its index rows."""
+    """Maps each of a patient's (category, author) pairs to two permission group IDs: its own, and
+    the one that its index rows currently have."""
     found = rows.all("SELECT category, author, id, carried FROM grp WHERE owner = ?", (owner,))
     return {GroupKey(owner, each[0], each[1]): (each[2], each[3]) for each in found}
 

@@ -32,7 +32,7 @@ from node.operator.keys import PASSPHRASE, RANDOM_PASSPHRASE, find_passphrase
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 STALE_KEYS: Final = frozenset({"category.epoch_not_current", "category.already_open"})
-"""Rejection codes that mean the chosen keys became outdated before the commit."""
+"""The rejection codes that mean a write's keys became outdated before it was committed."""
 OPENED_CATEGORIES_MAX: Final = 256
 """Maximum number of categories created per transaction."""
 
@@ -65,7 +65,7 @@ class Written(NamedTuple, Generic[T]):
 
 
 class Draft:
-    """A transaction under construction. Encryption is CPU-intensive, so use it in a thread."""
+    """A transaction to which records are being added. Use it in a thread, because it encrypts."""
 
     def __init__(self, builder: TransactionBuilder, keys: dict[Destination, CategoryKey]) -> None:
         self.builder = builder
@@ -169,8 +169,8 @@ class RecordWriter:
         return None if name is None else await self._keyring.find(name)
 
     async def _renew(self, destination: Destination) -> None:
-        """Rotates the key of one of the organization's own categories if an intended reader has
-        joined the consortium since. The ledger itself ends the epoch when a member leaves."""
+        """Rotates the key of an organization-owned category if a member that should read it has
+        joined since the key was created. The ledger itself retires the key when a member leaves."""
         backend = self._submitter.backend
         members = frozenset(each.id for each in queries.members(backend.store.state))
         if self._renewed.get(destination) == members:
@@ -223,7 +223,6 @@ class RecordWriter:
         )
 
     async def retract(self, record: bytes, version: int) -> Written[None]:
-        """Marks `record` as entered in error."""
         return await self.write([], lambda draft: draft.retract(record, version))
 
     async def _known_destination(self, record: bytes) -> Destination:
@@ -320,8 +319,9 @@ class RecordWriter:
         names: dict[Destination, CategoryName] = {}
 
         def look() -> dict[Destination, _PendingOpen]:
-            """Fills `names` and returns the categories to create next. Returns at most one per
-            owner, because two destinations may resolve to the same category."""
+            """Resolves destinations to key names, and returns the categories that must be created
+            first: at most one per owner, because two destinations may resolve to the same category.
+            """
             closed: dict[bytes, tuple[Destination, _PendingOpen]] = {}
             for each in destinations:
                 found = names.get(each) or self._resolve(each)
@@ -409,7 +409,7 @@ class _PendingOpen(NamedTuple):
 def _recipients(
     state: DecodedState, destination: Destination, submitter: Submitter
 ) -> tuple[Recipient, ...]:
-    """Returns who gets a new key: the patient and us, or the `readers` of our own category."""
+    """Returns who gets a new key: the patient and this organization, or a category's `readers`."""
     owner = destination.owner
     if owner == submitter.owner:
         return tuple(

@@ -23,7 +23,7 @@ LIMIT_HEADERS: Final = {
 }
 
 _NAME: Final = struct.Struct(">QQ")
-"""Packs a job ID into two integers for a pagination token."""
+"""Converts between a 16-byte job ID and the two integers that a pagination token stores."""
 
 
 async def capture(context: RequestContext) -> web.Response:

@@ -83,7 +83,6 @@ class RequestContext:
 
     @property
     def caller(self) -> bytes:
-        """The ID of the authenticated principal."""
         return self.call.authenticated.principal
 
     @property
@@ -130,7 +129,7 @@ class RequestContext:
         return cast("Behaviour", requested)
 
     def capture_options(self) -> CaptureOptions:
-        """Returns the headers' choice of patient and of who may decrypt the events."""
+        """Parses the headers that name a capture's patient and who may decrypt its events."""
         return CaptureOptions(self._visibility(), self._patient())
 
     def _visibility(self) -> Visibility:

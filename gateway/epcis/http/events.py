@@ -51,7 +51,7 @@ async def one(context: RequestContext) -> web.Response:
 
 
 def paged(query: Query, context: RequestContext) -> Query:
-    """Returns a named query with the pagination parameters from the request URL."""
+    """Returns a named query, with the page size and token from the request URL applied."""
     token = dict(context.query).get("nextPageToken")
     return replace(query, per_page=per_page(context), token=token)
 
@@ -98,8 +98,8 @@ def _page(
 
 
 class _Cursor:
-    """A pagination cursor. The page starts after `position` and ignores events numbered above
-    `bound`. `left` is how many more results the query's limit allows, or None."""
+    """A position in a list of events. The next page starts after `position`, and ignores events
+    newer than number `bound`. `left` is how many more results the query's limit allows, or None."""
 
     def __init__(self, bound: int, position: Position | None, left: int | None) -> None:
         self.bound = bound

@@ -114,7 +114,7 @@ def member(top: TopLevel) -> Handler:
 
 
 async def known(context: RequestContext, top: TopLevel) -> OneOf:
-    """Returns a query criterion for the value in the URL path, or raises a 404 if it is unknown."""
+    """Returns a criterion for the path's value, such as a business step. Raises 404 if unknown."""
     name = canonical_name(context, top)
     index = context.gateway.supply.index
     if name not in top.standard and not await context.in_thread(

@@ -65,7 +65,7 @@ _GONE: Final = (ResponseSpec(204, "removed"),)
 
 
 def _parameters(path: str) -> tuple[Parameter, ...]:
-    """Declares the path parameters of a route, which the handlers validate themselves."""
+    """Declares a route's path parameters for OpenAPI. The handlers validate the values."""
     placed = [part[1:-1] for part in path.split("/") if part.startswith("{")]
     return tuple(
         Parameter(

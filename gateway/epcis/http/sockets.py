@@ -156,7 +156,7 @@ async def _listen(socket: web.WebSocketResponse) -> None:
 
 
 async def _watch(context: RequestContext, name: str) -> None:
-    """Returns when the query is deleted. Raises `Problem` if the caller loses access."""
+    """Waits until the subscribed query is deleted. Raises `Problem` if the caller loses access."""
     queries = context.gateway.supply.queries
     wanted = queries.find(name)
     while queries.find(name) is wanted:

@@ -30,7 +30,8 @@ class Criterion(Protocol):
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """The index terms to look up: a matching event has at least one. None if there are none."""
+        """The (field, value) pairs to look up in the index, of which every matching event has at
+        least one. None if the index cannot narrow the search."""
         ...
 
 
@@ -77,7 +78,7 @@ class Matching:
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """Index terms for the values and products. Wider patterns only require the field."""
+        """The (field, value) pairs to look up in the index. A company-wide pattern has no value."""
         wanted = [(facet, value) for facet in self.facets for value in self.values]
         for facet in self.facets:
             for pattern in self.patterns:
@@ -102,7 +103,7 @@ class Within:
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """The terms for the locations themselves and for their sublocations."""
+        """The (field, value) pairs to look up in the index, for the locations and sublocations."""
         facets = (self.facet, PRODUCT + self.facet)
         return frozenset((facet, each) for facet in facets for each in self.values)
 
@@ -123,8 +124,8 @@ class Exists:
 
 @dataclass(frozen=True, slots=True)
 class Compared:
-    """Matches an event if `value <comparison> bound` holds for some value of the field `facet` and
-    one of the `bounds`. The values are numbers, or Unix milliseconds if `timed` is true."""
+    """Matches an event if a value of the field `facet` passes the `comparison` with one of the
+    `bounds`. The values are numbers, or Unix milliseconds if `timed` is true."""
 
     facet: str
     comparison: Comparison
@@ -140,7 +141,7 @@ class Compared:
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """Index terms for the numbers in an equality test, or else for the field's existence."""
+        """The pairs to look up in the index: exact numbers for equality, or else just the field."""
         if self.comparison == "EQ" and not self.timed:
             return frozenset((self.facet, number_text(Decimal(bound))) for bound in self.bounds)
         return frozenset({(self.facet, "")})

@@ -115,7 +115,7 @@ class _Contexts:
         self._terms[prefix] = iri
 
     def add_event(self, shown: ResultEvent, epc_format: EpcFormat) -> Document:
-        """Merges an event's `@context` and returns the event without it, unless it conflicts."""
+        """Moves an event's `@context` into the shared one if they agree, and returns the event."""
         event: Document = {name: value for name, value in shown.event.items() if name != "@context"}
         event["recordTime"] = instant(shown.recorded_ms)
         own = shown.event.get("@context")
@@ -133,7 +133,6 @@ class _Contexts:
         return translated(event, epc_format)
 
     def merged(self) -> list[Value]:
-        """Returns the merged context for the whole document."""
         terms: list[Value] = [{name: value} for name, value in self._terms.items()]
         return [*self._addresses, *terms]
 

@@ -94,7 +94,8 @@ class Facets:
     present: set[str] = dataclass_field(default_factory=set)
 
     def pairs(self) -> Iterator[tuple[str, str]]:
-        """Yields the (facet, value) terms to index. An empty value means that the field exists."""
+        """Yields the event's (field, value) pairs to index. An empty value marks that a field
+        exists."""
         for facet, values in self.texts.items():
             for value in values:
                 yield facet, value
@@ -166,7 +167,7 @@ def number(value: object) -> Decimal | None:
 
 
 def number_text(value: Decimal) -> str:
-    """Returns the canonical index form of a number. A NUL prefix sets it apart from text."""
+    """Formats a number for the event index. A NUL prefix keeps it from matching any text."""
     return f"\0{value.normalize()}"
 
 
@@ -340,7 +341,7 @@ class _Walk:
 
 
 def class_of(name: str) -> str:
-    """Returns the first key of a canonical name, such as `01/09521141012345`, or its URI scheme."""
+    """Returns the GS1 key that an item name starts with, such as `01/GTIN`, or its URI scheme."""
     parts = name.split("/")
     return "/".join(parts[:2]) if parts[0].isdigit() else name.partition(":")[0]
 

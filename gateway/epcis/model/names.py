@@ -82,8 +82,8 @@ def shortened(text: str, prefixes: Prefixes) -> tuple[str, str | None]:
 
 
 def field(name: str, prefixes: Prefixes) -> str:
-    """Returns a user-defined field's name as `namespace#local`. The namespace's trailing separator
-    is dropped, because JSON-LD joins the parts directly and EPCIS 1 joins them with "#"."""
+    """Normalizes a user-defined field's name to `namespace#local`, so that its JSON-LD and EPCIS 1
+    spellings match."""
     whole = expanded(name, prefixes)
     found = _FIELD_END.match(whole)
     if found is None:

@@ -111,7 +111,7 @@ _ANY_URI: Final = (
 """Query fields whose values can be arbitrary URIs, so they are not validated as identifiers."""
 _SINGLE_ITEMS: Final = (Kind.SGTIN, Kind.SSCC, Kind.GIAI, Kind.GSRN, Kind.GSRNP)
 _ITEM_PATTERNS: Final = tuple(f"urn:epc:idpat:{each}:" for each in ("sscc", "giai", "sgln"))
-"""Identifier kinds and patterns that denote individual items and are invalid as classes."""
+"""The identifier kinds and patterns that name individual items, not lots or products."""
 _WITHIN: Final = {"WD_readPoint": "readPoint", "WD_bizLocation": "bizLocation"}
 _TEXTS: Final = {
     "EQ_stringValue": "stringValue",
@@ -183,7 +183,6 @@ class Query:
     token: str | None = None
 
     def narrowed(self, *criteria: Criterion) -> "Query":
-        """Returns this query with additional `criteria`."""
         return replace(self, criteria=(*self.criteria, *criteria))
 
     def since(self, recorded_ms: int) -> "Query":
@@ -259,7 +258,7 @@ _NAMED: Final = frozenset(
     }
 )
 PARAMETERS: Final = tuple(sorted(_NAMED))
-"""The fixed parameter names. Other parameters embed a type, unit or field in their name."""
+"""The query parameters with fixed names. The others embed a type, unit or field name."""
 
 
 def _is_list(name: str) -> bool:
@@ -328,7 +327,6 @@ class _QueryParser:
             self._criteria.append(self._criterion(name, values, field))
 
     def query(self) -> Query:
-        """Returns the query for all parameters added so far."""
         limit, maximum = self._count("eventCountLimit"), self._count("maxEventCount")
         if limit is not None and maximum is not None:
             raise parameter_problem(
@@ -533,7 +531,7 @@ _PATTERNS: Final[Mapping[str, tuple[str, str]]] = MappingProxyType(
         "gdti": ("{}", "253"),
     }
 )
-"""Maps each URN scheme to (regex template for the company prefix, application identifier)."""
+"""Maps each EPC URN scheme to a regex template for matching names, and its GS1 identifier."""
 
 
 def _of_product(text: str, field: str) -> Pattern:

@@ -116,7 +116,7 @@ def _element(match: re.Match[str], allowed: range) -> set[int]:
 
 
 def invalid_controls(expected: str, where: str) -> EpcisProblem:
-    """Returns the 400 error for invalid subscription controls."""
+    """Returns the 400 error for an invalid subscription option, such as its schedule."""
     return EpcisProblem(
         400,
         "SubscriptionControlsException",

@@ -42,7 +42,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 RUNNING_BYTES_MAX: Final = 256 << 20
 """Memory limit for the events of all unfinished jobs."""
 JOB_BYTES_MIN: Final = 1 << 20
-"""The minimum that a job counts toward `RUNNING_BYTES_MAX`, to limit the number of jobs."""
+"""The least memory that a job is charged against the quota, which limits the number of jobs."""
 RETRY_S_MIN: Final = 0.2
 RETRY_S_MAX: Final = 10.0
 _ACTION: Final = re.compile(r"actions\[(\d+)\]\.?")
@@ -219,8 +219,9 @@ class Captures:
         await self._indexer.add([Committed(sender, each.key, binding) for each in written.outcome])
 
     async def _corrected(self, events: Sequence[PendingEvent]) -> dict[PendingEvent, bytes]:
-        """Maps each error declaration with `parties` visibility to the ledger key of the event that
-        it corrects. That key depends on the epoch of the original capture, so it is looked up."""
+        """Looks up the ledger key of the event that each error declaration corrects. This is needed
+        only for events restricted to their parties, whose keys depend on the encryption key used.
+        """
 
         async def declares(document: bytes) -> bool:
             identity = await self._backend.in_thread(lambda: event_identity(document))
@@ -323,7 +324,7 @@ _UNEXPECTED: Final = JobError(
 
 
 def _event_at(field: str, events: Sequence[PendingEvent]) -> tuple[int | None, str]:
-    """Returns the request index of the event that caused an error (or None), and `field`."""
+    """Returns the position in the request of the event that `field` points to, and `field`."""
     found = re.match(r"/epcisBody/eventList/(\d+)", field)
     if found is not None:
         return int(found[1]), field

@@ -54,7 +54,7 @@ class CaptureOptions:
 
 
 class Composer:
-    """Builds `supply.capture` actions. Unless `binding`, they are only logged and move no goods."""
+    """Builds `supply.capture` actions, which change custody only if `binding` is true."""
 
     def __init__(self, submitter: Submitter, products: ProductKeys, *, binding: bool) -> None:
         self._submitter = submitter

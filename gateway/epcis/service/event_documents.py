@@ -75,8 +75,8 @@ class EventDocuments:
         return [number for number in found if number is not None]
 
     async def open(self, numbers: Iterable[int]) -> Iterator[Opened | Missing]:
-        """Fetches the events' decryption keys and returns an iterator to consume in a thread. It
-        decrypts each document, skipping those that are invalid or not for this organization."""
+        """Returns an iterator that decrypts the events, skipping those that are invalid or not
+        sealed to this organization. Consume it in a thread."""
         entries, sealed = await self._backend.in_thread(lambda: self._entries(numbers))
         keys: dict[CategoryName, CategoryKey | None] = {}
         for name, is_here in sealed.items():

@@ -24,11 +24,11 @@ WORD_BYTES_MAX: Final = 2_048
 """Size limit for values in lists such as `/bizSteps`. PostgreSQL can index about 2,700 bytes."""
 QUERY_S_MAX: Final = 5.0
 FEW_EVENTS: Final = 1_000
-"""If a criterion matches fewer events than this, the search reads and sorts all of them."""
+"""If a query condition matches fewer events than this, they are read and sorted in memory."""
 PERIOD_EVENTS_MAX: Final = 100_000
-"""If a time range has fewer events than this and no criterion is narrow, all of them are sorted."""
+"""If a query's time range has fewer events than this, the search may read and sort them all."""
 MERGED_TERMS_MAX: Final = 16
-"""Maximum number of a criterion's values for which separate SQL queries are run and merged."""
+"""The most values in one query condition for which separate SQL queries are run and merged."""
 _KEYS_AT_ONCE: Final = 500
 _LAST_NUMBER: Final = 1 << 62
 _ORDERS: Final = {"eventTime": "e.event_ms", "recordTime": "e.recorded_ms"}
@@ -82,8 +82,8 @@ class Candidate(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """The indexing progress. `seen` is the last event number examined. No event up to `settled`
-    is waiting for a download. `indexed` counts the indexed events. None of them ever decreases."""
+    """The progress of event indexing. `seen` is the last event number examined. Up to `settled`, no
+    event is still waiting for its document or key. `indexed` counts the indexed events."""
 
     seen: int = 0
     settled: int = 0
@@ -113,7 +113,7 @@ class EventIndex:
     def add(
         self, listings: Sequence[Listing], seen: Sequence[int] = (), awaited: Collection[int] = ()
     ) -> Progress:
-        """Stores `listings` and marks the event numbers `seen` as examined, in one transaction.
+        """Stores the index rows `listings`, and records the events up to `seen` as examined.
         `awaited` lists the events that cannot be decrypted yet."""
         with self._database.writing() as rows:
             new = len(self.absent([each.number for each in listings]))
@@ -181,7 +181,7 @@ class EventIndex:
     def known(
         self, facets: Sequence[str], names: Iterable[str], bound: int = _LAST_NUMBER
     ) -> set[str]:
-        """Returns those `names` that appear in the fields `facets` of events 1 to `bound`."""
+        """Returns those of `names` that occur in the fields `facets` of any event up to `bound`."""
         terms = [(facet, name) for name in names for facet in facets]
         by_key = dict(zip(self._keys(terms), terms, strict=True))
         with self._database.reading() as rows:
@@ -273,7 +273,8 @@ class _Planner:
         return self._select(f"{numbers} CROSS JOIN event e WHERE e.number = d.number", criteria, "")
 
     def _select(self, source: str, criteria: Sequence[Sequence[int]], walked: str) -> str:
-        """Builds a SELECT that scans the index on column `walked`, or sorts if that is empty."""
+        """Builds a SELECT for candidate events that scans the index on the column `walked`, if
+        any."""
 
         def column(name: str) -> str:
             return name if name == walked else f"({name} + 0)"
@@ -309,7 +310,8 @@ class _Planner:
 
 
 def _in_use(rows: Rows, keys: Sequence[int], numbers: str) -> list[int]:
-    """Returns the `keys` that occur in an event whose number meets the SQL condition `numbers`."""
+    """Returns the hashed index terms in `keys` that occur in some event. `numbers` is an SQL
+    condition that restricts the event numbers."""
     found: list[int] = []
     is_used = _any_term(f"t.key = v.column1 AND t.{numbers}")
     for start in range(0, len(keys), _KEYS_AT_ONCE):

@@ -66,9 +66,8 @@ class Events:
         )
 
     async def existing(self, event_id: str, key: CategoryKey | None = None) -> list[Opened]:
-        """Returns the readable events and error declarations with this eventID. This organization's
-        events are found even before indexing if they are consortium-wide or encrypted with `key`.
-        """
+        """Returns the readable events and error declarations with this eventID. The organization's
+        own events are found even if not yet indexed, provided that they are public or use `key`."""
         names = [sha256(event_id.encode()).digest()]
         if key is not None:
             names.append(named_under(event_id, key))
@@ -97,8 +96,8 @@ class Events:
         `bound`.
 
         The page is cut short if too many candidates must be decrypted. Events that are not
-        downloaded yet are skipped. If `complete`, they raise `Busy` instead, and there is no time
-        limit.
+        downloaded yet are skipped, unless `complete` is set: then they raise `Busy`, and the search
+        has no time limit.
         """
         found: list[ResultEvent] = []
         last = position

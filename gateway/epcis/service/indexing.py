@@ -45,11 +45,10 @@ class EventIndexer:
         self._index = index
         self._differs = differs
         self.progress = Progress()
-        """The last known index progress. Subscribers receive the events up to `settled`."""
+        """How far events have been indexed. Subscribers receive only the events up to `settled`."""
         self._progressed = asyncio.Condition()
 
     async def load(self) -> None:
-        """Reloads `progress` from the database."""
         await self._note(await self._backend.in_thread(self._index.progress))
 
     def wants(self, block: FollowedBlock) -> bool:
@@ -76,7 +75,8 @@ class EventIndexer:
         return self.progress.indexed
 
     async def wait_until_settled_past(self, number: int) -> int:
-        """Waits until an event after `number` is settled. Returns the last settled number."""
+        """Waits until indexing is complete beyond event `number`, and returns the number it
+        reached."""
         async with self._progressed:
             await self._progressed.wait_for(lambda: self.progress.settled > number)
         return self.progress.settled
@@ -102,7 +102,7 @@ class EventIndexer:
         await self._add(await self._backend.in_thread(lambda: self._index.absent(numbers)), seen)
 
     async def _add(self, numbers: Sequence[int], seen: Sequence[int]) -> None:
-        """Indexes the events with these `numbers`, then marks those in `seen` as examined."""
+        """Indexes the events with these `numbers`, and records those in `seen` as examined."""
         listings: dict[int, Listing] = {}
         awaited: set[int] = set()
 

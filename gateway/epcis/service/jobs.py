@@ -138,7 +138,6 @@ class JobStore:
         self._keys = database.keys
 
     def put(self, job: Job) -> None:
-        """Durably adds or replaces a job."""
         caller = self._keys.tag(_CONTEXT, job.caller)
         sealed = self._keys.seal(JOB.encode(job), _CONTEXT, job.id, caller)
         with self._database.writing() as rows:

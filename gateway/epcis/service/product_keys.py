@@ -41,7 +41,7 @@ class ProductKeys:
         return self._hidden(serials_named(event))
 
     def readable(self, event: Event) -> dict[str, bytes | None]:
-        """Returns the keys like `hidden_in`, but maps a key that is not downloaded yet to None."""
+        """Maps each GTIN in `event` with hidden serial numbers to its key, or None. Never waits."""
         found: dict[str, bytes | None] = {}
         for gtin in serials_named(event):
             try:

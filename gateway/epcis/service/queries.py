@@ -100,11 +100,9 @@ class Queries:
         return self._queries.get(name)
 
     def parsed(self, name: str) -> Query:
-        """Returns the parsed form of the query called `name`."""
         return self.get(name).query(self.this_year())
 
     def all(self) -> list[NamedQuery]:
-        """Returns all named queries, sorted by name."""
         return [self._queries[name] for name in sorted(self._queries)]
 
     async def delete(self, name: str) -> None:

@@ -33,7 +33,6 @@ class NamedQuery(Redacted, frozen=True):
     document: Annotated[bytes, Meta(max_length=QUERY_BYTES_MAX)]
 
     def definition(self) -> dict[str, Value]:
-        """Returns the query's definition in the EPCIS Query Language."""
         found = parse(self.document)
         assert isinstance(found, dict), "a stored query must be a JSON object"
         return found
@@ -42,7 +41,6 @@ class NamedQuery(Redacted, frozen=True):
         return from_document(self.definition(), QueryContext(this_year))
 
     def to_json(self) -> dict[str, Value]:
-        """Returns the query's API representation."""
         return {
             "name": self.name,
             "query": self.definition(),

@@ -54,7 +54,7 @@ RESPONSE_TIMEOUT_S: Final = 10.0
 RETRY_S_MIN: Final = 1.0
 RETRY_S_MAX: Final = 600.0
 WAIT_S_MAX: Final = 1.0
-"""Longest sleep before a schedule rechecks the wall clock, which can jump."""
+"""The longest sleep before a scheduled subscription rechecks the clock, which can jump."""
 SIGNATURE: Final = "GS1-Signature"
 _FIELDS: Final = frozenset(
     {"dest", "signatureToken", "reportIfEmpty", "initialRecordTime", "schedule", "stream"}
@@ -245,7 +245,6 @@ class Subscriptions:
     # Delivery.
 
     async def run(self) -> None:
-        """Delivers events until canceled."""
         session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=CONNECTIONS_MAX),
             timeout=aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S),
@@ -315,7 +314,8 @@ class Subscriptions:
         subscription: Subscription,
         events: tuple[ResultEvent, ...],
     ) -> bool:
-        """Posts `events` until the webhook accepts them. Returns False if there are too many."""
+        """Posts `events` to the webhook until it accepts them. Returns False if they are too
+        large."""
         document = query_document(
             events,
             self._submitter.clock.wall_ms(),

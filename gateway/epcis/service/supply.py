@@ -99,7 +99,6 @@ class Supply:
             self._loaded = True
 
     async def run(self) -> None:
-        """Runs the background tasks until canceled."""
         while not self._loaded:
             try:
                 await self.load()

@@ -56,7 +56,7 @@ _SANDBOX_HEADERS: Final = {
 """Headers that disable active content: any member can upload HTML or SVG, and it is served from the
 same origin as the web app."""
 _BASE64_GROUP_BYTES: Final = 3 << 14
-"""The number of bytes encoded at a time. A multiple of three needs no base64 padding."""
+"""The bytes encoded as base64 at a time. It is a multiple of three, to avoid padding."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)

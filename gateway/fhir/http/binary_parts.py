@@ -43,7 +43,7 @@ class BinaryParts:
         self._chunks = chunks
         self._backend = backend
         self._members: Resource = {}
-        """The JSON fields read so far, excluding streamed data."""
+        """The Binary's JSON fields that have been parsed so far, except its streamed data."""
         self._first_data: bytes | None = None
         """The first chunk of the data, or None if the whole Binary was read into memory."""
 

@@ -73,7 +73,7 @@ async def _transaction(context: RequestContext, parsed: BundleRequest) -> list[E
 
 
 def _for_bundle(error: FhirProblem) -> FhirProblem:
-    """Returns a copy of `error` in which every issue gives "Bundle" as its location."""
+    """Returns a copy of `error` in which every issue has "Bundle" as its location."""
     issues = (replace(each, expression=("Bundle",)) for each in error.issues)
     return FhirProblem(error.status, *issues, headers=error.headers)
 
@@ -125,8 +125,8 @@ async def _batch_entry(context: RequestContext, entry: Entry) -> EntryResponse:
 
 
 async def _read_all(context: RequestContext, entries: Sequence[Entry]) -> list[EntryResponse]:
-    """Runs read entries concurrently, so that the access log needs fewer blocks. Raises the first
-    error that occurs."""
+    """Runs a bundle's read entries concurrently, so that their accesses are logged in fewer blocks.
+    Raises the first error that occurs."""
     responses = []
     for start in range(0, len(entries), BATCH_CONCURRENCY):
         some = [_read(context, each) for each in entries[start : start + BATCH_CONCURRENCY]]

@@ -26,7 +26,7 @@ from ledger import queries
 from ledger.ids import new_record_id
 
 _LOOKUPS_MAX: Final = 1_024
-"""The most (type, alias) pairs that one search may look up."""
+"""The most client-assigned ids that one search may look up."""
 
 
 def is_client_id(fhir_id: str) -> bool:
@@ -50,8 +50,8 @@ def exists(gateway: Gateway, resource_type: str, own_id: str) -> bool:
 
 
 def new_record(gateway: Gateway, owner: bytes, resource_type: str, own_id: str) -> bytes:
-    """Returns a new record id for the client-assigned id `own_id`. Part of it is random, because
-    the ledger never reuses an id but a client may reuse its own after a delete."""
+    """Returns a record id that encodes the client-assigned id `own_id`. It is partly random,
+    because a client may reuse its id after a delete, but the ledger never reuses one."""
     fresh = gateway.submitter.random(16 - SUFFIX_BYTES)
     return new_record_id(owner, fresh + _suffix(gateway, resource_type, own_id))
 

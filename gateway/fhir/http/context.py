@@ -141,7 +141,8 @@ class RequestContext:
         return replace(self.fresh(), call=replace(self.call, arguments=arguments), entry=entry)
 
     def fresh(self) -> "RequestContext":
-        """Returns a copy with an empty `omitted` list, so that batch entries don't share one."""
+        """Returns a copy of this context with its own list of omitted records, for one batch
+        entry."""
         return replace(self, omitted=OmittedRecords())
 
     async def in_thread(self, work: Callable[[], T]) -> T:
@@ -153,8 +154,8 @@ class RequestContext:
 
     @contextmanager
     def view(self) -> Iterator[View]:
-        """Opens the caller's view of the record index. If the view is incomplete, flags this in
-        `omitted` so that the response includes a warning. Does blocking I/O."""
+        """Opens the part of the record index that the caller may search. If some permissions are
+        not evaluated yet, the response will include a warning. Does blocking I/O."""
         with self.gateway.record_index.view(self.requester) as view:
             self.omitted.undecided |= view.row_filter.incomplete
             yield view
@@ -266,5 +267,4 @@ def version_headers(version: int, at_ms: int) -> dict[str, str]:
 
 
 def http_date(at_ms: int) -> str:
-    """Formats a timestamp as an HTTP date (RFC 9110 §5.6.7)."""
     return formatdate(at_ms / 1_000, usegmt=True)

@@ -163,7 +163,7 @@ def _place(found: Problem) -> str:
 
 
 def _with_expression(error: FhirProblem) -> FhirProblem:
-    """Sets "http.body" as the expression of each issue that has none."""
+    """Returns `error` with "http.body" as the location of each issue that has none."""
     if all(each.expression for each in error.issues):
         return error
     issues = (

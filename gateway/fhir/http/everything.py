@@ -39,7 +39,7 @@ _CARE_DATES: Final = (
     "authored",
     "created",
 )
-"""Date parameters, by priority. `start` and `end` filter on the first one that a type has."""
+"""The date search parameters by which `$everything` filters. Each type uses the first it has."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -117,20 +117,21 @@ class _ResourceBuilder:
         return self._known[patient]
 
     def may_see_access(self, access: bytes, entry: AccessEntry) -> bool:
-        """Returns whether the requester may see an access log entry. They must pass `may_know_of`
-        for its patient, or be a privacy officer of the organization that made the access."""
+        """Returns whether the requester may see an access log entry. They must have a care
+        relationship with its patient, or be a privacy officer of the organization that made the
+        access."""
         is_own = self._is_auditing and entry.organization == self.our_member
         return is_own or self.may_know_of(owner_of(access))
 
     def may_see_consent(self, consent: bytes) -> bool:
         """Returns whether the requester may see a consent. It must name them or this node's
-        organization, or they must pass `may_know_of` for its patient."""
+        organization, or they must have a care relationship with its patient."""
         is_named = is_grantee(consent, self._reader, self.our_member)
         return is_named or self.may_know_of(owner_of(consent))
 
     def may_see_request(self, request: bytes, entry: RequestEntry) -> bool:
         """Returns whether the requester may see an access request. This node's organization must
-        have made it, or they must pass `may_know_of` for its patient."""
+        have made it, or they must have a care relationship with its patient."""
         return entry.organization == self.our_member or self.may_know_of(owner_of(request))
 
     def consent(self, consent: bytes, entry: ConsentEntry) -> Resource:

@@ -61,7 +61,7 @@ def accepts_gzip(request: web.Request) -> bool:
 
 
 def check_binary_format(request: web.Request) -> None:
-    """Like `check_format`, but treats any non-FHIR media type as a request for the raw bytes."""
+    """Raises `FhirProblem` (406) if the client asks for a Binary in an unsupported FHIR format."""
     named = _weights(request, "Accept")
     if "_format" in request.query or all("fhir" in each for each in named):
         check_format(request)

@@ -72,7 +72,8 @@ class PatientEntries:
         self._pseudonyms: dict[int, bytes] = {}
         self._new: set[bytes] = set()
         self._numbered: dict[Hashable, dict[tuple[bytes, Demographics], None]] = {}
-        """The pseudonyms and demographics from earlier entries, by patient number."""
+        """The patients seen in earlier bundle entries, with their demographics, by patient
+        number."""
 
     @property
     def people(self) -> Sequence[Demographics]:
@@ -92,9 +93,8 @@ class PatientEntries:
         return (*known, *self._entries_by_number.get(number, ()))
 
     def duplicate_of(self, entry: Entry) -> tuple[str, bool] | None:
-        """Returns the id of a stored Patient that the entry duplicates, and whether the caller may
-        update it. Returns None if there is none in the category that the entry would be stored in.
-        """
+        """Looks for a stored Patient that the entry duplicates, in the category it would be stored
+        in. Returns its id and whether the caller may update it, or None."""
         person = self._people[entry.index]
         try:
             records = self._gateway.known_patients.records_of(person)

@@ -43,12 +43,12 @@ _OF_PEOPLE: Final = frozenset({"birthdate", "family", "given", "identifier", "na
 _NAMING: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
     {"Patient": _OF_PEOPLE, "RelatedPerson": _OF_PEOPLE}
 )
-"""The parameters that identify a person. For other clinical types, only `identifier` does."""
+"""The search parameters that identify a person, by type. Other types have only `identifier`."""
 _NAMING_MODIFIERS: Final = frozenset({"", "exact"})
 _SELECTING: Final = ("_has:", ID.name)
-"""The parameters starting with an underscore that select results, and so are logged."""
+"""The search parameters with a leading underscore that filter results, and so are logged."""
 _DAY_MS_MAX: Final = 2 * 86_400_000
-"""The widest range that counts as one day, which can exceed 24 hours when clocks go back."""
+"""The longest date range that counts as a single day. A day can have 25 hours."""
 _LETTERS_MIN: Final = 2
 NAMED_PATIENTS_MAX: Final = 50
 """The most patients that a user's search may identify. `name=mr` would match almost everyone."""
@@ -154,8 +154,9 @@ def _names_patient(state: DecodedState, query: Query) -> bool:
 
 
 def _names_few(view: View, query: Query) -> bool:
-    """Returns whether the query's identifying details match few patients. Other criteria are
-    ignored, or `Condition?patient.name=mr&code=…` would list everyone with a rare diagnosis."""
+    """Returns whether a search identifies only a few patients by name, birth date or number. Its
+    other criteria are ignored, or `Condition?patient.name=mr&code=…` could list everyone with a
+    rare diagnosis."""
     by_types: defaultdict[tuple[str, ...], list[tuple[Filter, ...]]] = defaultdict(list)
     for criterion in query.criteria:
         if _names(view.state, query.type, criterion):
@@ -193,7 +194,8 @@ def _filters(resource_type: str, criterion: Criterion) -> Iterator[tuple[str, Fi
 
 
 def _relevant_branches(chain: Chain) -> list[tuple[str, Criterion]]:
-    """Returns the chain's (target type, criterion) pairs, only Patient's for a patient link."""
+    """Returns a chained search's (target type, criterion) pairs. For a reference to the resource's
+    patient, only the Patient type is considered."""
     return [
         each for each in chain.branches if each[0] == "Patient" or not chain.parameter.compartment
     ]
@@ -233,8 +235,8 @@ def _filter_names(state: DecodedState, resource_type: str, wanted: Filter) -> bo
 
 
 def _is_about_patient(state: DecodedState, parameter: Parameter, operand: Operand) -> bool:
-    """Returns whether a reference points to a patient or a record about one. A Practitioner or
-    Device never counts, even if stored with a patient's records, because it may serve others."""
+    """Returns whether a reference in a search names a patient or a record about one. A Practitioner
+    or Device never counts, because it may serve several patients."""
     if not isinstance(operand, ReferenceOperand):
         return False
     # An untyped id in a compartment parameter means a Patient.

@@ -128,4 +128,4 @@ READ_INTERACTIONS: Final = (
         )
     ),
 )
-"""Order matters: the first interaction whose path matches is used."""
+"""All read-only FHIR interactions. The first one whose path matches a request is used."""

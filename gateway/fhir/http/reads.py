@@ -149,8 +149,8 @@ async def resolve_record(context: RequestContext, resource_type: str, fhir_id: s
 
 
 async def patient_record(context: RequestContext, owner: bytes) -> bytes:
-    """Returns the id of the newest Patient record for the pseudonym `owner`. Raises the same errors
-    as `open_missing`."""
+    """Returns the id of the newest Patient record for the pseudonym `owner`. Raises `Unknown`,
+    `Erased` or `Denied`."""
     context = context.fresh()
     await open_missing(context, owner)
     record_index = context.gateway.record_index

@@ -50,7 +50,6 @@ class Parties:
         self._known: dict[bytes, Party] = {}
 
     def party(self, named: bytes) -> Party:
-        """Returns the principal or organization whose id is `named`."""
         if named not in self._known:
             member = queries.organization_of_owner(self._state, named)
             if member is not None:

@@ -32,7 +32,7 @@ _SEARCH_FORM: Final[dict[str, Any]] = {"type": "object", "additionalProperties":
 
 
 def _path(name: str, pattern: str, description: str) -> Parameter:
-    """Declares a path parameter. The handler validates it, because FHIR defines the error."""
+    """Declares a path parameter for OpenAPI. The handler validates it, to return a FHIR error."""
     schema = {"type": "string", "pattern": pattern}
     return Parameter(name, "path", lambda text: text, schema, description)
 

@@ -50,7 +50,8 @@ class Scope:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Page:
-    """A page of decrypted search results. `denials` explains each patient who was fully denied."""
+    """A page of decrypted search results. `denials` has a reason for each patient left out
+    entirely."""
 
     found: SearchResult
     opened: Mapping[bytes, Opened]
@@ -77,7 +78,7 @@ def scope_of(query: Query) -> Scope:
 
 
 def _ids(criterion: Criterion) -> Iterable[tuple[str, str]]:
-    """Yields (type, id) for each id in a criterion: type "" for `_id`, "Patient" for a patient."""
+    """Yields (type, id) for each id that a search criterion names. The type is "" for `_id`."""
     if not isinstance(criterion, Filter) or criterion.modifier:
         return
     for operand in criterion.operands:
@@ -208,7 +209,7 @@ def _found(context: RequestContext, query: Query, position: Position | None) -> 
 async def read_page(
     context: RequestContext, records: Sequence[bytes], opened: Mapping[bytes, Opened]
 ) -> dict[bytes, Opened] | None:
-    """Logs the reads of `records` and decrypts them. Returns None if any changed since the search.
+    """Logs and decrypts a page of search results. Returns None if a record changed meanwhile.
 
     Records in `opened` are already decrypted. Records in `context.omitted` are skipped.
     """

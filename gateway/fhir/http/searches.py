@@ -32,7 +32,7 @@ from ledger.access.decision import Decision
 PAGE_KEY: Final = b"pages"
 _ACCURATE: Final = ("_total", "accurate")
 _TOTAL_METHOD: Final = ("_totalMethod", "count")
-"""The nonstandard parameter with which fhirpy requests an accurate total."""
+"""A nonstandard search parameter that the fhirpy client sends to request an accurate total."""
 _PATIENT: Final = "Patient"
 
 

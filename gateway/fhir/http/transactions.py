@@ -77,8 +77,8 @@ class TransactionWriter:
         self._patients = PatientEntries(context, self._entries)
 
     async def destination(self) -> Destination:
-        """Returns the owner and category under which the only entry's resource would be stored,
-        without writing it. Raises `FhirProblem` for the same reasons as `execute`."""
+        """Returns the owner and category in which a single new resource would be stored, without
+        writing it. Raises `FhirProblem` if the write would be rejected."""
         found = await match_conditions(self._exchange, lookups(self._entries))
         _, (change,), _ = await self._exchange.in_thread(lambda: self._compose(found))
         assert change.destination is not None, "a created resource must have a destination"
@@ -136,7 +136,8 @@ class TransactionWriter:
             return self._changes(state, planned.steps)
 
     def _assign(self, entry: Entry, owner: Owner) -> str:
-        """Returns the id for a new resource. It starts with the owner's id."""
+        """Returns the record id for a new resource, which starts with its patient's or owner's
+        id."""
         request, random = entry.request, self._gateway.submitter.random
         if request is not None and request.new_client_id is not None:
             name = (request.type, request.new_client_id)

@@ -36,8 +36,8 @@ _T = TypeVar("_T")
 class Source(NamedTuple):
     """SQL that lists the resources matching one search criterion.
 
-    `select` yields the `id` of each visible match, possibly repeated, and sorted if `ordered` is
-    true. `probe` is a simpler query whose row count estimates the cost of `select`.
+    `select` yields the row id of each match that the reader may see, possibly more than once.
+    `ordered` tells whether the ids are sorted. `probe` is a cheaper query to estimate their number.
     """
 
     select: str
@@ -46,8 +46,8 @@ class Source(NamedTuple):
 
 
 class _Lookup(NamedTuple):
-    """A search filter as SQL conditions on `table` (alias `v`), of which any one must hold. If set,
-    `param` is the value that the table's `param` column must also have."""
+    """A search filter translated to SQL: a row of `table` matches if any of the `alternatives` is
+    true for it. `param`, if set, restricts the rows to one search parameter."""
 
     table: str
     alternatives: list[str]
@@ -65,7 +65,7 @@ class Conditions:
         self._named: dict[str, list[tuple[int, str]]] = {}
 
     def condition_for(self, resource_type: str, criterion: Criterion, number: str) -> str:
-        """Returns SQL that is true if the resource whose `id` is in column `number` matches."""
+        """Returns an SQL condition for `criterion` on the resource whose row id is in `number`."""
         match criterion:
             case Missing(parameter=parameter, absent=absent):
                 place = places(resource_type)[parameter.name]
@@ -295,8 +295,8 @@ class Conditions:
         return self._named[name]
 
     def _reference_keys(self, wanted: Filter) -> set[int]:
-        """Returns the `refers.key` values that match a reference filter: the hashes of the given
-        references, and of every other way to refer to the same visible resources."""
+        """Returns the hashes to look up for a reference search: those of the given references, and
+        of every other way to refer to the same resources."""
         parameter, keys, targets = wanted.parameter, set[int](), list[int]()
         for operand in _operands(wanted, ReferenceOperand):
             types = (operand.type,) if operand.type else ("", *(parameter.targets or TYPES))
@@ -314,8 +314,8 @@ class Conditions:
         return keys
 
     def _patients(self, parameter: Parameter, operand: ReferenceOperand) -> Iterable[bytes]:
-        """Returns all pseudonyms of the patient that `operand` refers to by pseudonym or Patient
-        id. Returns none if the id belongs to a visible resource of another type."""
+        """Returns all pseudonyms of the patient that a search's reference names. The result is
+        empty if the reference is to another type of resource."""
         name = operand.name
         if (
             parameter.compartment

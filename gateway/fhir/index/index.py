@@ -37,8 +37,8 @@ _SEALED: Final = b"index entry"
 
 
 class IndexedRecord(NamedTuple):
-    """A record in the index. `type` is "" if it is not a FHIR resource. Such records, deleted ones,
-    and those amended since they were indexed are not `searchable`."""
+    """A record in the index. `type` is "" if it is not a FHIR resource. `searchable` is false for
+    such a record, and for one that was deleted or amended since it was indexed."""
 
     id: int
     version: int
@@ -56,8 +56,7 @@ class PastVersion(NamedTuple):
 
 
 class Index:
-    """The search index of one organization, given by its owner id. `keyed` optionally replaces the
-    database's keyed hash function for indexed values."""
+    """The FHIR search index of one organization. `keyed` overrides the hash function for values."""
 
     def __init__(self, database: Database, organization: bytes, keyed: Hash | None = None) -> None:
         database.declare(SCHEMA)
@@ -153,7 +152,7 @@ class Index:
             _insert(rows, table, values)
 
     def _numbered(self, rows: Rows, listings: Iterable[SearchItem]) -> dict[int, SearchItem]:
-        """Returns the items by new row id, in order. On a collision, uses the next free id."""
+        """Assigns an unused row id to each item to be indexed, and returns the items by id."""
         numbered: dict[int, SearchItem] = {}
         wanted = [(self.keys.place(each.record, each.updated_ms), each) for each in listings]
         while wanted:
@@ -209,7 +208,7 @@ class Index:
         self.remove(rows, [record for record, its in found if category in {None, its}])
 
     def regroup(self, rows: Rows, owner: bytes, category: bytes, author: bytes, grp: int) -> None:
-        """Moves the records with this owner, category and author to the access group `grp`."""
+        """Changes the permission group of the indexed records of one owner, category and author."""
         found = rows.all(
             "SELECT id, has FROM resource WHERE record BETWEEN ? AND ? AND category = ?"
             " AND author = ? AND grp <> ?",

@@ -24,23 +24,23 @@ from gateway.fhir.model.search.text import fold
 PROBED_ROWS_MAX: Final = 10_000
 """The most rows counted when estimating how many resources match a criterion."""
 SHORT_ROWS: Final = 200
-"""If a criterion has at most this many matches, the planner stops looking for a better one."""
+"""A criterion with at most this many matches is selective enough to drive the search."""
 SORTED_ENTRIES_MAX: Final = 10_000
-"""The most matches that can be sorted by values that the tables store only as hashes."""
+"""The most matches that are sorted in memory, which hashed values such as codes require."""
 _ENTRIES_PER_STATEMENT: Final = 200
 
 
 class _Plan(NamedTuple):
-    """The SQL for one resource type. `select` yields each match once and ends in a WHERE clause
-    that can be extended. `number` is the SQL expression for the row id."""
+    """The SQL that finds the matches of one resource type. `select` ends in a WHERE clause that
+    callers can extend, and `number` is the SQL expression for the row id."""
 
     select: str
     number: str
 
 
 class Matches:
-    """The resources that match `query` and are visible to the reader. Given the paging cursor
-    `position`, excludes those written after the first page was served."""
+    """The resources that match `query` and that the reader may see. On later pages (`position`),
+    resources written since the first page are excluded."""
 
     def __init__(self, statements: Statements, query: Query, position: Position | None) -> None:
         self._sql = statements
@@ -49,9 +49,10 @@ class Matches:
         self._sort = query.sort
         self._position = position
         self._whole: dict[str, _Plan] = {}
-        """The plan for reading all matches, by type."""
+        """For each resource type, the SQL that is best for reading all of its matches."""
         self._walked: dict[str, _Plan] = {}
-        """The plan for reading the first few matches in `id` order, by type."""
+        """For each resource type, the SQL that is best for reading its first few matches by row
+        id."""
         for each in dict.fromkeys(query.types or (query.type,)):
             self._choose(each)
 
@@ -116,7 +117,8 @@ class Matches:
 
     @property
     def _offset(self) -> int:
-        """The number of matches to skip if the previous page's last match no longer exists."""
+        """The matches to skip when paging by offset, because the last page's final match is
+        gone."""
         return 0 if self._position is None else self._position.offset - 1
 
     def _walk(self, count: int, after: int | None, *, descending: bool) -> list[int]:
@@ -143,8 +145,7 @@ class Matches:
         return [each for (each,) in found]
 
     def _with_keys(self, only: int | None = None) -> str:
-        """Returns SQL that selects matches with sort keys `k0`, `k1`, etc. `only` picks a row
-        id."""
+        """Returns SQL that selects the matches with their sort keys, or `only` the given row."""
         selects = []
         for resource_type, (select, number) in self._whole.items():
             keys = ", ".join(
@@ -172,7 +173,7 @@ class Matches:
         return f"(SELECT {value} WHERE id = found.id AND param + 0 = {param})"
 
     def _beyond(self, after: int, values: Sequence[int | str | None]) -> str:
-        """Returns SQL that is true for rows sorted after row id `after` with sort keys `values`."""
+        """Returns the SQL condition for rows that sort after the previous page's last match."""
         condition = f"id < {after}"
         for place, value in reversed(list(enumerate(values))):
             key = f"k{place}"
@@ -223,8 +224,7 @@ def id_at(sql: Statements, position: Position) -> int:
 
 
 def _flat(criteria: Iterable[Criterion]) -> Iterator[Criterion]:
-    """Yields the criteria, splitting single-valued composites into filters that can use an
-    index."""
+    """Yields the criteria, splitting composite ones into simple filters where that is possible."""
     for each in criteria:
         if isinstance(each, Composite) and len(each.alternatives) == 1:
             yield from each.alternatives[0]

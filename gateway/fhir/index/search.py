@@ -151,7 +151,8 @@ def find_among(
 
 
 def _unkeyed(*parts: bytes | str) -> int:
-    """Hashes without a secret key, so that temporary indexes sort the same in every request."""
+    """Hashes a value for a temporary index. It uses no key, so every request gets the same
+    order."""
     return int.from_bytes(blake2b(ascii(parts).encode(), digest_size=8).digest(), "big") >> 1
 
 
@@ -179,7 +180,7 @@ def _resources(sql: Statements, numbers: Sequence[int]) -> list[_Resource]:
 def _newest(
     sql: Statements, versions: str, resource_type: str, count: int
 ) -> list[tuple[int, Version]]:
-    """Returns (timestamp in ms, version) for the `count` newest rows of the subquery `versions`."""
+    """Returns the time and number of the `count` newest versions in the subquery `versions`."""
     newest = sql.all(f"SELECT id FROM {versions} ORDER BY id DESC LIMIT {count}")
     if not newest:
         return []
@@ -227,8 +228,8 @@ def _round(
     seen: set[int],
     limit: int,
 ) -> list[int]:
-    """Runs the include queries once for each resource, and returns the row ids not yet in `seen`.
-    Adds them to `seen`, stopping when it holds `limit` ids."""
+    """Runs one round of `_include` queries for `resources`, and returns the row ids that are new.
+    They are added to `seen`, until it has `limit` ids."""
     fresh = []
     for resource in resources:
         for select in filter(None, (each(resource.type) for each in statements)):
@@ -269,8 +270,8 @@ def _referrers(sql: Statements, include: Include, resource_type: str) -> str | N
 
 
 def _parameters(sql: Statements, include: Include, target: str) -> dict[int, tuple[str, ...]]:
-    """Returns the reference parameters of `include` that can point to type `target` ("" for any),
-    as a map from their `param` column value to their target types."""
+    """Returns the reference parameters that `include` follows to the type `target` ("" for any).
+    The result maps each parameter's hash to its target types."""
     named = [include.parameter] if include.parameter else parameters_of(include.source).values()
     return {
         sql.keys.parameter(include.source, each.name): (target,) if target else each.targets

@@ -20,15 +20,15 @@ PARTS_MAX: Final = 20_000
 """The complexity limit for one search's SQL, where each value counts as 1. It is needed because
 neither SQLite nor PostgreSQL can be interrupted promptly while parsing."""
 PARTS_OF_TABLE: Final = 10
-"""The cost of one subquery, counted against `PARTS_MAX`."""
+"""How much one subquery counts toward the complexity limit of a search."""
 _BOUND: Final = re.compile(r"\$(\d+)")
 
 
 @dataclass(frozen=True, slots=True)
 class ReaderFilter:
-    """A reader's permissions. `condition` maps a table alias to SQL on its `id` and `grp` columns.
-    `same_person` maps a pseudonym to all of that person's pseudonyms. If `patients` is false, the
-    reader sees only records that belong to organizations."""
+    """What a reader may see. `condition` returns the SQL filter for a table alias. `same_person`
+    maps a pseudonym to all of that person's pseudonyms. If `patients` is false, the reader sees
+    only records that belong to organizations."""
 
     condition: Callable[[str], str]
     same_person: Callable[[bytes], Iterable[bytes]] = lambda owner: (owner,)
@@ -71,7 +71,6 @@ class Statements:
         return f"IN ({', '.join(map(self.bind, values))})"
 
     def alias(self) -> str:
-        """Returns a new, unique table alias."""
         self.spend(PARTS_OF_TABLE)
         return f"t{self._parts}"
 

@@ -93,9 +93,9 @@ SCHEMA: Final = Schema(
     ),
 )
 LISTS: Final = ("terms", "refers", "names", "texts", "dates")
-"""The tables that can be searched by value. Their first column is `id` and their last is `grp`."""
+"""The search index tables that can be looked up by value."""
 DETAILS: Final = ("entries", "displays", "numbers")
-"""The tables that are only read by `id`, which is their first column."""
+"""The search index tables that are looked up only by a resource's row id."""
 
 TIME_SHIFT: Final = 20
 TIME_MS_MAX: Final = (1 << 43) - 2
@@ -118,27 +118,28 @@ class Keys:
         self._hash = keyed
 
     def place(self, record: bytes, updated_ms: int) -> int:
-        """Returns the preferred row id for a record version. It may collide with another's."""
+        """Returns the row id for a record version, from its time and a hash. It may be taken."""
         return first_id(updated_ms) | self._hash("place", record) >> (63 - TIME_SHIFT)
 
     def type(self, resource_type: str) -> int:
-        """Returns the `terms.key` hash under which all resources of a type are listed."""
+        """Returns the index hash under which all resources of a type are listed."""
         return self._hash("type", resource_type)
 
     def parameter(self, resource_type: str, name: str) -> int:
-        """Returns the value of the `param` column for a search parameter."""
+        """Returns the hash that identifies a search parameter in the index's `param` column."""
         return self._hash("parameter", resource_type, name)
 
     def value(self, resource_type: str, name: str, value: str) -> int:
-        """Returns the `terms.key` hash for a code or exact string of the parameter `name`."""
+        """Returns the index hash for one code or exact string value of the search parameter
+        `name`."""
         return self._hash("value", resource_type, name, value)
 
     def any_code(self, resource_type: str, name: str, system: str) -> int:
-        """Returns the `terms.key` hash that matches any code from `system` in parameter `name`."""
+        """Returns the index hash that stands for any code from `system` in the parameter `name`."""
         return self._hash("system", resource_type, name, system)
 
     def word(self, text: str) -> int:
-        """Returns the hash of a system or unit, or 0 if it is empty."""
+        """Returns the index hash of a code system or unit, or 0 if it is empty."""
         return self._hash("word", text) if text else 0
 
     def literal(self, resource_type: str, name: str) -> int:
@@ -196,12 +197,12 @@ def sortable(number: Decimal) -> str:
 
 @lru_cache(maxsize=256)
 def places(resource_type: str) -> Mapping[str, int]:
-    """Returns the 1-based position of each of a type's search parameters in the `has` column."""
+    """Maps a type's search parameters to their digit positions in the `has` column, from 1."""
     return {name: place for place, name in enumerate(sorted(parameters_of(resource_type)), 1)}
 
 
 def has(entry: Entry) -> str:
-    """Returns one digit per search parameter of the type: 1 if the resource has it, else 0."""
+    """Returns a digit for each search parameter of the type: 1 if the resource has a value."""
     present = entry.present()
     return "".join(["1" if name in present else "0" for name in places(entry.type)])
 
@@ -229,8 +230,8 @@ def rows_of(keys: Keys, resource: Indexed) -> dict[str, set[Values]]:
 
 
 def terms_of(keys: Keys, entry: Entry) -> set[Values]:
-    """Returns a resource's (key, system) rows for the `terms` table. That table has no index on
-    `id`, so updates and deletes also use this to find the rows."""
+    """Returns a resource's rows for the table of hashed search values (`terms`). Updates and
+    deletes also use this to find the rows, because that table has no index on the row id."""
     terms: set[Values] = {(keys.type(entry.type), 0)}
     for name, tokens in (*entry.tokens.items(), *entry.identifiers.items()):
         for system, code in tokens:
@@ -280,10 +281,10 @@ def _names(keys: Keys, resource: Indexed) -> Iterator[int]:
 
 
 def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
-    """Yields a (param, key) row for each possible target of each reference in `resource`.
+    """Yields an index row for each possible target of each reference in `resource`.
 
-    An author-assigned id matches only the same author's resources, owned by the same patient or by
-    the author. A UUID may also match our own. So no member can hijack a reference by reusing an id.
+    So that no member can hijack a reference by reusing an id, an id chosen by an author matches
+    only that author's resources. A UUID may also match this organization's resources.
     """
     record, author, _, entry, organization, public = resource
     owner = record[:OWNER_BYTES]

@@ -35,7 +35,7 @@ _CONSENT_BYTES: Final = 48
 SUCCESS: Final = "0"
 
 TypeOf = Callable[[bytes], str | None]
-"""Returns a record's resource type, or None if the requester may not know it."""
+"""A function that returns a record's resource type, or None if the requester may not know it."""
 
 
 def audit_event(

@@ -142,7 +142,6 @@ class EntryResponse:
     outcome: Resource | None = None
 
     def document(self) -> Resource:
-        """Returns this result as an entry of the response bundle."""
         response: Resource = {"status": f"{self.status} {HTTPStatus(self.status).phrase}"}
         if self.location is not None:
             response["location"] = self.location

@@ -17,7 +17,7 @@ from ledger.schema.care import CarePlanEntry, GoalReportEntry
 PLAN: Final = "care-plan"
 REPORT: Final = "goal-report"
 _SERVER_MANAGED: Final = (EXTENSION + PLAN, EXTENSION + REPORT)
-"""The URLs of server-added extensions. Not a set, because a malformed URL may be unhashable."""
+"""The URLs of the extensions that the server adds. It is a tuple, since input may be unhashable."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -73,7 +73,7 @@ _ACCEPTED: Final = frozenset(
         "verification",
     }
 )
-"""The accepted Consent elements. The chain itself records the performer, verifier and date."""
+"""The elements allowed in a posted Consent. The chain records the performer, verifier and date."""
 _PROVISION_ACCEPTED: Final = frozenset(
     {"actor", "dataPeriod", "id", "period", "purpose", "securityLabel", "type"}
 )
@@ -222,7 +222,7 @@ class _ConsentReader:
             )
 
     def frame(self) -> None:
-        """Checks the Consent's element names, narrative, scope and policy."""
+        """Checks a Consent's general parts: its element names, narrative, scope and policy."""
         for name in self._resource:
             if name.removeprefix("_") not in _ACCEPTED:
                 self.add_issue(
@@ -260,7 +260,6 @@ class _ConsentReader:
             )
 
     def patient(self) -> bytes | None:
-        """Returns the patient's pseudonym."""
         value = self._resource.get("patient")
         text = value.get("reference") if isinstance(value, dict) else None
         local = relative(text) if isinstance(text, str) else None

@@ -27,7 +27,7 @@ class Element(Struct, frozen=True):
 
     @property
     def path(self) -> str:
-        """The element's name in FHIRPath, where a choice of types is a single element."""
+        """The element's name in FHIRPath, which for a choice such as valueString is "value"."""
         return self.choice or self.name
 
 
@@ -41,7 +41,6 @@ class Definition(Struct, frozen=True, dict=True):
 
     @cached_property
     def elements(self) -> Mapping[str, Element]:
-        """The type's elements, by JSON field name."""
         return {each.name: each for each in self.members}
 
 

@@ -106,7 +106,7 @@ def _unit(quantity: dict[str, Value]) -> tuple[Value, Value]:
 
 
 def _sum(left: Items, right: Items) -> Items:
-    """Adds integers. The invariants only ever add counts."""
+    """Implements FHIRPath addition for integers, which is all that the invariants need."""
     return [Number(str(sum(int(each.text) for each in left + right if isinstance(each, Number))))]
 
 

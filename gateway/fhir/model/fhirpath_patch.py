@@ -59,7 +59,7 @@ class _Node:
     index: int = 0
 
     def elements(self, name: str) -> list[Element]:
-        """Returns the child elements called `name`. A choice of types has several."""
+        """Returns the definitions of the child element `name`: one per type if it is a choice."""
         if not isinstance(self.value, dict) or is_primitive(self.kind):
             return []
         definition = (
@@ -232,7 +232,7 @@ def _list_of(nodes: list[_Node]) -> tuple[_Node, Element, list[tuple[Value, Valu
 
 
 def _value(elements: list[Element], part: Resource) -> tuple[Element, Value]:
-    """Returns the value in the patch parameter `part`, and which of `elements` has its type."""
+    """Returns the value in a patch operation's `part`, and the one of `elements` that fits it."""
     kind, value = _typed(part)
     fitting = [each for each in elements if len(elements) == 1 or each.kind.lower() == kind.lower()]
     if not fitting:

@@ -100,7 +100,6 @@ def to_provenance(text: str) -> tuple[bytes, int] | None:
 
 
 def version_id(version: int) -> str:
-    """Formats a version number as `meta.versionId`."""
     return str(version)
 
 

@@ -24,7 +24,7 @@ CATEGORY: Final = "urn:medlock:category"
 TRANSACTION: Final = "urn:medlock:transaction"
 """The identifier system for ledger transactions (64 hex digits)."""
 LEDGER_POLICY: Final = "urn:medlock:policy:ledger"
-"""The policy URI of every consent, which stands for the ledger's rules."""
+"""The policy URI in every Consent resource. It stands for the ledger's rules."""
 
 EXTENSION: Final = "urn:medlock:extension:"
 """The URL prefix of Medlock's extensions."""
@@ -81,7 +81,6 @@ def reference_to(party: Party) -> Resource:
 
 
 def patient_reference(patient: bytes) -> Resource:
-    """Returns a Reference to the Patient with this pseudonym."""
     return {"reference": f"Patient/{pseudonym(patient)}"}
 
 
@@ -91,7 +90,6 @@ def coding(system: str, code: str, display: str = "") -> Resource:
 
 
 def concept(system: str, code: str, display: str = "") -> Resource:
-    """Returns a CodeableConcept with one coding."""
     return {"coding": [coding(system, code, display)]}
 
 

@@ -16,7 +16,7 @@ from ledger.access.decision import WHY, Decision, Why
 from ledger.codes import INVALID, REJECTIONS
 
 ISSUES_MAX: Final = 100
-"""The most issues in one response. Further ones are reported once these are fixed."""
+"""The most issues reported in one response. Any others are omitted."""
 
 CODES_URI: Final = "urn:medlock:problem"
 """The code system of Medlock's error codes in `issue.details`."""
@@ -137,7 +137,6 @@ class Issue:
     severity: Severity = "error"
 
     def document(self) -> dict[str, Value]:
-        """Returns the issue as FHIR JSON."""
         coding: dict[str, Value] = {"system": CODES_URI, "code": self.reason}
         issue: dict[str, Value] = {
             "severity": self.severity,
@@ -169,7 +168,6 @@ class FhirProblem(Exception):  # noqa: N818 - named like the API's `Problem`
         return self.issues[0].reason
 
     def document(self) -> dict[str, Value]:
-        """Returns the OperationOutcome as FHIR JSON."""
         return outcome(self.issues)
 
     def inside(self, place: str) -> "FhirProblem":
@@ -254,7 +252,7 @@ def from_denial(decision: Decision, *expression: str) -> FhirProblem:
 
 
 def from_denial_reason(why: Why, *expression: str) -> FhirProblem:
-    """Like `from_denial`, given only the reason for the denial."""
+    """Returns the FHIR error for a read that was denied for `reason`: 403, or 410 if erased."""
     if why == "scope.erased":
         return problem(410, why, WHY[why], *expression)
     return problem(403, f"access.denied.{why}", WHY[why], *expression, fix=_fix_for(why))

@@ -19,7 +19,7 @@ from gateway.fhir.model.references import references, type_of
 SHAREABLE_TYPES: Final = ADMINISTRATIVE_TYPES | {"Device", "Group"}
 """The types that can belong to an organization, whose records every member can read."""
 _REVEALING_TYPES: Final = frozenset({"Device", "Medication"})
-"""Types that an organization can own, but that reveal health data if specific to one patient."""
+"""Resource types that an organization can own, unless they are specific to one patient."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,10 +107,10 @@ def attachment_urls(value: Value) -> Iterator[str]:
 
 @dataclass(slots=True)
 class _Evidence:
-    """What one resource says about which patient it belongs to.
+    """The references in one resource that indicate which patient it belongs to.
 
-    `binding` references determine the patient. `hints` can only rule out a guess. `unclear` is true
-    if the resource mentions an unidentified person.
+    Those in `binding`, such as its subject, determine the patient. `hints` are only checked for
+    conflicts. `unclear` is true if the resource mentions an unidentified person.
     """
 
     binding: list[tuple[Referent, str]] = field(default_factory=list)
@@ -255,7 +255,7 @@ class Ownership:
                 ready += waiting.pop(index, ())
 
     def _follow_referrers(self) -> None:
-        """Gives a resource the owner of the resources that refer to it, if that is one patient."""
+        """Assigns each resource without an owner to the one patient whose resources refer to it."""
         wanting = {
             index
             for index in self._open()
@@ -304,7 +304,7 @@ class Ownership:
             raise _owner_changed(here)
 
     def _is_personal(self, found: Referent) -> bool:
-        """Returns whether the target is a stored or bundled Patient, or a record about one."""
+        """Returns whether a reference's target is a Patient, or a resource about one."""
         present = found.entry is not None or isinstance(self._owner(found), KnownPatient)
         return present and found.type not in SHAREABLE_TYPES
 
@@ -328,8 +328,7 @@ def _type(entry: Entry) -> str:
 
 
 def _is_shared(entry: Entry) -> bool:
-    """Returns whether the entry is a PUT or conditional create of a type that patients can
-    share."""
+    """Returns whether the entry may match an existing resource of a type that patients share."""
     request = entry.request
     assert request is not None, "a validated bundle entry must have a request"
     findable = request.if_none_exist is not None or request.method == "PUT"

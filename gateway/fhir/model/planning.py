@@ -24,7 +24,7 @@ LOOKUPS_MAX: Final = 3_000
 """The most distinct searches that one bundle's conditional requests and references may use."""
 
 Action = Literal["create", "update", "delete", "keep", "read"]
-"""The action of a step. `keep` is a conditional create that found a match and writes nothing."""
+"""What a transaction does with an entry. `keep` means that a conditional create found a match."""
 
 _ORDER: Final[Mapping[str, int]] = {"DELETE": 0, "POST": 1, "PUT": 2, "GET": 3, "HEAD": 3}
 
@@ -72,8 +72,8 @@ class Plan:
 
 
 Assign = Callable[[Entry, Owner], str]
-"""Returns the FHIR id for a new resource. It is called for Patients first, because the ids of their
-records start with their pseudonym."""
+"""A function that returns the FHIR id for a new resource. It is called for Patients first, because
+the ids of a patient's other records start with the pseudonym."""
 
 
 def lookups(entries: Sequence[Entry]) -> tuple[Lookup, ...]:
@@ -117,10 +117,10 @@ class _Planning:
     conflicts: list[Issue] = field(default_factory=list)
     actions: dict[int, tuple[Action, str | None]] = field(default_factory=dict)
     targets: dict[str, Target] = field(default_factory=dict)
-    """The new reference to each entry's resource, by fullUrl."""
+    """The "Type/id" that replaces references to each bundle entry, by the entry's fullUrl."""
     names: dict[str, int] = field(default_factory=dict)
-    """Entry indexes by fullUrl, and by "Type/id" for ids that are unique and local to the
-    bundle."""
+    """Maps each name by which a bundle entry can be referenced (fullUrl, "Type/id") to its
+    index."""
     shared: set[str] = field(default_factory=set)
     """Each "Type/id" that several entries use, and that therefore identifies none of them."""
     by_index: dict[int, Entry] = field(default_factory=dict)
@@ -181,7 +181,7 @@ class _Planning:
         return action, existing_id
 
     def one(self, resource_type: str, query: str, place: str) -> str | None:
-        """Returns the id that a conditional search found, or None. Several are an error."""
+        """Returns the id that a conditional search found, or None. Records an error for several."""
         matches = self.found[Lookup(resource_type, query)]
         if len(matches) > 1:
             self.conflicts.append(
@@ -228,7 +228,7 @@ class _Planning:
                 self.names[name] = entry.index
 
     def publish(self, ids: Mapping[int, str]) -> None:
-        """Fills `targets` with the final "Type/id" for each entry's fullUrl and bundle-local id."""
+        """Records the final "Type/id" of each entry, so that references to it can be rewritten."""
         for name, index in self.names.items():
             fhir_id = ids.get(index, self.actions[index][1])
             resource = self.by_index[index].resource
@@ -308,7 +308,8 @@ class _Planning:
         return Step(entry, action, request.type, fhir_id, without_server_elements(written), owner)
 
     def replace(self, text: str, use: Use, path: str, source: Entry) -> Target | Issue | None:
-        """Returns the replacement for a reference, URI or link, as a `rewriting.Replace` does."""
+        """Returns what a reference, URI or link must be rewritten to, an issue, or None to keep
+        it."""
         if use != "reference":
             found = by_table(self.targets, text)
             return found if found is not None and _is_full_url(text) else None

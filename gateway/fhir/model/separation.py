@@ -81,7 +81,7 @@ def _decide(
     known: Mapping[str | bytes, set[bool]],
     names: Callable[[StoredRecord], Iterable[str | bytes]],
 ) -> None:
-    """Assigns each undecided record to a person if its `names` point to only that person."""
+    """Assigns each undecided record to one of the two people, if its `names` point to only one."""
     for each in records:
         found = {side for name in names(each) for side in known.get(name, ())}
         if len(found) == 1:

@@ -37,8 +37,8 @@ _CODES_NAMED_MAX: Final = 40
 _UNREAD: Final = frozenset(
     {"fhir.wrong_json_type", "fhir.no_type", "fhir.unknown_type", "fhir.nested_contained"}
 )
-"""Error codes for values that validation skips, and that may therefore be arbitrarily large.
-Invariants are not evaluated on the objects that contain such values."""
+"""The validation errors after which a value is not examined, and so may be of any size. Invariants
+are skipped for the objects that contain such a value."""
 
 Resource = dict[str, Value]
 
@@ -91,8 +91,8 @@ SYSTEMS: Final[Mapping[tuple[str, str], tuple[str, frozenset[str]]]] = MappingPr
         ),
     }
 )
-"""Extensible bindings (FHIR R4 §4.1.4) where a wrong code could mislead a clinician. A coding from
-the given system must use one of the given codes; other systems are not checked."""
+"""The extensible bindings (FHIR R4 §4.1.4) that are checked, because a wrong code could mislead. A
+coding from the given system must use one of the given codes; other systems are not checked."""
 
 
 def parse_resource(raw: bytes, expected: str | None = None) -> Resource:

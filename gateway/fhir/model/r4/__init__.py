@@ -30,8 +30,8 @@ class Path(Struct, frozen=True, omit_defaults=True):
 
 
 class Pair(Struct, frozen=True, omit_defaults=True):
-    """The two parameters of a composite, in the order of their values in a query. Both must match
-    in the same repetition of the element `within`, where "" is the resource itself."""
+    """The two search parameters that make up a composite one, in query order. Both must match in
+    the same repetition of the element `within`, where "" is the resource itself."""
 
     names: tuple[str, str]
     within: str = ""

@@ -25,9 +25,9 @@ Quantity: TypeAlias = tuple[str, str, str, str, str]
 class Entry(Record, frozen=True, gc=False):
     """The searchable values of one resource.
 
-    `own_id` is the id that it was sealed with, if any. `texts` serves `:text`, and `identifiers`
-    serves `:identifier`. `bare` lists parameters whose element exists but has no searchable value,
-    and `cut` those whose values were truncated.
+    `own_id` is the id that its author gave it, if any. `texts` and `identifiers` have the values
+    for the `:text` and `:identifier` modifiers. `bare` lists parameters whose element exists but
+    has no searchable value, and `cut` those whose values were truncated.
     """
 
     edition: int

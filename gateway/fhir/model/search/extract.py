@@ -61,7 +61,6 @@ def extract(resource: dict[str, Value], zone: tzinfo = UTC) -> Entry:
 
 
 def extract_bytes(resource: dict[str, Value], zone: tzinfo = UTC) -> bytes:
-    """Returns the encoded index entry of `resource`."""
     return ENTRY.encode(extract(resource, zone))
 
 
@@ -183,8 +182,8 @@ class _Extraction:
 
 @cache
 def _searched(resource_type: str) -> tuple[tuple[Parameter, frozenset[str]], ...]:
-    """Returns a type's search parameters, each with the top-level fields that can hold its values.
-    The set is empty if the parameter must be indexed even when its fields are absent."""
+    """Returns a type's search parameters, each with the top-level fields in which its values occur.
+    No fields are listed for a parameter that must be indexed even if they are absent."""
     return tuple(
         (
             each,
@@ -377,7 +376,7 @@ def _quantities(values: tuple[Value, ...]) -> Iterator[Quantity]:
 
 
 def _decimal(value: Value) -> str:
-    """Returns the text of an indexable number, or ""."""
+    """Returns a JSON number as text for the index, or "" if it cannot be indexed."""
     if isinstance(value, Number) and parse_number(value.text) is not None:
         return value.text
     return ""

@@ -9,7 +9,7 @@ INCLUDED_MAX: Final = 1_000
 """The most included resources on one page."""
 
 Group: TypeAlias = tuple[bytes, bytes, bytes]
-"""An access group: records with the same (owner, category, author) ids, 16 bytes each."""
+"""Identifies records that share their permissions: (owner, category, author), 16 bytes each."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -60,7 +60,7 @@ class SearchResult:
 
     @property
     def at_least(self) -> int:
-        """The total if it is known, or else the number of matches on this page."""
+        """A lower bound on the number of matches: the total if known, or else this page's size."""
         return len(self.matches) if self.total is None else self.total
 
 

@@ -2,8 +2,8 @@
 
 Unsupported types have only the `COMMON` parameters.
 
-`:of-type` and composites match pairs of values, for which the index has no structure. Instead, one
-value becomes part of the name of a derived parameter, under which the other is indexed.
+`:of-type` and composite searches match pairs of values, but the index stores single values. One
+value of the pair therefore becomes part of a parameter name, under which the other is indexed.
 """
 
 import json
@@ -22,7 +22,7 @@ TABLE_EDITION: Final = crc32(TEXT, _EXTRACTION)
 
 ID: Final = Parameter("_id", "token")
 LAST_UPDATED: Final = Parameter("_lastUpdated", "date")
-"""`ID` and `LAST_UPDATED` come from the record and its version, not from the resource's content."""
+"""The `_lastUpdated` search parameter. Like `_id`, it comes from the ledger, not the content."""
 
 COMMON: Final[Mapping[str, Parameter]] = {each.name: each for each in R4.common}
 """The parameters that all types have, in addition to `ID` and `LAST_UPDATED`."""
@@ -33,7 +33,7 @@ _TABLE: Final = {
 }
 
 TYPES: Final = tuple(sorted(_TABLE))
-"""The types that have parameters of their own."""
+"""The resource types that have search parameters besides the common ones."""
 
 
 def parameters_of(resource_type: str) -> Mapping[str, Parameter]:
@@ -42,7 +42,6 @@ def parameters_of(resource_type: str) -> Mapping[str, Parameter]:
 
 
 def find_parameter(resource_type: str, name: str) -> Parameter | None:
-    """Returns a type's search parameter by name, or None."""
     if name == ID.name:
         return ID
     return LAST_UPDATED if name == LAST_UPDATED.name else parameters_of(resource_type).get(name)

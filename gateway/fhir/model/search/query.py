@@ -110,7 +110,7 @@ class Query:
     ignored: tuple[str, ...] = ()
     digest: bytes = b""
     types: tuple[str, ...] = ()
-    """The types to search instead of `type`. Each of them has all of the query's parameters."""
+    """The resource types of a search across several types. Each supports all its parameters."""
 
 
 def decode_pairs(*texts: str) -> Pairs:

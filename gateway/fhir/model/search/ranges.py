@@ -18,7 +18,7 @@ PREFIXES: Final[tuple[Prefix, ...]] = get_args(Prefix)
 
 OPEN_LOW_MS: Final = -(1 << 62)
 OPEN_HIGH_MS: Final = 1 << 62
-"""The bounds used for the open ends of a period."""
+"""The timestamp that stands for the missing end of an open period."""
 DIGITS_MAX: Final = 40
 EXPONENT_MAX: Final = 400
 _DAY_MS: Final = 86_400_000
@@ -27,7 +27,7 @@ _MILLISECOND: Final = timedelta(milliseconds=1)
 _LOCAL_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - a local time, in any zone
 _LAST_LOCAL_MS: Final = (date.max.toordinal() + 1 - _EPOCH_DAYS) * _DAY_MS - 1
 _EDITION_DAYS: Final = range(-70 * 365, 90 * 365)
-"""The days from 1900 to 2060, counted from 1970."""
+"""The days (1900 to 2060) whose UTC offsets make up a time zone's fingerprint."""
 _DATE: Final = re.compile(
     r"(\d{4})(?:-(\d\d)(?:-(\d\d)(?:T(\d\d):(\d\d)(?::(\d\d)(?:\.(\d+))?)?"
     r"(Z|[+\- ]\d\d:\d\d)?)?)?)?\Z",
@@ -84,7 +84,6 @@ def zone_edition(zone: tzinfo) -> str:
 
 
 def _utc_ms(local_ms: int, zone: tzinfo) -> int:
-    """Converts a local time in `zone` to UTC milliseconds."""
     offset = zone.utcoffset(_LOCAL_EPOCH + min(local_ms, _LAST_LOCAL_MS) * _MILLISECOND)
     assert offset is not None, "the time zone has no UTC offset for this time"
     return local_ms - offset // _MILLISECOND

@@ -18,6 +18,6 @@ def read_reference(text: str) -> tuple[str, str]:
 
 
 def reference_key(reference: tuple[str, str]) -> str:
-    """Returns the canonical text of a parsed reference."""
+    """Returns the text by which a parsed reference is compared in searches."""
     resource_type, name = reference
     return f"{resource_type}/{name}" if resource_type else name
