@@ -68,7 +68,7 @@ class Address:
     tls: ssl.SSLContext | None
     timeout_s: float
     public_url: str | None = None
-    """The URL that sign-in assertions must name, if it differs from `base`."""
+    """The node's public URL, which a sign-in must name, if it differs from `base`."""
 
     def elsewhere(self, base: str) -> "Address":
         """Returns an `Address` for the URL `base`. TLS settings are kept only for the same URL."""
@@ -184,15 +184,15 @@ def resolve(options: ConnectionOptions) -> Endpoint:
 
 
 def resolve_member(options: ConnectionOptions) -> Endpoint:
-    """Works like `resolve`, but raises if the options name neither a wallet nor a node directory,
-    instead of signing as the first member of a test network."""
+    """Finds the node and unlocks the wallet that `options` select. Unlike `resolve`, it raises an
+    error if they name no wallet or node directory, instead of using a test network's default."""
     if options.wallet is None and _node_directory(options, find_testnet(options)) is None:
         raise _no_wallet(options.default_wallet)
     return resolve(options)
 
 
 def resolve_optional_wallet(options: ConnectionOptions) -> tuple[Address, Wallet | None]:
-    """Works like `resolve`, but returns no wallet if the options do not identify one."""
+    """Finds the node that `options` select, and unlocks a wallet only if they identify one."""
     directory = _node_directory(options, find_testnet(options))
     if directory is None:
         has_default = options.api is None

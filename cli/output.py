@@ -136,7 +136,6 @@ def print_line(text: str) -> None:
 
 
 def print_progress(text: str) -> None:
-    """Prints a line to stderr."""
     click.echo(_sanitize(text), err=True)
 
 

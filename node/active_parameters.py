@@ -20,7 +20,7 @@ _LOG: Final = logging.getLogger("medlock.node")
 
 
 class ActiveParameters:
-    """The consortium's parameters at the tip. A new instance is created whenever they change."""
+    """The consortium's parameters as of the latest block. Each change creates a new instance."""
 
     def __init__(self, store: Store, software: SoftwareVersion) -> None:
         """Raises `OperatorError` if `software` does not implement the rules of the next height."""
@@ -35,7 +35,7 @@ class ActiveParameters:
 
     @property
     def timing(self) -> Timing:
-        """The replica's timeouts."""
+        """The consensus timeouts that these parameters specify."""
         return Timing(
             base_s=self.parameters.timeout_base_ms / 1_000,
             cap_s=self.parameters.timeout_ms_max / 1_000,

@@ -32,7 +32,7 @@ class Busy(Exception):  # noqa: N818 - a state, not an error
 
 
 class NotReady(Exception):  # noqa: N818 - a state, not an error
-    """The node could not vote on the next block, for the reason in `cause`."""
+    """Raised when the node could not currently vote on a block. `cause` gives the reason."""
 
     def __init__(self, cause: str) -> None:
         super().__init__(cause)

@@ -23,8 +23,8 @@ async def failing(
 ) -> list[tuple[Sequence[T], Exception]]:
     """Runs `work` on `items` and returns the items that make it fail, found by bisection.
 
-    Each is returned as a sequence of at most one item, with its exception. Exceptions of the types
-    in `passing` and faults of this machine (`is_local`) propagate. `work` must be idempotent.
+    Each result is a slice of at most one item, with its exception. Exceptions of the types in
+    `passing` and faults of this machine, such as a full disk, propagate. `work` must be idempotent.
     """
     try:
         await work(items)

@@ -54,7 +54,7 @@ _READING: Final = (AccessLog, KeyRelease, EmergencyOpen, EmergencyClose)
 ESSENTIAL_ACTIONS: Final = frozenset(
     (*get_args(ConsortiumAction | SuccessionAction), *_ERASURES, *_READING)
 )
-"""The small actions needed for governance, erasure and reading, accepted even on a low disk."""
+"""The actions that are still accepted on a nearly full disk: governance, erasure and reads."""
 
 
 class Growth:
@@ -129,7 +129,7 @@ class DiskSpace:
             )
 
     async def run(self, on_report: Callable[[DiskReport], None]) -> None:
-        """Checks the disk periodically and reports each result. Raises E028 when it is full."""
+        """Checks the disk periodically and reports each result. Raises `DiskFull` if it is full."""
         while True:
             if self.report is not None:
                 on_report(self.report)

@@ -53,9 +53,9 @@ class EvidencePool:
         self._early: defaultdict[str, deque[tuple[float, Evidence]]] = defaultdict(
             lambda: deque(maxlen=EVIDENCE_ITEMS_MAX)
         )
-        """For each peer, evidence for heights whose validators are unknown, with arrival times."""
+        """Evidence from each peer that cannot be verified until this node reaches its height."""
         self._known: dict[str, dict[bytes, Evidence]] = defaultdict(dict)
-        """The stored evidence, by the member that equivocated and then by the vote's position."""
+        """The stored evidence of equivocation, by offender, then by height, view and vote type."""
         for raw in store.evidence():
             evidence = EVIDENCE.decode(raw)
             self._known[evidence.author][evidence.slot] = evidence

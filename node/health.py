@@ -97,8 +97,8 @@ class Health:
 
     @contextmanager
     def recording_verdict(self, header: Header) -> Iterator[None]:
-        """Records whether the enclosed validation of a proposal succeeds. If it fails, either the
-        proposal or this node may be at fault."""
+        """A context manager that records whether a proposed block passed validation, for the node's
+        health report. A failure can be the fault of the proposal or of this node."""
         try:
             yield
         except InvalidBlock as error:

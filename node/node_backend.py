@@ -23,14 +23,12 @@ from p2p.mesh import Channel
 
 T = TypeVar("T")
 BACKLOG_BLOCKS: Final = 2
-"""Submissions are delayed once this member's pending transactions would fill this many blocks."""
+"""The backlog, in blocks of this member's pending transactions, at which submissions slow down."""
 BACKLOG_S: Final = 1.0
 """The longest time that a submission is delayed because of a backlog in the mempool."""
 
 
 class NodeBackend:
-    """Implements `Backend` for a `MemberNode`."""
-
     def __init__(self, node: MemberNode) -> None:
         parts = node.parts
         self._node = node

@@ -12,7 +12,7 @@ from node.condition import Refused, Unaccepted
 ATTACHMENT_GRACE_S: Final = 10.0
 """How long a committed attachment may be missing before it is reported; it may be in transit."""
 RECENT_ATTACHMENTS_MAX: Final = 256
-"""The most attachments that get a grace period. Any others count as late immediately."""
+"""The most newly committed attachments whose absence is not reported right away."""
 
 
 class Observations:
@@ -67,8 +67,7 @@ class Observations:
         return now_s - self._last_block_s
 
     def refused(self, now_s: float) -> Refused | None:
-        """Describes the last decided block that this node validated, or None if it found it
-        valid."""
+        """Returns the latest decided block if this node had rejected it as a proposal, or None."""
         if self._refused is None:
             return None
         height, code, at_s = self._refused

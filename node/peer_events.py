@@ -29,9 +29,7 @@ class PeerEvents:
             return None
 
     def connected(self, member: str, channel: Channel) -> None:
-        """Forwards an opened connection to the node."""
         self.node.connected_to(member, channel)
 
     def disconnected(self, member: str, channel: Channel) -> None:
-        """Forwards a closed connection to the node."""
         self.node.disconnected_from(member, channel)

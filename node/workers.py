@@ -18,7 +18,7 @@ class Workers(Protocol):
 
 
 CHOSEN: Final = ContextVar[Workers]("workers")
-"""Overrides the workers that `Backend.in_thread` uses for the current task."""
+"""A context variable that selects another worker pool for the current task's blocking work."""
 
 
 @contextmanager
@@ -32,8 +32,6 @@ def using(workers: Workers) -> Iterator[None]:
 
 
 class ThreadWorkers:
-    """A `Workers` implementation backed by a thread pool."""
-
     def __init__(self, threads: int) -> None:
         self._pool = ThreadPoolExecutor(threads, thread_name_prefix="medlock")
 

@@ -19,13 +19,13 @@ from storage import keyspace
 
 STEP_S_MIN: Final = 0.1
 STEP_S_MAX: Final = 0.8
-"""Bounds of the random delay between two steps of an administrator."""
+"""The longest random delay between two steps of a simulated administrator."""
 REJECTED_PAUSE_S: Final = 1.0
 RETRY_S: Final = 3.0
 """How long an administrator waits for a receipt before submitting a transaction again."""
 
 Attempts = dict[str, tuple[float, Submission]]
-"""Maps each member to the time and submission of its latest attempt at a proposal or change."""
+"""The time and transaction of each member's latest attempt at a proposal or change."""
 
 
 class Administrators:

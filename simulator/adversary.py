@@ -21,7 +21,7 @@ class Adversary:
     """
 
     runs_during_healing = False
-    """Whether the node keeps running while the network heals, instead of being stopped."""
+    """Whether the adversary keeps running after the faults end, instead of being stopped."""
 
     def __init__(self) -> None:
         self.simulation: Cluster
@@ -33,7 +33,7 @@ class Adversary:
         self.simulation, self.machine, self.rng = simulation, machine, rng
 
     def begin(self) -> None:
-        """Called each time the node starts."""
+        """Called each time the Byzantine node starts. Override it to act independently."""
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
         """Returns the frames to send instead of `frame`; an empty result drops it."""
@@ -48,7 +48,6 @@ class Adversary:
 
     @property
     def me(self) -> str:
-        """The name of the Byzantine member."""
         return self.machine.member
 
     def others(self) -> list[str]:

@@ -95,7 +95,7 @@ def prepare_worker() -> None:
 
 
 def run_and_clean_up(run: Run, *, real_signatures: bool = False) -> Outcome:
-    """Calls `run_checked` and then collects garbage, which makes a worker about 10% faster."""
+    """Runs one seed and then collects garbage, which makes a worker about 10% faster."""
     try:
         return run_checked(run, real_signatures=real_signatures)
     finally:
@@ -122,7 +122,7 @@ def run_once(run: Run, *, real_signatures: bool = False) -> Outcome:
 
 
 def run_guarded(seed: int, **arguments: object) -> Outcome:
-    """Calls `run_seed`, reporting a simulator error or a timeout as a failed outcome."""
+    """Runs one seed, and reports a simulator error or a timeout as a failed outcome."""
     return guarded(Run(seed), partial(run_seed, seed, **arguments))  # type: ignore[arg-type]
 
 

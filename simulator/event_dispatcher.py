@@ -11,7 +11,7 @@ from simulator.runtime.trace import Event
 
 
 class EventDispatcher(MachineListener):
-    """Passes machine events to the trace and observers, and calls `cut` on a scheduled crash."""
+    """Passes machine events to the trace and observers. Calls `cut` when a planned crash occurs."""
 
     def __init__(
         self,

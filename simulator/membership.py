@@ -15,12 +15,12 @@ from simulator.consortium import node_entry
 
 ChangeKind = Literal["announce", "rotate", "admit", "remove"]
 PENDING_MAX: Final = 3
-"""The maximum number of pending membership changes. Three can produce eight validator sets."""
+"""The most membership changes pending at a time. Three can already yield eight validator sets."""
 
 _WEIGHTED: Final[tuple[ChangeKind, ...]] = (
     "announce", "announce", "announce", "admit", "admit", "admit", "remove", "rotate",
 )  # fmt: skip
-"""The kinds of change to draw from. Admissions are repeated so that removed members return."""
+"""The kinds of membership change to draw from. Admissions are repeated, to make them likelier."""
 
 
 @dataclass(slots=True, eq=False)
@@ -98,7 +98,8 @@ class Membership:
         return sets
 
     def allows(self, kind: ChangeKind, member: str, faulty: Collection[str]) -> bool:
-        """Returns whether at most f validators would be in `faulty`, however the changes end up."""
+        """Returns whether each validator set that the changes could yield has at most f
+        `faulty`."""
         sets = self.reachable((kind, member))
         return all(len(each.intersection(faulty)) <= faults_max(len(each)) for each in sets)
 
@@ -173,7 +174,7 @@ class Membership:
         return () if change.forced else administrators.readiness_of_validators(excluding=member)
 
     def _proof_of_possession(self, change: Change) -> tuple[SignedReadiness, ...]:
-        """Returns the statement that an operator signs to prove possession of the new key."""
+        """Returns a readiness statement that only proves that the member has its new key."""
         cluster, machine = self._cluster, self._cluster.machines[change.member]
         key = cluster.consortium.keys[change.member].of(change.key)
         at_ms = max(machine.clock.wall_ms(), cluster.signing_ms(*cluster.running))

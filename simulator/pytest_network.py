@@ -60,7 +60,6 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The names of all nodes."""
         return self.simulation.names
 
     @property
@@ -100,7 +99,6 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
         self.simulation.partition(*groups, abrupt=abrupt)
 
     async def heal(self) -> None:
-        """Removes all partitions."""
         self.simulation.heal()
 
     async def crash(self, name: str, loss: Loss = "lost") -> None:

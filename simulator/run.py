@@ -37,7 +37,7 @@ RECOVERY_S: Final = 300.0
 """The virtual seconds allowed for each recovery check after the network heals."""
 ABSTENTION_HEIGHTS: Final = 4
 STATUS_S: Final = 4.0
-"""How long to wait for every node to broadcast its tip in a Status message."""
+"""How long to wait for every node to announce its latest block in a heartbeat."""
 CLEANUP_S: Final = 0.1
 """The time that a canceled task may take to clean up, for example to close a file."""
 IDEAL_CONDITIONS: Final = NetworkConditions()
@@ -202,8 +202,8 @@ def heal_core(
 def _core(simulation: Simulation) -> list[str]:
     """Returns a random quorum of honest validators that still have their vote records.
 
-    Machines are added until the result is also a quorum of every validator set that it could meet
-    while catching up or after a pending membership change.
+    Machines are added until the result is also a quorum of every validator set that may apply while
+    catching up or after a pending membership change.
     """
     rng, machines, history = (
         simulation.streams["healing"],
@@ -302,7 +302,7 @@ def _require_pending_commits(simulation: Simulation, core: list[str]) -> None:
 def _submit_and_wait(simulation: Simulation, core: list[str]) -> Submission:
     """Submits a transaction and waits until all `core` nodes commit it, or it fails or expires.
 
-    It can expire if a block that was prepared while the clocks were an hour ahead commits first.
+    It can expire if a block from a time when the clocks were an hour fast commits first.
     """
     submission = simulation.submit(core[0])
     end_ms = simulation.signing_ms(core[0]) + VALID_MS

@@ -135,7 +135,7 @@ class Simulation(Cluster):
         return twin
 
     def show(self, name: str, to: Collection[str]) -> None:
-        """Lets the machines in `to` connect only to `name`, and all others only to its twin."""
+        """Connects the machines in `to` with `name`, and all others with its twin (same key)."""
         hidden = {frozenset((name, f"{name}2"))}
         for other in self.names:
             if other not in {name, f"{name}2"}:
@@ -447,7 +447,6 @@ class Simulation(Cluster):
         return submission
 
     def deliver(self, submission: Submission) -> None:
-        """Sends a submission to its node."""
         self.note("submit", submission.node, note=submission.name)
         process = self.machines[submission.node].process
         if process is None:

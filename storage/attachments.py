@@ -35,12 +35,12 @@ from storage.pending import NOBODY, PendingAttachment, PendingAttachments
 from storage.protocols import Disk, DiskFile, KeyValues
 
 PENDING_BYTES_MAX_DEFAULT: Final = 4 << 30
-"""Four times the largest attachment, which is what one owner's fair share needs to fit it."""
+"""The default quota for uncommitted attachments. One member's share fits the largest one."""
 UNSYNCED_BYTES_MAX: Final = 64 << 20
-"""A put syncs automatically once this much is unsynced."""
+"""The attachment store syncs by itself once this many bytes are unsynced."""
 INDEX_CACHE_BYTES: Final = 8 << 20
 INDEX_BUFFER_BYTES: Final = 8 << 20
-"""LevelDB's write buffer. Index entries are about 100 bytes, so compacting them is cheap."""
+"""The size of the attachment index's write buffer. It is small, as the entries are tiny."""
 _ERASED: Final = b""
 """The index value that marks an attachment as permanently erased."""
 
@@ -67,23 +67,23 @@ class AttachmentStore:
         clock_ms: Callable[[], int],
         pending_bytes_max: int,
     ) -> None:
-        """Use `create` or `open` instead."""
+        """Initializes the store. Callers use `create` or `open` instead."""
         self._index = pairs
         self._files = files
         self._disk = disk
         self._clock_ms = clock_ms
         self._lock = RLock()
         self._unsynced: dict[bytes, bytes] = {}
-        """The encoded locations that the next `sync` will write to the index."""
+        """The locations of new attachments, which the next `sync` will write to the index."""
         self._unsynced_files: set[int] = set()
-        """The numbers of the packs with unsynced data, or `OWN_FILE`."""
+        """The numbers of the attachment files that have unsynced data."""
         self._unsynced_bytes = 0
         self._pending = PendingAttachments(pairs, pending_bytes_max)
         self._claimed: set[bytes] = set()
-        """The attachments named by proposals that may still be decided."""
+        """The attachments of undecided proposals, which are exempt from expiry and the quota."""
         self._missing = 0
         self._arrived: set[bytes] = set()
-        """Awaited attachments that have arrived since the last `sync`."""
+        """The committed attachments that were missing and have arrived since the last `sync`."""
         self._incoming = 0
         self._packs: dict[int, _Pack] = {}
         self._failed = False
@@ -245,7 +245,7 @@ class AttachmentStore:
             return AttachmentWriter(self, digest, size, path, (owner, reserved))
 
     def sync(self) -> None:
-        """Makes everything stored so far durable. It is free if nothing is new.
+        """Makes everything stored so far durable. Does nothing if there is no new data.
 
         After an `OSError`, every later call fails and the node must stop: the kernel may have
         discarded the unwritten pages, so a retried fsync could falsely succeed.
@@ -472,8 +472,8 @@ class AttachmentStore:
             self._pending.release(owner, reserved)
 
     def _destroy(self, hashes: Sequence[bytes], marker: bytes | None) -> None:
-        """Removes attachments from the index, marks them for wiping, and then overwrites them. The
-        mark is durable first, so a crash cannot leave unindexed ciphertext behind."""
+        """Removes attachments from the index and overwrites their content. They are first durably
+        marked for wiping, so that a crash cannot leave ciphertext behind."""
         if not hashes:
             return
         self.sync()

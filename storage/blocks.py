@@ -20,7 +20,8 @@ from storage.protocols import KeyValueReader
 
 Changes = list[tuple[bytes, bytes | None]]
 ERA_TRANSACTIONS: Final = 1 << 17
-"""Transactions per era of the ID index. A lookup costs one read per era; blocks never span two."""
+"""The number of transactions per section (era) of the transaction ID index. A lookup reads once per
+era, and each block belongs to a single era."""
 _POSITION: Final = Struct(">QI")
 _ID_BYTES: Final = 32
 
@@ -88,7 +89,6 @@ class BlockReader:
         return None if raw is None else BLOCK.decode(raw)
 
     def block_bytes(self, height: int) -> bytes | None:
-        """Returns the encoded block at `height`."""
         return self._pairs.get(at_height(keyspace.BLOCK, height))
 
     def certificate(self, height: int) -> Certificate | None:
@@ -97,7 +97,6 @@ class BlockReader:
         return None if raw is None else CERTIFICATE.decode(raw)
 
     def certificate_bytes(self, height: int) -> bytes | None:
-        """Returns the encoded certificate of the block at `height`."""
         return self._pairs.get(at_height(keyspace.CERTIFICATE, height))
 
     def results(self, height: int) -> tuple[Result, ...] | None:
@@ -113,7 +112,6 @@ class BlockReader:
         return self._find(transaction_id, 0)
 
     def transactions_count(self) -> int:
-        """Returns the number of transactions on the chain."""
         return int.from_bytes(self._pairs.get(keyspace.TRANSACTIONS_COUNT) or b"", "big")
 
     def _find(self, transaction_id: bytes, from_era: int) -> tuple[int, int] | None:

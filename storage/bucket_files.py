@@ -24,15 +24,14 @@ from storage.errors import StoreDamaged
 from storage.protocols import Disk, DiskFile
 
 CYCLE_CHANGES: Final = 1 << 17
-"""The number of changed pairs over which one file is written. Memory has the changes that their
-file lacks. The journal has two cycles' worth, or three after restarts, and is replayed at startup.
-"""
+"""The number of state changes over which one bucket file is written. It bounds the changes kept in
+memory and in the journal, which is replayed at startup."""
 SYNC_BYTES: Final = 4 << 20
-"""A file is synced after this many new bytes, so that no block waits for a whole file to sync."""
+"""A bucket file is synced after this many new bytes, so that no block waits for all of it."""
 _MAGIC: Final = b"MLBUCK\0\1"
-"""The last byte is the format version."""
+"""The signature at the start of a bucket file. Its last byte is the format version."""
 _ROW_BYTES: Final = 8
-"""The size of a table row: a bucket's size and CRC-32, both big-endian."""
+"""The size of one row in a bucket file's index: the bucket's size and its CRC-32."""
 _CHECK_BYTES: Final = 4
 _PREFIX: Final = "buckets-"
 
@@ -41,7 +40,7 @@ class BucketFile:
     """A file of state tree buckets. One thread writes it; any thread may read it concurrently."""
 
     def __init__(self, file: DiskFile, path: Path, number: int) -> None:
-        """Use `BucketFolder` instead."""
+        """Initializes the file object. Callers use `BucketFolder` instead."""
         self.number = number
         self.finished = False
         self._file = file
@@ -52,7 +51,6 @@ class BucketFile:
 
     @property
     def written(self) -> int:
-        """The number of buckets written so far."""
         return len(self._checks)
 
     def read(self, index: int) -> bytes:
@@ -122,7 +120,6 @@ class BucketFile:
         self.finished = True
 
     def begin(self) -> None:
-        """Writes the file header."""
         self._file.write_at(0, _MAGIC)
 
     def close(self) -> None:
@@ -137,14 +134,14 @@ class BucketFolder:
     deleted together with their database."""
 
     def __init__(self, disk: Disk, directory: Path, *, cycle_changes: int = CYCLE_CHANGES) -> None:
-        """Writing each bucket file is spread over `cycle_changes` changes to state keys."""
+        """`cycle_changes` is the number of state changes over which a bucket file is written."""
         self.cycle_changes = cycle_changes
         self._disk = disk
         self._directory = directory
 
     def create(self, named: int) -> BucketFile:
-        """Creates bucket file number `named` + 1, where `named` is the file in use (0 for none).
-        Deletes all other bucket files, which are obsolete or were left by crashes."""
+        """Creates the bucket file that follows the one in use, whose number is `named` (0 for
+        none). Deletes all other bucket files, which are obsolete or were left by crashes."""
         self._disk.make_directory(self._directory)
         keep = self._path(named).name
         for name in self._disk.names(self._directory):

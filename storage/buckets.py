@@ -39,12 +39,12 @@ RUN_BUCKETS: Final = 1_024
 """How many buckets are read or written in one operation."""
 _JOURNAL_CYCLES_MAX: Final = 3
 _REPEATED_BYTES: Final = 32 * PAIR_BYTES
-"""Once a bucket's pending changes exceed this size, superseded ones are dropped."""
+"""The size of a bucket's pending changes above which superseded changes are removed."""
 _DELETED: Final = bytes(DIGEST_BYTES)
 """The value digest that marks a deleted key. No known value hashes to it."""
 _PAIRS: Final = [Struct(f"{PAIR_BYTES}s" * count) for count in range(65)]
 _PREFIX: Final = Struct(f">I{PAIR_BYTES - 4}x")
-"""Extracts the leading bits of a pair, which determine its bucket."""
+"""Extracts the leading bits of a state entry's key digest, which determine its bucket."""
 
 Pairs = bytes
 """Concatenated changes. Each is a key digest followed by the new value's digest, or by zeros if the
@@ -52,7 +52,7 @@ key is deleted."""
 
 
 class Step(NamedTuple):
-    """A block's database writes for the buckets, and the bucket file that it completes, if any."""
+    """A block's database writes for the state tree's buckets, and any file that it completes."""
 
     changes: Changes
     height: int
@@ -79,18 +79,17 @@ class Buckets:
         """For each bucket, the changes since it was last written, in order."""
         self._file: BucketFile | None = None
         self._retired: BucketFile | None = None
-        """The previous file, kept open because a reader may still be using it."""
+        """The previous bucket file, kept open because a reader may still be using it."""
         self._next: BucketFile | None = None
         self._covered = -1
-        """The tip's height when the first bucket of `_next` was written."""
+        """The height at which the next bucket file was started. It has all changes up to there."""
         self._credit = 0
-        """The fraction of a bucket that is due to be written, scaled by the cycle length."""
+        """The progress toward writing the next bucket, carried over from block to block."""
         self._journal: dict[int, int] = {}
         """The number of changes in each height's journal entry, in height order."""
         self._journal_changes = 0
 
     def get(self, index: int) -> bytes:
-        """Returns the bucket as of the tip."""
         return self.after(index, b"")
 
     def after(self, index: int, changes: Pairs) -> bytes:
@@ -156,7 +155,7 @@ class Buckets:
                 file.close()
 
     def _write_due(self, tip: int, more: int) -> None:
-        """Writes buckets to the next file, in proportion to `more`, the number of changed keys."""
+        """Writes part of the next bucket file, in proportion to the block's `more` changed keys."""
         if self._folder is None:
             return
         cycle_changes = self._folder.cycle_changes
@@ -195,8 +194,8 @@ class Buckets:
         return [b""] * (stop - first) if file is None else file.read_run(first, stop)
 
     def _switch_to(self, file: BucketFile) -> None:
-        """Makes `file` the current one. Its predecessor is deleted only when the next is created,
-        so that a backup of a running store has time to copy it."""
+        """Switches to a completed bucket file. The old one is kept until yet another is started, so
+        that a backup of a running store has time to copy it."""
         if self._retired is not None:
             self._retired.close()
         # Assigned left to right, so a reader that finds no next file sees the new current one.

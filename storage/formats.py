@@ -14,14 +14,14 @@ from storage.protocols import KeyValues
 
 class Conversion(NamedTuple):
     """An upgrade of the store's format that runs once `rules_version` is active. `batches` yields
-    its writes, and must handle a partly converted store, as it runs again after a crash."""
+    its writes. It runs again after a crash, so it must handle a partly converted store."""
 
     rules_version: int
     batches: Callable[[KeyValues], Iterable[Sequence[tuple[bytes, bytes | None]]]]
 
 
 CONVERSIONS: Final[dict[int, Conversion]] = {}
-"""The conversions by source format, consecutive from `keyspace.FORMAT_VERSION`."""
+"""The store format conversions, by the format that each starts from."""
 
 
 def check_format(found: int) -> None:

@@ -29,7 +29,7 @@ CHECKED_BODIES: Final = 10
 
 
 def mark_path(directory: Path) -> Path:
-    """Returns the file that records a database's highest block. It is outside `directory`."""
+    """Returns the path of the file, outside `directory`, that records the store's highest block."""
     return directory.with_name(directory.name + "-mark")
 
 
@@ -58,7 +58,7 @@ def create_over(
     *,
     cycle_changes: int = CYCLE_CHANGES,
 ) -> LedgerStore:
-    """Creates a store, as `create_store` does, on an already open key-value database."""
+    """Creates a ledger store on a key-value database that is already open."""
     path = mark_path(directory)
     disk.remove(path)
     mark = HighWaterMark.create(disk, path, Mark(0, ZERO_HASH))
@@ -93,7 +93,7 @@ def open_over(
     blocks: int = CHECKED_BLOCKS_DEFAULT,
     cycle_changes: int = CYCLE_CHANGES,
 ) -> LedgerStore:
-    """Opens a store, as `open_store` does, on an already open key-value database."""
+    """Opens and checks a ledger store on a key-value database that is already open."""
     try:
         mark = HighWaterMark(disk, mark_path(directory))
         folder = BucketFolder(disk, directory, cycle_changes=cycle_changes)

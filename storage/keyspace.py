@@ -3,49 +3,48 @@
 from typing import Final
 
 FORMAT_VERSION: Final = 4
-"""The format of a new store, saved under `FORMAT`. See `storage.formats`."""
+"""The format version that a new store gets. See `storage.formats`."""
 FORMAT: Final = b"m/format"
 GENESIS: Final = b"m/genesis"
 BUCKETS: Final = b"m/buckets"
 BUCKET_FILE: Final = b"m/bucket-file"
-"""The number of the current bucket file. Absent until the first one is complete."""
+"""The key for the number of the current bucket file. Absent until the first is complete."""
 TIP: Final = b"m/tip"
-"""The height of the tip. It is the last key in every batch that commits a block."""
+"""The key for the latest block's height. It is written last in each batch that commits a block."""
 
 TRANSACTIONS_COUNT: Final = b"m/transactions"
-"""The number of transactions on the chain."""
+"""The key for the number of transactions on the chain."""
 
 HEADER: Final = b"h"
 BLOCK: Final = b"b"
 CERTIFICATE: Final = b"c"
 RESULTS: Final = b"r"
 TRANSACTION_IDS: Final = b"i"
-"""By height: the concatenated IDs of a block's transactions."""
+"""The key prefix for each block's transaction IDs, concatenated, by height."""
 VALIDATORS: Final = b"v"
-"""By height: the new validator set, if the block changed it. It applies from the next height."""
+"""The key prefix for changed validator sets, by the height of the block that changed them."""
 HEIGHT_OF_BLOCK: Final = b"n"
 TRANSACTION: Final = b"t"
-"""By era and ID: a transaction's position. IDs are random, so grouping them by era keeps compaction
-from rewriting old entries whenever new ones are added."""
+"""The key prefix for each transaction's position, by era and ID. IDs are random, so grouping them
+into eras of consecutive blocks keeps compaction from rewriting old entries."""
 EVIDENCE: Final = b"e"
-"""By author and slot: two conflicting votes."""
+"""The key prefix for evidence of equivocation, by offender, height, view and vote type."""
 STATE: Final = b"s"
 JOURNAL: Final = b"j"
-"""By height: the state tree pairs that a block changed, which the bucket file may lack."""
+"""The key prefix for each block's state changes that a bucket file may lack, by height."""
 
 ATTACHMENT: Final = b"a"
-"""By hash: an attachment's location, or an empty value if it was erased."""
+"""The key prefix for each attachment's location, by hash. The value is empty if it was erased."""
 PENDING: Final = b"u"
-"""By number: an entry in the log of uncommitted attachments."""
+"""The key prefix for the log of uncommitted attachments, by entry number."""
 AWAITED: Final = b"w"
-"""By hash: an attachment that is committed but not stored here."""
+"""The key prefix for attachments that are committed but not stored here, by hash."""
 PACK: Final = b"p"
 DOOMED: Final = b"d"
-"""By location: content that is being overwritten."""
+"""The key prefix for the locations of attachment content that must still be overwritten."""
 
 
 def at_height(prefix: bytes, height: int) -> bytes:
-    """Returns the key for `prefix` at `height`."""
     return prefix + height.to_bytes(8, "big")
 
 

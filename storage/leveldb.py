@@ -21,18 +21,18 @@ from storage.errors import StoreBusy, StoreDamaged, StoreExists, StoreMissing
 from storage.protocols import KeyValueReader
 
 Compression = Literal["snappy"] | None
-"""Compression is off by default, because hashes, keys and ciphertext do not compress."""
+"""LevelDB's compression setting. It is off by default, as hashes and ciphertext do not shrink."""
 
 WRITE_BUFFER_BYTES: Final = 32 << 20
-"""The memtable size; up to two are in memory. Larger ones reduce write amplification."""
+"""The size of LevelDB's write buffer, of which up to two are in memory at a time."""
 BLOCK_CACHE_BYTES: Final = 16 << 20
 TABLE_BYTES: Final = 8 << 20
 OPEN_TABLES_MAX: Final = 256
 _BLOOM_BITS: Final = 10
 _FLOCK: Final = struct.Struct("hhqqi4x")
 _OPEN_HERE: Final[set[Path]] = set()
-"""The directories open in this process. Letting LevelDB try one again would release the lock
-against other processes, because closing any descriptor of a file drops its POSIX locks."""
+"""The database directories that this process has open. A second attempt to open one must not reach
+LevelDB, because closing any descriptor of its lock file would release the lock."""
 _OPENING: Final = Lock()
 _KNOWN_ERRNOS: Final = (
     errno.ENOSPC,

@@ -16,7 +16,7 @@ from storage.protocols import Disk, DiskFile
 NOTE_BYTES: Final = 32
 _MAGIC: Final = b"MLMARK\0\1"
 _SLOT_BYTES: Final = 4_096
-"""Each slot has its own page, so that a torn write cannot damage the other."""
+"""The size of each of a mark's two copies: a whole page, so a torn write damages only one."""
 _BODY: Final = struct.Struct(f">8sQ{NOTE_BYTES}s")
 _CHECK_BYTES: Final = 32
 

@@ -19,7 +19,7 @@ LARGE_BYTES_MIN: Final = 256 << 10
 """Attachments of at least this size get their own file."""
 CHUNK_BYTES: Final = 1 << 20
 OWN_FILE: Final = 0
-"""The pack number that means that an attachment has its own file."""
+"""The pack file number that marks an attachment as stored in a file of its own."""
 _MAGIC: Final = b"MLA\1"
 _HEAD: Final = struct.Struct(">4s32sQ")
 _HEAD_BYTES: Final = _HEAD.size + 4
@@ -35,7 +35,6 @@ class Location(Value, frozen=True):
     hash: bytes
 
     def encode(self) -> bytes:
-        """Returns the fixed-size encoding."""
         return _LOCATION.pack(self.pack, self.offset, self.size, self.hash)
 
     @staticmethod
@@ -67,7 +66,6 @@ class PackFiles:
         return [int(name.removesuffix(".pack")) for name in names if name.endswith(".pack")]
 
     def size(self, number: int) -> int:
-        """Returns the size of a pack in bytes."""
         file = self._disk.open(self._pack(number))
         try:
             return file.size()
@@ -102,7 +100,6 @@ class PackFiles:
         return locations
 
     def sync(self) -> None:
-        """Flushes the appended data to disk."""
         assert self._current is not None
         self._current.sync()
 
@@ -181,7 +178,6 @@ class PackFiles:
         self._disk.remove(self._pack(number))
 
     def close(self) -> None:
-        """Closes the current pack."""
         if self._current is not None:
             self._current.close()
             self._current = None

@@ -18,7 +18,7 @@ from storage.errors import QuotaExceeded
 from storage.protocols import KeyValueReader
 
 LOG_KEYS_MAX: Final = 256
-"""The log is compacted once it has this many entries."""
+"""The number of entries at which the log of uncommitted attachments is compacted."""
 KEY_ENTRIES_MAX: Final = 4_096
 _ARRIVED: Final = b"+"
 _DEPARTED: Final = b"-"
@@ -26,7 +26,7 @@ _ARRIVAL: Final = Struct(">32sQQ32s")
 _HASH_BYTES: Final = 32
 PARTY_BYTES: Final = 16
 NOBODY: Final = bytes(2 * PARTY_BYTES)
-"""The account for unattributed attachments. It has no share; only the total is limited."""
+"""The quota account for attachments without an owner. Only the total quota limits it."""
 
 T = TypeVar("T")
 
@@ -48,7 +48,7 @@ class PendingAttachments:
         """Restores the uncommitted attachments from their log in the database `pairs`."""
         self.budget = FairBudget(bytes_max)
         self._entries: dict[bytes, bytes] = {}
-        """Entries in their packed log form (`_ARRIVAL`), which takes one object instead of four."""
+        """The uncommitted attachments by hash, each packed into bytes to save memory."""
         self._keys: list[bytes] = []
         stop = keyspace.after_prefix(keyspace.PENDING)
         for key, raw in pairs.scan(keyspace.PENDING, stop):
@@ -72,7 +72,7 @@ class PendingAttachments:
         return list(filterfalse(self._entries.__contains__, hashes))
 
     def add(self, arrived: Iterable[tuple[bytes, int, int, bytes]]) -> None:
-        """Adds (hash, size, arrival time, owner) entries in memory. `arrivals` logs them."""
+        """Adds (hash, size, arrival time, owner) entries in memory, without writing the log."""
         sizes: dict[bytes, int] = {}
         for digest, size, arrived_ms, owner in arrived:
             self._entries[digest] = _ARRIVAL.pack(digest, size, arrived_ms, owner)
@@ -83,7 +83,7 @@ class PendingAttachments:
             self.reserve(owner, size)
 
     def remove(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """Removes attachments in memory and returns the hashes found. `departures` logs them."""
+        """Removes attachments in memory, without writing the log. Returns the hashes found."""
         gone = []
         sizes: dict[bytes, int] = {}
         for digest in hashes:
@@ -122,8 +122,8 @@ class PendingAttachments:
     def arrivals(self, hashes: Iterable[bytes]) -> Changes:
         """Returns the database writes that log these attachments as added to the set.
 
-        The writes may compact the log, which lists every attachment in the set, so all of them must
-        be durable once the batch is written.
+        The writes may rewrite the whole log, so the content of every attachment in the set must be
+        synced before they are applied.
         """
         changes: Changes = []
         if len(self._keys) > LOG_KEYS_MAX + 2 * (len(self._entries) // KEY_ENTRIES_MAX):

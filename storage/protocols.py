@@ -121,8 +121,8 @@ class Store(Protocol):
         time, so that `is_recent` rarely needs the disk. This reads each of their IDs once."""
 
     def is_recent(self, transaction_id: bytes) -> bool:
-        """Returns whether the transaction is committed. One older than the `remember_recent` window
-        may be reported as unknown."""
+        """Returns whether a transaction was committed recently. The result may be False for one
+        that is older than the window passed to `remember_recent`."""
 
     def transaction_ids(self, height: int) -> list[bytes]:
         """Returns the IDs of a block's transactions in order; empty for an unknown block."""

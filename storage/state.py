@@ -24,12 +24,12 @@ _CHILDREN: Final = [
     slice(len(_INNER) + position * DIGEST_BYTES, len(_INNER) + (position + 1) * DIGEST_BYTES)
     for position in range(ARITY)
 ]
-"""The position of each child's digest within a node."""
+"""The byte range of each child's digest within an inner node of the state tree."""
 
 Digests = list[tuple[int, bytes]]
 Nodes = dict[int, bytearray]
-"""One level's nodes by index, each in its hashed form: `_INNER` and the child digests. A node in a
-tree is replaced, never modified."""
+"""The inner nodes of one level of the state tree, by index. Each is a prefix byte followed by its
+children's digests. Nodes are replaced, never modified."""
 
 
 class BucketReader(Protocol):
@@ -79,7 +79,6 @@ class StateTree:
 
     @property
     def root(self) -> bytes:
-        """The state root."""
         return self._root
 
     def load(self, buckets: Iterable[tuple[int, bytes]]) -> None:

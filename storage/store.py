@@ -28,8 +28,8 @@ BUCKETS_DEFAULT: Final = 65_536
 
 
 BITS_DEFAULT: Final = 26
-"""2^26 bits are 8 MiB per bitmap. The false-positive rate is 1 in 7 after an hour at 3,000
-transactions per second, and 1 in 60 after a million transactions."""
+"""The default size of the filter of recent transactions: 2^26 bits, or 8 MiB, per bitmap. Its
+false-positive rate is 1 in 7 after an hour at 3,000 transactions per second."""
 _ID_BITS: Final = 64
 _PAGE_BITS: Final = 12
 _PAGE_BYTES: Final = 1 << (_PAGE_BITS - 3)
@@ -82,14 +82,14 @@ class RecentIds:
 
 
 BITS_MAX: Final = 25
-"""2^25 bits are 4 MiB, allocated lazily. The false-positive rate is 1 in 30 at a million keys and 1
-in 4 at ten million."""
+"""The largest size of the filter of state keys: 2^25 bits, or 4 MiB, allocated lazily. Its
+false-positive rate is 1 in 30 at a million keys and 1 in 4 at ten million."""
 _BITS_PER_BUCKET: Final = 9
-"""A tree with few buckets has a small state. 2^9 bits per bucket is 2^25 for 65,536 buckets."""
+"""The state key filter has 2^9 bits for each bucket, so that a small state gets a small one."""
 _PREFIX: Final = Struct(">I")
-"""The part of a key digest that indexes the bitmap."""
+"""Extracts the leading bytes of a key digest, which index the filter's bitmap."""
 _PAIR: Final = Struct(f">I{PAIR_BYTES - _PREFIX.size}x")
-"""Extracts that part from a pair, which starts with the key digest."""
+"""Extracts the filter's bitmap index from a concatenated key digest and value digest."""
 
 
 class KnownKeys:
@@ -137,8 +137,6 @@ class PairsState:
 
 
 class SnapshotState(PairsState):
-    """The state as of `header`."""
-
     def __init__(self, pairs: KeyValueReader, known: KnownKeys, header: Header) -> None:
         super().__init__(pairs, known)
         self.header = header
@@ -155,7 +153,7 @@ class LedgerStore(BlockReader):
         known: KnownKeys,
         mark: HighWaterMark | None = None,
     ) -> None:
-        """Use `create` or `open` instead."""
+        """Initializes the store. Callers use `create` or `open` instead."""
         super().__init__(pairs)
         self._all = pairs
         self._tree = tree

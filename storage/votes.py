@@ -41,7 +41,7 @@ from storage.protocols import Disk
 
 RECORD_BYTES_MAX: Final = 64 << 20
 BLOCK_BYTES_INLINE_MAX: Final = 32 << 10
-"""Blocks up to this size are stored in the slot, which saves a file and a sync."""
+"""Blocks up to this size are stored inside the vote record's file, which saves a sync."""
 BLOCKS_MAX: Final = 1_024
 _HASH_BYTES: Final = 32
 _SLOTS: Final = ("slot-0", "slot-1")
@@ -69,7 +69,7 @@ class StoredVotes(NamedTuple):
 
 
 class _Small(Record, frozen=True):
-    """A block stored inline in a slot."""
+    """A block that is small enough to be stored inside the vote record's file."""
 
     name: BlockHash
     raw: Annotated[bytes, Meta(max_length=BLOCK_BYTES_INLINE_MAX)]
@@ -268,8 +268,8 @@ class VoteStore:
         return self.directory / _BLOCKS
 
     def _sync_loaded(self, slot: _Slot) -> None:
-        """Syncs a loaded slot and its blocks. A crashed process may have left them only in the page
-        cache, and they count as acknowledged from now on."""
+        """Syncs the vote record and blocks that were just loaded. A crash may have left them only
+        in the page cache, and the replica will now rely on them."""
         for path in (
             self._slots[slot.sequence % 2],
             *(self._blocks / name.hex() for name in slot.names),

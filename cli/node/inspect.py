@@ -17,7 +17,7 @@ PARTS: int = 3
 @node_directory
 @json_option
 def inspect(path: Path) -> int:
-    """Exits with code 7 if anything is damaged."""
+    """The check exits with code 7 if the chain, vote record or attachments are damaged."""
     directory = Directory(path)
     if (running := directory.running()) is not None:
         raise DirectoryInUse(f"data directory is in use by process {running.pid}")

@@ -49,8 +49,8 @@ class _Network(msgspec.Struct):
 @connection_options
 @json_option
 def status(*, options: ConnectionOptions, wait: bool) -> int:
-    """Without a wallet, or with one that the node does not know yet, shows only whether the node is
-    ready and why not. The exit code is then 1 if it is not ready."""
+    """Without a wallet that the node knows, the command shows only whether the node is ready and
+    why not. The exit code is then 1 if it is not ready."""
     address, wallet = resolve_optional_wallet(options)
     if wait:
         asyncio.run(_await_ready(address))
@@ -165,7 +165,7 @@ def evidence(options: ConnectionOptions) -> None:
 @connection_options
 @json_option
 def why_stalled(options: ConnectionOptions) -> None:
-    """Shows which votes are missing and what the node will do next."""
+    """The report shows which votes are missing and what the node will do next."""
     document = _get(options, "/v1/consensus")
     print_document(document, "\n".join([*_reasons(document), *document["explanation"]]))
 

@@ -33,7 +33,7 @@ from node.operator.errors import CommitTimeout, Exit, InvalidArgument, OperatorE
 from node.operator.keys import RANDOM_PASSPHRASE
 
 EPOCH_CODES: Final = "category.epoch_"
-"""The prefix of the rejection codes for transactions that use or start the wrong key epoch."""
+"""The prefix of the rejection codes that mean a transaction used an outdated category key."""
 VALIDITY_MS: Final = 30 * 60 * 1_000
 """How long a new transaction is valid: half the default maximum, to tolerate clock skew."""
 VALIDITY_MS_MAX: Final = 2 * VALIDITY_MS
@@ -109,8 +109,9 @@ async def put_bundle(
 
 @dataclass(frozen=True, slots=True)
 class _Outcomes:
-    """The status of the signed copies of a saved transaction. `taken` is the copy that succeeded,
-    if any. `undecided` has the IDs of those that are neither committed nor expired."""
+    """The status of a saved transaction, which may have been signed again with a later expiry.
+    `taken` is the copy that succeeded, if any. `undecided` has the IDs of those that are neither
+    committed nor expired."""
 
     taken: Submitted | None
     undecided: tuple[bytes, ...]
@@ -132,7 +133,6 @@ class BundleSubmitter:
         return BundleSubmitter(endpoint, api, endpoint.unlocked.path, network)
 
     async def put(self, bundle: Bundle, destination: Destination) -> dict[str, Any]:
-        """Submits `bundle` as a new transaction."""
         wallet = load_wallet(self.path, self.endpoint.unlocked.passphrase)
         valid_until_ms = await validity_end_ms(self.api)
         owner = await self._recognize(bundle, destination.patient)
@@ -208,7 +208,7 @@ class BundleSubmitter:
         return await event_target(self.api, reader, kept.name.category, await self.api.members())
 
     async def finish_earlier(self, digest: bytes) -> dict[str, Any] | None:
-        """Resumes interrupted submissions. Returns the output for the input hash `digest`."""
+        """Completes interrupted submissions. Returns the output of the one with input `digest`."""
         done: dict[str, Any] | None = None
         for file in IntentFile.all_of(self.path, self.endpoint.unlocked.passphrase):
             intent = file.load()
@@ -289,8 +289,8 @@ class BundleSubmitter:
     ) -> Submitted:
         """After a timeout, returns an earlier copy of the transaction that has been committed.
 
-        If there is one, the newest copy is neither committed nor rejected, because it references
-        the same attachments. If there is none, raises `CommitTimeout`.
+        Such a copy explains the timeout: the newest one cannot commit the same attachments again.
+        If there is none, raises `CommitTimeout`.
         """
         taken = (await self._outcomes(intent)).taken if sent_before else None
         if taken is None:

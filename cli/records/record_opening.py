@@ -89,9 +89,9 @@ async def _read_by_gateway(
 
 
 async def _is_logged(session: Session, listed: ListedRecord) -> bool:
-    """Returns whether to log this read, which is so for patient records read by anyone else.
+    """Returns whether this read must be logged: it is of a patient's record, by someone else.
 
-    Even the author's reads are logged, because the patient may have denied it access.
+    Even the author's reads are logged, because the patient may have denied the author access.
     """
     if listed.entry.content is None or owner_of(listed.id) == session.wallet.principal:
         return False

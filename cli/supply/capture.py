@@ -401,7 +401,7 @@ class EventKeys:
         return self._keys[category]
 
     async def known_for(self, event: Event) -> tuple[CategoryKey, ...]:
-        """Returns the keys that may have encrypted `event` if only its parties can read it."""
+        """Returns the keys that may have encrypted `event`, if it is private to its parties."""
         readers = self._readers(event, "parties")
         category = readers_category("parties", [each.id for each in readers])
         if category not in self._looked:

@@ -64,7 +64,7 @@ async def ledger_name(session: Session, item: Scanned) -> str:
 
 
 def revealed(response: dict[str, Any], hidden: str, shown: str) -> dict[str, Any]:
-    """Replaces the hashed item identifier `hidden` with the readable `shown` in a response."""
+    """Replaces an item's hashed identifier, `hidden`, with its real one, `shown`, in a response."""
     return {name: _revealed(each, hidden, shown) for name, each in response.items()}
 
 
@@ -89,7 +89,6 @@ def as_class(text: str) -> str:
 
 
 def format_amount(amount: dict[str, Any] | None) -> str:
-    """Formats an amount and its unit without rounding."""
     if amount is None:
         return "-"
     digits = str(amount["mantissa"])

@@ -159,7 +159,7 @@ class Database(ABC):
         return problem is not None and problem.code == "database.unreachable"
 
     def probe(self) -> None:
-        """Writes a row to find out whether the database has recovered."""
+        """Writes a test row to find out whether the database has recovered from an error."""
         with self.writing() as rows:
             rows.run(_COUNT_COMMIT)
 

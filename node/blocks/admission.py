@@ -49,7 +49,7 @@ class Offered(Value, frozen=True):
 
 class Admitted(Value, frozen=True):
     """A transaction that passed admission. Its sender belongs to `member` and signed with `key`.
-    `kept` and `missing` are the hashes of its newly stored and its still absent attachments."""
+    `kept` lists the attachments that were just stored, and `missing` those that this node lacks."""
 
     prepared: Prepared
     key: bytes
@@ -175,8 +175,8 @@ class Admission:
         return _Validated(prepared, key, sender.organization, inline, missing)
 
     def _repeated(self, prepared: Prepared) -> OnChain | InvalidMessage:
-        """Returns `OnChain` if this transaction committed its attachments, or an error if another
-        did."""
+        """Handles a transaction whose attachments are already committed. Returns `OnChain` if the
+        transaction itself is on the chain, and otherwise an error."""
         if self._store.find_transaction(prepared.id) is not None:
             return OnChain(prepared.id)  # It was committed during validation.
         refs = [ref.hash for ref in prepared.transaction.attachments]

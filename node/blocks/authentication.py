@@ -35,7 +35,7 @@ class Unverified(InvalidMessage):
 
 
 Check = tuple[str, bytes, bytes]
-"""A signer, its signature and the signed bytes."""
+"""One signature to verify: the signer, the signature and the signed bytes."""
 
 
 def signing_payload(message: Message, genesis_hash: bytes) -> bytes:
@@ -89,7 +89,7 @@ def check_body(block: Block) -> None:
 
 
 def checks(packet: Packet) -> int:
-    """Returns the number of signatures and transactions that `authenticate` must check."""
+    """Returns how many signatures and transactions must be checked to authenticate a packet."""
     transactions = len(packet.block.transactions) if packet.block is not None else 0
     return transactions + _signatures(packet)
 

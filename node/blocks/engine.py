@@ -66,13 +66,13 @@ from storage.votes import Condition, VoteStore
 PACKET_BYTES_MEMBER_MAX = 64 << 20
 """The queue limit for one peer's packets. Excess packets are dropped and later retransmitted."""
 CHECK_BYTES = 16 << 10
-"""The bytes charged to a peer's queue limit for each signature or transaction in a packet, because
-other peers' packets wait while these are verified."""
+"""How many bytes each signature or transaction in a packet adds to its size in a peer's queue. This
+accounts for the time that verifying it takes."""
 CHECKS_COUNTED_MAX = 1_024
-"""The most signatures and transactions charged for one packet, so that the largest block and the
-largest NewView of 100 validators still fit in a peer's queue."""
+"""The most signatures and transactions that count toward a packet's size in a peer's queue. The cap
+ensures that the largest block or NewView message still fits."""
 OWN_INPUTS_MAX = 1_000
-"""The expected bound on queued local results and connection events, which are never dropped."""
+"""The nominal limit of the engine's queue of local events, which are never dropped."""
 INLINE_CHECKS_MAX = 8
 """The most signatures and transactions in a packet that are verified on the event loop instead of
 in a thread. They take under half a millisecond, about as long as a handoff to a thread."""
@@ -89,7 +89,7 @@ class PacketReceived(Value, frozen=True):
 
 
 class BlockValidated(Value, frozen=True, gc=True):
-    """The result of validating a block. Needs `gc` because a traceback refers to the engine."""
+    """The result of validating a block. It uses `gc`, since a traceback can form a cycle."""
 
     block_hash: bytes
     outcome: Executed | InvalidBlock
@@ -109,7 +109,7 @@ class BlockFetched(Value, frozen=True):
 
 class Certified(Value, frozen=True, gc=True):
     """Decided blocks from the peer `source`, in height order. The engine sets `done` once it has
-    processed them. Needs `gc` because the event refers indirectly to the engine."""
+    processed them. It uses `gc`, since that event can form a reference cycle."""
 
     blocks: Sequence[tuple[Block, Certificate]]
     source: str
@@ -129,7 +129,7 @@ class PeerDisconnected(Value, frozen=True):
 
 
 class WorkArrived(Value, frozen=True):
-    """There may be a new transaction to propose."""
+    """Tells the consensus engine that there may be a new transaction to propose."""
 
 
 Input = (
@@ -227,7 +227,7 @@ class Engine:
         self._sleep: asyncio.Future[None] | None = None
         """The future that the engine awaits while it is idle."""
         self._timer: tuple[float, asyncio.TimerHandle] | None = None
-        """The wake-up time and its handle. While idle, it is never after the replica's deadline."""
+        """The engine's wake-up time and timer. It is never later than the replica's deadline."""
         self._executed: OrderedDict[bytes, Executed] = OrderedDict()
         self._building: tuple[int, int] | None = None
         self._validators_since = _validators_since(tip)
@@ -243,11 +243,10 @@ class Engine:
 
     @property
     def waiting_inputs(self) -> int:
-        """The number of queued inputs."""
         return len(self._inputs) + len(self._packets)
 
     def usage(self, peers: int) -> tuple[Usage, ...]:
-        """Returns the size and limit of each engine and replica queue, for a number of `peers`."""
+        """Returns the usage and limit of each consensus queue. The limits scale with `peers`."""
         share, pairs = PACKET_BYTES_MEMBER_MAX, EVIDENCE_AUTHOR_MAX
         return (
             Usage("results", Producer.NODE, len(self._inputs), OWN_INPUTS_MAX, OWN_INPUTS_MAX),
@@ -317,8 +316,8 @@ class Engine:
             self._sleep.set_result(None)
 
     def _set_timer(self, deadline: float, now: float) -> None:
-        """Sets the wake-up timer. Most inputs postpone the deadline, and an occasional early
-        wake-up is cheaper than resetting the timer for each."""
+        """Sets the timer that wakes the engine. It is left unchanged when an input postpones the
+        deadline, because an occasional early wake-up is cheaper than resetting it every time."""
         self._cancel_timer()
         self._timer = (
             deadline,
@@ -412,7 +411,7 @@ class Engine:
         return self.replica.receive(packet, now, direct=sender == item.member)
 
     def _receive_unverified(self, item: PacketReceived) -> list[Effect]:
-        """Passes on an unverifiable packet if it came from its author, whom TLS authenticated."""
+        """Gives the replica a packet that it cannot verify, if it came directly from its author."""
         signed = item.packet.signed
         if signed.sender != item.member:
             return []
@@ -572,7 +571,7 @@ def _cost_bytes(item: PacketReceived) -> int:
 
 
 def _validators_since(tip: Tip) -> int:
-    """Returns the lowest height that `tip` shows to have the current validator set."""
+    """Returns the lowest height at which the current validator set is known to apply."""
     header = tip.header
     return header.height + (header.validators_hash != header.next_validators_hash)
 

@@ -30,7 +30,7 @@ SETTLED_MAX: Final = 16_384
 """How many recently committed attachments are remembered, to catch transactions that were being
 admitted during the commit."""
 LANES: Final = tuple(sorted(int(lane) for lane in Lane))
-"""The lanes in priority order."""
+"""The transaction priorities (urgent, normal, bulk), highest first."""
 
 
 class Entry:
@@ -106,7 +106,7 @@ class _Member:
         self.count = 0
         # OrderedDict, because finding the first entry of a plain dict scans past deleted ones.
         self.lanes: dict[int, OrderedDict[bytes, _Row]] = {lane: OrderedDict() for lane in LANES}
-        """For each lane, the senders' rows in round-robin order."""
+        """For each priority, the queues of this member's senders, in round-robin order."""
 
     def add(self, entry: Entry) -> None:
         rows, sender = self.lanes[entry.lane], entry.prepared.transaction.sender
@@ -148,7 +148,7 @@ class _Member:
                     yield first
 
     def latest(self, above: int) -> Iterator[Entry]:
-        """Yields the entries with lower priority than lane `above`, in eviction order."""
+        """Yields the transactions with a lower priority than `above`, in the order of eviction."""
         for lane in reversed(LANES):
             if lane > above:
                 for row in reversed(self.lanes[lane].values()):
@@ -168,7 +168,7 @@ class _Selection:
         self.entries: list[Entry] = []
         self.is_full = False
         self.unready: list[Entry] = []
-        """Entries whose attachments turned out to be no longer sufficiently replicated."""
+        """The transactions that were skipped because too few validators have their attachments."""
         self._weight = 0
         self._free_bytes = bytes_max
         self._weight_max = weight_max
@@ -259,21 +259,20 @@ class Mempool:
     def __init__(self, limits: MempoolLimits) -> None:
         self.limits = limits
         self._expires_ms: int | None = None
-        """A lower bound on the earliest expiry of any entry."""
+        """A time before which no transaction in the mempool expires."""
         self._members: dict[str, _Member] = {}
         """The entries that are eligible for a block, by member."""
         self._own: OrderedDict[bytes, Entry] = OrderedDict()
         """The entries submitted to this node, in arrival order."""
         self._unready: dict[bytes, Entry] = {}
-        """Entries whose attachments are not sufficiently replicated."""
+        """The transactions that must wait until enough validators have their attachments."""
         self._unexamined: dict[bytes, Entry] = {}
-        """Entries whose replication has yet to be checked."""
+        """The transactions not yet checked for whether enough nodes have their attachments."""
         self._by_raw: dict[bytes, Entry] = {}
         self._by_id: OrderedDict[bytes, Entry] = OrderedDict()
         """All entries, in arrival order."""
         self.budget = FairBudget(limits.bytes_max)
-        """Each sender's share of the bytes. Entries have a minimum size, which bounds their
-        count."""
+        """Each sender's share of the mempool's bytes. A minimum size also limits the count."""
         self.bytes = 0
         self._attachment_index = _AttachmentIndex()
         self._settled = _Settled()
@@ -286,12 +285,10 @@ class Mempool:
         return transaction_id in self._by_id
 
     def __iter__(self) -> Iterator[Entry]:
-        """Iterates over the entries in arrival order."""
         return iter(self._by_id.values())
 
     def late(self, received_s: float) -> Iterator[Entry]:
-        """Yields the entries that became eligible at or before `received_s`, fairly across
-        members."""
+        """Yields the transactions that have waited since `received_s`, fairly across members."""
         return self._fair_order(lambda _: True, received_s)
 
     def oldest_per_sender(self, received_s: float, count_max: int) -> Iterator[Entry]:
@@ -311,8 +308,8 @@ class Mempool:
         return next((entry.received_s for entry in self._by_id.values()), math.inf)
 
     def _fair_order(self, is_taken: Callable[[Entry], bool], received_s: float) -> Iterator[Entry]:
-        """Yields entries, each from the member whose selected entries have the least total weight.
-        `is_taken` is called on each entry and returns whether it was selected."""
+        """Yields transactions for a block, always from the member with the least weight selected so
+        far. `is_taken` tells whether a yielded transaction was selected."""
         if self._oldest_s > received_s:
             return
         members = [each.round_robin(received_s) for each in self._members.values()]
@@ -350,7 +347,6 @@ class Mempool:
         return self._by_raw.get(raw)
 
     def get(self, transaction_id: bytes) -> Entry | None:
-        """Returns the entry with this ID."""
         return self._by_id.get(transaction_id)
 
     def add(self, entry: Entry) -> None:
@@ -431,8 +427,8 @@ class Mempool:
             del self._members[entry.member]
 
     def attachments_replicated(self, attachments: Iterable[bytes]) -> bool:
-        """Records that more nodes have these attachments. Returns whether an entry needs a
-        recheck."""
+        """Notes that more nodes have these attachments. Returns whether a transaction awaits
+        one."""
         is_awaited = False
         if self._unready:
             for each in attachments:
@@ -443,7 +439,7 @@ class Mempool:
         return is_awaited or bool(self._unexamined)
 
     def recheck_replication(self) -> None:
-        """Schedules a recheck of the entries that await replication, for a new validator set."""
+        """Rechecks the transactions that wait for attachments, after a validator set change."""
         self._unexamined |= self._unready
         self._unready.clear()
 
@@ -460,8 +456,8 @@ class Mempool:
         self._unexamined.clear()
 
     def settle(self, attachments: Sequence[bytes]) -> list[Entry]:
-        """Removes and returns the entries that name one of these newly committed attachments. The
-        block's own transactions must already have been removed."""
+        """Removes and returns the transactions that refer to an attachment that another just
+        committed. The block's own transactions must already have been removed."""
         self._settled.add(attachments)
         named = self._attachment_index.first
         return self.remove(

@@ -38,7 +38,6 @@ class VoteOverride(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return None if self.tip_height is None else self.tip_height + 1
 
     def document(self) -> dict[str, Any]:
-        """Returns the JSON form for the API and `--json`."""
         return {**msgspec.to_builtins(self), "risky_to": self.risky_to}
 
     def sentence(self) -> str:

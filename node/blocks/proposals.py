@@ -27,13 +27,13 @@ from storage.attachments import AttachmentStore
 from storage.errors import AttachmentErased, QuotaExceeded
 
 TIMEOUTS_MAX: Final = 4
-"""The cap on a block's measured time, in view timeouts. Longer times mean a missing quorum."""
+"""The longest decision time used to size blocks, in view timeouts. More means a lost quorum."""
 
 
 DECAY: Final = 0.7
-"""The factor by which older measurements decay with each block."""
+"""The factor by which each new block reduces the weight of older timing measurements."""
 VARIANCE_MIN: Final = 0.01
-"""The relative variance of block weights that `Pace` needs in order to estimate a fixed cost."""
+"""How much recent block weights must vary before a fixed cost per block can be estimated."""
 
 
 class Pace:
@@ -141,8 +141,8 @@ class Proposals:
         return executed, stale + reusing
 
     def decided(self, executed: Executed, parameters: Parameters) -> float:
-        """Records and returns the seconds since this node began work on a proposal for this height,
-        or returns 0 if it never did."""
+        """Returns, and records for sizing blocks, the seconds that this node spent on the block
+        just decided. Returns 0 if it never worked on a proposal for this height."""
         height = executed.block.header.height
         if self._started is None or self._started[0] != height:
             return 0.0
@@ -282,8 +282,8 @@ class Proposals:
         """Returns the entries that name an already committed attachment.
 
         An attachment belongs to one transaction; otherwise, naming someone else's ciphertext would
-        be a way to get it erased. Certified blocks skip this check: the quorum has made it, and an
-        attachment store that is ahead of its chain would give a different result.
+        be a way to get it erased. Certified blocks skip this check, because the quorum has already
+        made it, and this node's attachment store may be ahead of its chain.
         """
         committed = self._attachments.committed(_named_by(entries))
         return [entry for entry in entries if not committed.isdisjoint(entry.attachments)]

@@ -61,7 +61,7 @@ SENTENCES: Final[Mapping[str, str]] = {
     "no-timer": "No timer is running; consensus will resume when a quorum is connected.",
     "next-view": "This node will ask for a new primary (view {view}) in {seconds} s.",
 }
-"""Message templates by stable code. The code "override" has its own text (`VoteOverride`)."""
+"""The sentences that explain a stall, as templates by stable code."""
 
 
 class Statement(NamedTuple):
@@ -81,7 +81,7 @@ class Stall:
     statements: tuple[Statement, ...]
 
     def document(self, now: float) -> dict[str, Any]:
-        """Returns the JSON form for the API. Each `height` is that of a node's latest block."""
+        """Returns the explanation as JSON for the API. Each `height` is a node's latest block."""
         explanation = self.explanation
         return {
             "stalled": self.stalled,

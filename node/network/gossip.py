@@ -29,13 +29,13 @@ from p2p.wire import Announce, Request, TransactionBatch, TransactionItem
 
 LIMITS: Final = GossipLimits()
 FLUSH_RETRY_S: Final = 0.1
-"""The delay before retrying a connection whose queue was full."""
+"""The delay before gossip is sent again to a peer whose send queue was full."""
 REMIND_S: Final = 1.0
 """How often to check for transactions that should be offered again."""
 OWN_REOFFER_S: Final = 5.0
-"""How often the node that received a transaction from a client offers it again."""
+"""How often a node repeats its announcement of a pending transaction that came from a client."""
 OTHERS_REOFFER_S: Final = 30.0
-"""How often other nodes offer it again, in case the first node is down."""
+"""How often a node repeats its announcement of a pending transaction that came from a peer."""
 COMMITTED_MAX: Final = 16_384
 """How many committed transaction IDs are remembered, because lagging peers still offer them."""
 INBOX_MEMBER_BYTES_MAX: Final = 16 << 20
@@ -60,7 +60,7 @@ HARMLESS: Final = frozenset(
         "transaction.unknown_sender",
     }
 )
-"""Error codes that incur no penalty, since an honest peer at another height can cause them."""
+"""The admission errors for which a peer is not penalized, since it may be at another height."""
 FORGED: Final = frozenset({"card.altered", "readiness.wrong_signature"})
 """Error codes for forged signatures inside actions. A peer that relays these is penalized."""
 FAULT_POINTS: Final = 10
@@ -75,8 +75,6 @@ class _Arrival(NamedTuple):
 
 
 class Gossip:
-    """Sends and receives transactions."""
-
     def __init__(  # noqa: PLR0913 - dependencies are injected by keyword
         self,
         *,
@@ -106,9 +104,9 @@ class Gossip:
         self._inbox: dict[bytes, _Arrival] = {}
         """The transactions awaiting admission, by their encoded bytes."""
         self._queue: FairQueue[str, _Arrival] = FairQueue(INBOX_MEMBER_BYTES_MAX)
-        """The inbox in fair order. It may still list transactions that a block has taken."""
+        """The received transactions in fair order. Some may already have been taken for a block."""
         self._arriving: set[bytes] = set()
-        """The IDs that are in the inbox or being admitted, which need not be requested again."""
+        """The IDs of received transactions that await admission, and so need not be requested."""
         self._protocol = GossipProtocol(LIMITS, self._item, self._arriving)
         self._arrived = asyncio.Event()
         self._to_send = asyncio.Event()
@@ -215,7 +213,7 @@ class Gossip:
         return self._mesh.send(member, Channel.BULK, kind, payload)
 
     def _item(self, transaction_id: bytes) -> TransactionItem | None:
-        """Returns a transaction with all its attachments, or with none if peers must fetch them."""
+        """Returns a transaction for gossip, with its attachments unless peers must fetch them."""
         entry = self._mempool.get(transaction_id)
         return None if entry is None else TransactionItem(entry.prepared.raw, entry.inline or ())
 
@@ -348,8 +346,7 @@ class Gossip:
         return True
 
     def _peers_of_the_source(self) -> frozenset[str]:
-        """Returns the peers that get a new transaction directly: all in a small network, else
-        none."""
+        """Returns the peers that get a new transaction straight from the node that received it."""
         peers = frozenset(peer.member for peer in self._mesh.peers())
         return peers if len(peers) < LIMITS.full_push_members_max else frozenset()
 

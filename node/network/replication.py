@@ -44,12 +44,12 @@ from storage.errors import AttachmentErased, AttachmentMismatch, AttachmentMissi
 from storage.pending import NOBODY
 
 WANTED_OWNER_MAX: Final = 16_384
-"""The most attachments queued for fetching for each member, and for committed blocks."""
+"""The most attachments queued for fetching per member, and for all committed blocks."""
 OFFERS_MEMBER_MAX: Final = 1_024
-"""The most uploads offered by one peer that are queued. Others are fetched once needed."""
+"""The most uploads that one peer may have queued for this node to copy in advance."""
 INITIAL_HASHES_MAX: Final = 1 << 14
 OFFER_HINTS: Final = 16
-"""One offered upload counts as this many announced hashes toward a peer's rate limit."""
+"""How many announced hashes one offered upload counts as, toward a peer's rate limit."""
 FLOOD_POINTS: Final = 10
 FAULT_POINTS: Final = 20
 DOWNLOADS_OWNER_MAX: Final = 4
@@ -58,7 +58,7 @@ POLL_S: Final = 0.1
 """How often to look for due retries while any attachment is wanted."""
 ROUND_S_MIN: Final = 0.5
 ROUND_S_MAX: Final = 30.0
-"""The longest pause between scans for missing attachments. It grows while nothing arrives."""
+"""The longest pause between scans for missing attachments, reached if none arrive."""
 
 
 class _Reason(NamedTuple):
@@ -71,8 +71,8 @@ class _Reason(NamedTuple):
 
 
 class _Received(NamedTuple):
-    """What a peer's response delivered. `kept` are the stored hashes, `cut` is a truncated last
-    attachment, and `unanswered` are the hashes after it. `fault` is set if the peer misbehaved."""
+    """The result of one attachment request. `kept` lists those that were stored, `cut` is one that
+    arrived only in part, and `unanswered` the rest. `fault` is set if the peer misbehaved."""
 
     kept: Sequence[bytes] = ()
     cut: tuple[bytes, AttachmentPart] | None = None
@@ -108,12 +108,12 @@ class Replication:
         self._is_erased = is_erased
         self._wanted = Wanted(WANTED_OWNER_MAX)
         self._votes: dict[bytes, asyncio.Event] = {}
-        """The attachments that a vote is waiting for."""
+        """The attachments that this node needs before it can vote on a proposal."""
         self._peers: dict[str, Source] = {}
         self._downloads: Counter[str] = Counter()
         self._woken = asyncio.Event()
         self._read_up_to = b""
-        """The position of the current scan of the store's missing list."""
+        """The last attachment hash read from the store's list of missing attachments."""
         self._round_s = ROUND_S_MIN
         self._next_round_s = 0.0
 
@@ -180,7 +180,7 @@ class Replication:
             )
 
     def decided(self) -> None:
-        """Ends all waits in `fetch_for_vote`, because the height is decided."""
+        """Stops waiting for a proposal's attachments, because its height has been decided."""
         self._wanted.clear_priorities()
         for event in self._votes.values():
             event.set()
@@ -313,7 +313,7 @@ class Replication:
         return any(peer.offers for peer in self._peers.values())
 
     def _ask_peers(self, tasks: asyncio.TaskGroup) -> None:
-        """Sends each available peer a request for each `Subject` that has none in progress."""
+        """Sends attachment requests to the available peers, at most one of each kind at a time."""
         now_s = self._now_s()
         connected = [peer.member for peer in self._mesh.peers() if Channel.BULK in peer.channels]
         for member in self._peers.keys() - set(connected):

@@ -16,7 +16,7 @@ from p2p.wire import (
 OUTSTANDING_MAX: Final = 256
 RESPONSE_S: Final = 5.0
 _NUMBERS: Final = 2**32
-"""Request numbers wrap at this value. 0 is reserved for unsolicited messages."""
+"""The value at which request numbers wrap around. Number 0 marks an unrequested message."""
 
 PeerRequest: TypeAlias = BlockRequest | BlockByHashRequest | AttachmentRequest
 PeerResponse: TypeAlias = BlockRange | AttachmentChunk

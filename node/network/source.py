@@ -19,19 +19,18 @@ HOLDINGS_MEMBER_MAX: Final = 16_384
 HOLDING_S: Final = 86_400.0
 """How long a peer is assumed to store an attachment that it announced, at a minimum."""
 HINTS_PER_S: Final = 1 << 15
-"""The most attachment hashes that a peer may announce per second: twice the number on
-connecting."""
+"""The most attachment hashes that a peer may announce per second."""
 PAUSE_S_MIN: Final = 0.25
 PAUSE_S_MAX: Final = 8.0
-"""The longest pause after a failed request. The pause doubles with each failure."""
+"""The longest pause before a peer is asked for attachments again. Each failure doubles it."""
 PROMPT_S, SLOW_S = 0.25, 0.5
 """Requests get larger after a response within `PROMPT_S`, and smaller after one beyond `SLOW_S`."""
 ASKED_MIN: Final = 16
 RESPONSE_BYTES_MIN: Final = 64 << 10
-"""The smallest request to a slow but responsive peer. Less would waste a high-latency link."""
+"""The fewest bytes requested from a slow peer. Less would waste a high-latency link."""
 PROBE_BYTES: Final = 8 << 10
-"""The bytes requested from a peer after a timeout. This is small because a slow link makes no
-progress until all concurrent responses fit within one timeout."""
+"""The bytes requested from a peer after a timeout. It is small, so that a slow link can deliver all
+concurrent responses in time."""
 
 
 class Subject(Enum):
@@ -54,8 +53,8 @@ class Source:
         first."""
         self.busy: set[Subject] = set()
         self.downloads: set[tuple[bytes, bool]] = set()
-        """The large downloads in progress, as (hash, is for a vote). A vote does not wait for a
-        download that an offer started."""
+        """The large downloads in progress from this peer, as (hash, whether a vote needs it). A
+        vote starts its own download instead of waiting for a low-priority one."""
         self.asked_max = ASKED_MIN
         self.bytes_max = CHUNK_BYTES_MAX // 4
         self.pause_s = PAUSE_S_MIN

@@ -70,7 +70,7 @@ class Sync:
         self._candidate = candidate
         self._target = 0
         self._source = ""
-        """The peer that proved the current height to be decided."""
+        """The peer that sent the certificate for the current height, which is asked first."""
         self._block_s: dict[str, float] = {}
         """Each peer's latest response time per block."""
         self._timeout_s = PEER_TIMEOUT_S
@@ -85,8 +85,8 @@ class Sync:
         return self._target
 
     def wake(self, certificate: Certificate, source: str) -> None:
-        """Starts fetching blocks up to the certificate's height. The peer `source` is preferred
-        only if the certificate is for the current height, because later ones are unverified."""
+        """Starts fetching blocks up to the certificate's height. The peer `source` is asked first
+        only if its certificate is for the current height, and so was verified."""
         self._target = max(self._target, certificate.height)
         if certificate.height == self._height():
             self._source = source

@@ -17,20 +17,20 @@ from limits.queue import FairQueue
 COMMITTED: Final = ""
 """The placeholder owner under which missing attachments of committed blocks are queued."""
 VOTE: Final = "?"
-"""The placeholder owner of attachments that only a vote needs. It is not a valid member ID."""
+"""The placeholder member ID under which attachments needed only for a vote are queued."""
 EXAMINED_MAX: Final = 4_096
-"""The most hashes examined when building one request, since that blocks the event loop."""
+"""The most attachments considered for one request, to avoid blocking the event loop."""
 OVERDUE_S: Final = 1.0
 """How long a request may make no progress before another peer is asked."""
 VOTE_OVERDUE_S: Final = 0.25
-"""Like `OVERDUE_S`, for attachments that a vote needs. Shorter, as a view lasts about a second."""
+"""How long a request for attachments that a vote needs may stall before another peer is asked."""
 BACKOFF_S_MIN: Final = 0.5
 BACKOFF_S_MAX: Final = 8.0
 
 
 class _Want:
-    """A wanted attachment. `tried` are the peers asked since the last backoff, and `in_flight`
-    counts the recent parallel requests."""
+    """A missing attachment's fetch state. `tried` lists the peers asked since the last pause, and
+    `in_flight` counts the parallel requests for it."""
 
     __slots__ = ("account", "backoff_s", "in_flight", "is_queued", "owner", "retry_at_s", "tried")
 
@@ -50,7 +50,7 @@ class Wanted:
     def __init__(self, own_max: int) -> None:
         self.own_max = own_max
         self.peers: Collection[str] = ()
-        """The peers that can be asked now."""
+        """The peers that can currently be asked for attachments."""
         self._wants: dict[bytes, _Want] = {}
         self._counts: Counter[str] = Counter()
         # Twice the limit, because hashes that arrived another way stay queued until they are
@@ -105,7 +105,8 @@ class Wanted:
         self._urgent[digest] = None
 
     def clear_priorities(self) -> None:
-        """Clears all `prioritize` marks, and stops fetching attachments that only a vote needed."""
+        """Ends the priority of attachments needed for a vote, and drops those not needed
+        otherwise."""
         for digest in self._urgent:
             if self._wants[digest].owner == VOTE:
                 self._release(self._wants.pop(digest))
@@ -136,8 +137,9 @@ class Wanted:
     def choose_urgent(self, member: str, now_s: float, count_max: int) -> list[bytes]:
         """Selects hashes that a vote needs, to request from `member`.
 
-        The newest go first, so that the latest proposal does not wait behind bogus hashes from an
-        earlier one. Each is requested from enough peers in parallel to include an honest one.
+        The newest go first, so that the latest proposal does not wait for nonexistent attachments
+        that an earlier one named. Each is requested from enough peers in parallel to include an
+        honest one.
         """
         chosen: list[bytes] = []
         in_flight_max = len(self.peers) // 3 + 1

@@ -43,7 +43,7 @@ CHECKED: Final = (
     "transaction signatures, approvals and expiry, each against the state before its block",
     "execution: every state root recomputed",
 )
-"""The checks that `verify_chain` performs."""
+"""The descriptions of the checks that verifying a chain export performs."""
 
 
 class ChainHead(Record, frozen=True):

@@ -32,7 +32,7 @@ OTHER_VARIABLES: Final = frozenset(
     f"{ENVIRONMENT_PREFIX}{name}"
     for name in ("API", "AS", "DEBUG", "DIR", "NODE", "PASSPHRASE_FILE", "PASSPHRASE_FD", "TESTNET")
 )
-"""Environment variables that commands read but that are not part of a node's configuration."""
+"""The `MEDLOCK_*` environment variables that are not node settings, and so are not rejected."""
 
 Check = Callable[[Any], Any]
 """A validator that returns the normalized value, or raises `ValueError` with the expected form."""

@@ -9,7 +9,7 @@ _URL: Final = re.compile(
     r"(?P<place>(?:(?:\[[0-9a-fA-F:.]+\]|[\w.%-]*+)(?::\d{1,5})?,?){1,8}+(?:/[\w.%-]*)?)"
     r"(?:\?\w+=[^@&=]*(?:&\w+=[^@&=]*)*)?"
 )
-"""A URL pattern stricter than libpq's, so that a badly quoted password is never shown as a host."""
+"""The pattern of a database URL. It is strict, so that a password is never mistaken for a host."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,8 +12,8 @@ from node.operator.errors import FileLimitTooLow
 
 SOFT_LIMIT_MAX: Final = 65_536
 OWN_MAX: Final = 40
-"""The file descriptors reserved for the interpreter, logs and storage. They need 28; the rest cover
-short peaks, such as LevelDB compactions."""
+"""The file descriptors reserved for the interpreter, logs and storage. They normally need 28, and
+the rest cover peaks such as LevelDB compactions."""
 NEW_PEERS_MAX: Final = 16
 """The number of peers that can join before the next restart; descriptors are reserved for them."""
 PEER_MAX: Final = 4

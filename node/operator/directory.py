@@ -130,8 +130,7 @@ class Directory:
             raise MalformedFile(cause, fix="run medlock node find-peers again") from None
 
     def address(self) -> str | None:
-        """Returns the node's address as given to `medlock init`. It applies until one is on the
-        chain."""
+        """Returns the peer address given to `medlock init`, used until one is announced."""
         if not self.address_path.exists():
             return None
         return self.address_path.read_text("utf-8", errors="replace").strip()
@@ -172,7 +171,7 @@ class Directory:
         return None
 
     def has_passphrase(self, config: NodeConfig) -> bool:
-        """Returns whether the passphrase file exists; it may be a secret that is not mounted."""
+        """Returns whether the keys' passphrase file exists. It may be an unmounted secret."""
         return (config.keys_passphrase_file or self.keys_path / PASSPHRASE).exists()
 
     def passphrase(self, config: NodeConfig) -> bytes:

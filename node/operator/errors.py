@@ -14,7 +14,7 @@ from typing import Final
 from storage.errors import StoreBusy, StoreExists, StoreProblem
 
 DEBUG_VARIABLE: Final = "MEDLOCK_DEBUG"
-"""If set in the environment, an unexpected error prints its full traceback."""
+"""The environment variable that makes an unexpected error print its full traceback."""
 
 
 class Exit(IntEnum):

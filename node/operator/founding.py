@@ -21,8 +21,8 @@ NEW_NETWORK: Final = Parameters(
     transaction_weight_max=4_096,
     block_weight_max=6_144,
 )
-"""Default parameters, sized for a FHIR transaction that registers 1,000 patients (two actions, two
-attachments and a weight of 4 each). A block still has capacity for urgent transactions."""
+"""The default parameters of a new network. They fit a FHIR transaction that registers 1,000
+patients, and still leave capacity in its block for urgent transactions."""
 
 
 def make_genesis(

@@ -38,7 +38,7 @@ ADMINISTRATOR_WALLET: Final = "administrator.wallet"
 PASSPHRASE: Final = "passphrase"  # noqa: S105 - a file's name
 """The file that stores the random passphrase if the operator did not supply one."""
 RANDOM_PASSPHRASE: Final = KdfLimits(operations=1, memory_bytes=8_192)
-"""Minimal key derivation cost for a generated passphrase, whose 32 random bytes are unguessable."""
+"""The key derivation cost for a generated passphrase. It is minimal, as that cannot be guessed."""
 CONSENSUS_KEYS_MAX: Final = 2
 """A node stores at most two consensus keys: the current one and, during a rotation, the next."""
 _KEYS_BYTES_MAX: Final = 1 << 16
@@ -67,7 +67,7 @@ _FILE: Final = Codec[_File](_File, name="node_keys_file", bytes_max=2 * _KEYS_BY
 
 @dataclass(frozen=True, slots=True)
 class NodeKeys:
-    """A node's consensus keys (newest last) and the transport identity that the ledger lists."""
+    """A node's consensus keys (newest last), and its TLS key and certificate for peers."""
 
     member: str
     consensus: tuple[SigningKey, ...]

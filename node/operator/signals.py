@@ -20,7 +20,7 @@ RELOAD: Final = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
 
 
 def ignore_reload() -> None:
-    """Ignores reload signals until `handle` is called. A starting node reads its config anyway."""
+    """Ignores reload signals during startup, when the configuration is being read anyway."""
     for number in RELOAD:
         signal.signal(number, signal.SIG_IGN)
 

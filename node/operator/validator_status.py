@@ -12,7 +12,7 @@ ANNOUNCE: Final = "medlock node announce --dir DIR"
 
 
 class Finding(NamedTuple):
-    """A log message with its `logging` level."""
+    """A log message about why a node is not acting as a validator, with its `logging` level."""
 
     level: int
     sentence: str

@@ -126,7 +126,7 @@ class PrefixChains(Invariant):
 
 
 class EqualEffects(Invariant):
-    """S3: a block writes the same results, indexes, state and state tree on every node."""
+    """Safety invariant S3: a block writes the same results, indexes and state on every node."""
 
     name = "S3"
 
@@ -339,8 +339,8 @@ class ValidatorsOnly(Invariant):
 
 
 class OwnVotes(Invariant):
-    """An honest node never concludes that another machine is voting with its key. A node whose vote
-    record was rolled back notices at the first certificate with a vote that it forgot."""
+    """Invariant: an honest node never wrongly concludes that another machine votes with its key. A
+    node whose vote record was rolled back notices when it sees a vote that it forgot."""
 
     name = "own"
 

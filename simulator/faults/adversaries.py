@@ -374,7 +374,8 @@ class SelectiveSender(Adversary):
         super().__init__()
         self._singled_out: dict[int, str] = {}
         self._recipients: dict[tuple[FrameSummary, int], tuple[bool, bool]] = {}
-        """Maps (message type, height) to whether the chosen peer and the other peers receive it."""
+        """For each (message type, height): whether the singled-out peer and the others receive
+        it."""
 
     def attach(self, simulation: Cluster, machine: Machine, rng: Random) -> None:
         super().attach(simulation, machine, rng)
@@ -399,7 +400,7 @@ class SelectiveSender(Adversary):
 MEMBERSHIP_ADVERSARIES: Final = ("former-validator", "height-inflater")
 """Adversaries that are used only in runs where the validator set changes."""
 ADDED_ADVERSARIES: Final = ("selective-sender", "counterfeiter")
-"""Adversaries picked with a separate random stream, so adding one leaves most runs unchanged."""
+"""Adversaries that are picked with their own random stream, so that old seeds stay stable."""
 ADVERSARIES: Final[dict[str, Callable[[], Adversary]]] = {
     "equivocator": Equivocator,
     "double-voter": DoubleVoter,

@@ -17,9 +17,9 @@ from simulator.simulation import Simulation
 _STEP_S_MIN: Final = 0.001
 _STEP_S_MAX: Final = 1.0
 BURST_ADMISSIONS: Final = 240
-"""The number of transactions in a burst times the number of validators that check them."""
+"""The size of a burst of load, as its transactions times the validators that check each one."""
 OUTAGE_HOURS: Final = (0.1, 0.6, 2.5, 30.0, 120.0)
-"""Outage lengths on both sides of the expiry of transactions (30 min) and uploads (2 hours)."""
+"""The outage lengths to try: shorter and longer than the expiry of transactions and uploads."""
 OUTAGE_ATTACHMENT_BYTES: Final = (2_000, 2_000, 300_000)
 """Attachment sizes to submit before an outage. The largest needs a separate upload."""
 PERIODIC_TASKS_S: Final = 1.5

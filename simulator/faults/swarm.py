@@ -22,7 +22,7 @@ MEMBERSHIP_SHARE: Final = 1 / 3
 """The fraction of seeds with validator or key changes."""
 FAULTY_STANDBY_SHARE: Final = 0.3
 MEMBERSHIP_ADVERSARY_SHARE: Final = 0.4
-"""The fraction of adversaries that target validator changes, in runs that have such changes."""
+"""In runs with validator changes, the fraction of adversaries that attack those changes."""
 
 
 ADDED_ADVERSARY_SHARE: Final = 0.4
@@ -47,7 +47,7 @@ class FaultProfile:
     """The rate of faults that drop all messages of one type until the network next heals."""
     crashes: float = 0.0
     armed_crashes: float = 0.0
-    """The rate of crashes that fire between two side effects, such as a write and its sync."""
+    """The rate of crashes that occur between two I/O operations, such as a write and its sync."""
     torn: float = 0.5
     """The fraction of crashes that keep a random part of the unsynced writes."""
     pauses: float = 0.0

@@ -36,9 +36,9 @@ PARTITIONS: Final = tuple(
 CHOICES: Final = len(LEADERS) * len(PARTITIONS)
 SCENARIOS: Final[int] = CHOICES**ROUNDS
 _STRIDE: Final = 2_654_435_769_443
-"""The step between scenario numbers. It is coprime to `SCENARIOS`, so none is repeated."""
+"""The multiplier that spreads scenario numbers over all schedules. It is coprime to their count."""
 PACES_S: Final = (0.15, 0.25, 0.35, 1.5, 5.0)
-"""Round lengths, from less than one phase of a view up to a full rotation of primaries."""
+"""The round lengths to try, from less than one voting phase to a full rotation of primaries."""
 _CONDITIONS: Final = NetworkConditions(delay_ms_min=90, delay_ms_max=110)
 HEALED_S: Final = 60.0
 _PARAMETERS: Final = Parameters(

@@ -38,7 +38,7 @@ class PageInfo:
 
     title: str
     lanes: Mapping[str, bool]
-    """Whether each machine is honest, in display order."""
+    """Maps each machine to whether it is honest, in the order in which they are displayed."""
     violation: str = ""
     """The description of the violation, or "" if there was none."""
     reproduce: str = ""

@@ -56,7 +56,7 @@ class Report:
     worker_errors: list[str] = field(default_factory=list)
     """Simulator errors that occurred outside any run."""
     scenarios: Counter[str] = field(default_factory=Counter)
-    """The number of runs per scenario file. Coverage goals apply only if this is empty."""
+    """The number of runs of each scenario file. Coverage goals apply only if there are none."""
     done: list[int] = field(default_factory=list)
     missing: list[int] = field(default_factory=list)
     """The seeds that did not run because the user interrupted."""
@@ -166,7 +166,6 @@ class Report:
                 yield _junit_case(f"coverage goal: {goal}", 0, "" if self.goals[goal] else inner)
 
     def lines(self) -> list[str]:
-        """Returns the report as lines of text."""
         lines = [line for each in self.failures for line in failure_lines(each, self.commit)]
         lines += self.worker_errors
         lines += [f"nondeterministic: {each}" for each in self.nondeterministic]

@@ -47,15 +47,15 @@ from storage.votes import BLOCK_BYTES_INLINE_MAX, StoredVotes, VoteStore
 OldVotes = Literal["kept", "slots", "image"]
 """How much of the vote record is rolled back when a backup is restored.
 
-"kept": nothing. "slots": the files with the votes but not the mark file, so the node notices.
-"image": everything, so the node cannot notice and counts as Byzantine.
+With "kept", none of it is. With "slots", only the vote files are, which the node detects. With
+"image", all of it is, which the node cannot detect, so it counts as Byzantine.
 """
 ROOT: Final = Path("/node")
 VOTES: Final = ROOT / "votes"
 DATA: Final = ROOT / "data"
 ATTACHMENTS: Final = ROOT / "attachments"
 CYCLE_CHANGES: Final = 32
-"""The state changes per bucket file written; small, so that a short run writes several."""
+"""The state changes over which a bucket file is written. It is low, so short runs write several."""
 MEMPOOL: Final = MempoolLimits(bytes_max=1 << 20, transactions_max=2_000)
 _NODE_SPECIFIC_KEYS: Final = (keyspace.CERTIFICATE, keyspace.JOURNAL, keyspace.BUCKET_FILE)
 """Database key prefixes whose values may differ between honest nodes, such as certificates."""
@@ -443,5 +443,5 @@ class Machine:
 
 
 def _never() -> None:
-    """Raises `PowerCut`. A placeholder callback for a `Power` that has no crash scheduled."""
+    """Raises `PowerCut`. It is the callback of a power supply that has no crash scheduled."""
     raise PowerCut

@@ -41,8 +41,6 @@ _DECODED_MAX: Final = 8_192
 
 
 class Frame(Value, frozen=True):
-    """A message from one endpoint to another."""
-
     source: str
     target: str
     channel: Channel
@@ -142,7 +140,7 @@ class _Connection:
     """The frames in flight, by target and channel."""
 
     def end_of(self, endpoint: Endpoint) -> Endpoint:
-        """Returns the end that is not `endpoint`."""
+        """Returns the other end of this connection, seen from `endpoint`."""
         return self.other if endpoint is self.one else self.one
 
 
@@ -157,8 +155,6 @@ class _Lane:
 
 
 class Network:
-    """The connections between the nodes of one simulation."""
-
     def __init__(self, loop: VirtualLoop, rng: Random, trace: Trace) -> None:
         self.conditions = NetworkConditions()
         self.filters: list[Callable[[Frame, FrameSummary], bool]] = []
@@ -212,8 +208,8 @@ class Network:
         self.dial_all()
 
     def end_late_connections(self) -> None:
-        """Resets connections whose queued frames would arrive later than the current conditions
-        allow, such as those of a machine that was slow until now."""
+        """Resets connections whose frames are still delayed by earlier, slower conditions, such as
+        those of a machine that was slow until now."""
         latest_us = self._loop.now_us + int(self.conditions.delay_ms_max * 1_000)
         late = [key for key, at_us in self._last_us.items() if at_us > latest_us]
         for source, target, _ in late:
@@ -221,7 +217,8 @@ class Network:
         self.dial_all()
 
     def set_apart(self, pairs: Collection[frozenset[str]]) -> None:
-        """Sets the pairs of machines that cannot connect, so that each peer sees only one twin."""
+        """Keeps these pairs of machines apart, so each peer sees only one of two that share a
+        key."""
         self._apart = set(pairs)
         for pair in sorted(map(sorted, pairs)):
             self._break(pair[0], pair[1], "hidden")
@@ -529,7 +526,7 @@ class Network:
 
 
 def _trust_each_other(one: Endpoint, other: Endpoint) -> bool:
-    """Returns whether each node knows the other's certificate, which a connection requires."""
+    """Returns whether two nodes know each other's certificates, as they must to connect."""
     return one.member in other.trusted and other.member in one.trusted
 
 

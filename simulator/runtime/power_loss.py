@@ -18,7 +18,7 @@ class Power:
         self._kind: str | None = None
 
     def crash_after(self, effects: int, kind: str | None = None) -> None:
-        """Schedules a crash after `effects` more side effects (0: just before the next one).
+        """Schedules a crash after `effects` more I/O operations (0: just before the next one).
 
         If `kind` is given ("send", "write", "sync" or "work"), only effects of that kind count.
         """
@@ -29,7 +29,7 @@ class Power:
         self._left = None
 
     def spend(self, kind: str) -> None:
-        """Counts a side effect toward a scheduled crash. Raises `PowerCut` if the power is off."""
+        """Counts one I/O operation toward a scheduled crash. Raises `PowerCut` if power is off."""
         if not self.on:
             raise PowerCut
         if self._left is not None and (self._kind is None or self._kind == kind):

@@ -73,8 +73,6 @@ class Event(Value, frozen=True, array_like=True):
 
 
 class Trace:
-    """The events of one run."""
-
     def __init__(self, *, keep_all: bool = False) -> None:
         """Stores only the latest events unless `keep_all` is true. The hash covers all events."""
         self._keep_all = keep_all

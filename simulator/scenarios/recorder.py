@@ -84,7 +84,7 @@ class ScenarioRecorder(Observer):
         return watched
 
     def _is_in_callback(self) -> bool:
-        """Returns whether a loop callback is running, in which case the caller is not `Chaos`."""
+        """Returns whether the simulation was called from its event loop, not by fault injection."""
         try:
             return asyncio.get_running_loop() is self.simulation.loop
         except RuntimeError:

@@ -31,7 +31,7 @@ from simulator.scenarios.scenario import (
 RUN_S_MAX: Final = 60
 """The time limit for one candidate, in wall-clock seconds."""
 OTHER_SEEDS: Final = 6
-"""How many more seeds to try on a smaller scenario, whose random choices may have shifted."""
+"""How many other seeds are tried on a reduced scenario that no longer fails with its own."""
 _SIZES: Final = (1, 2, 3, 4, 5, 6, 7, 10)
 _IDEAL: Final = NetworkConditions()
 
@@ -110,7 +110,7 @@ class _Search:
         self._report_progress()
 
     def descend(self, smaller: Callable[[Scenario], Iterator[Scenario]]) -> None:
-        """Repeatedly adopts the first smaller candidate that still fails."""
+        """Keeps replacing the best scenario with the first smaller candidate that still fails."""
         while any(self.accepts(each) for each in smaller(self.best)):
             pass
 

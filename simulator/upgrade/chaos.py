@@ -16,11 +16,11 @@ from simulator.upgrade.releases import Samples
 
 AFTER_MS: Final = (0, 0, 100, 500, 1_500, 4_000)
 CHANGE_FACTOR: Final = 4
-"""The factor on the activation delay that leaves time for a validator change to happen first."""
+"""How much longer the activation delay is in runs that change the validator set before it."""
 DOWNGRADE_SHARE: Final = 0.2
 """The probability that an operator downgrades a machine, if one can be downgraded."""
 ALL_IN_TIME_SHARE: Final = 0.4
-"""The fraction of runs in which no operator delays upgrading until the node stops."""
+"""The fraction of runs in which all operators upgrade before the new rules stop their node."""
 TIMEOUT_MS_MAX: Final = 20_000
 """The highest value given to a timeout parameter, since recovery checks wait only minutes."""
 _TIMEOUTS: Final = ("timeout_base_ms", "timeout_ms_max", "idle_timeout_ms", "censorship_ms")
@@ -69,7 +69,8 @@ class UpgradeChaos(Chaos):
             machine.release = self._releases.old
 
     def _wait(self, seconds: float) -> None:
-        """Waits `seconds`, but adds load and a fault if a block commits while activation is due."""
+        """Waits `seconds`. If a block commits just before new rules apply, adds load and a
+        fault."""
         simulation, rng = self._simulation, self._upgrades
         before = simulation.validators.decided
         with suppress(NotReached):

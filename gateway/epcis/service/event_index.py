@@ -24,7 +24,7 @@ WORD_BYTES_MAX: Final = 2_048
 """Size limit for values in lists such as `/bizSteps`. PostgreSQL can index about 2,700 bytes."""
 QUERY_S_MAX: Final = 5.0
 FEW_EVENTS: Final = 1_000
-"""If a query condition matches fewer events than this, they are read and sorted in memory."""
+"""If a query condition matches fewer events than this, all of them are read and sorted."""
 PERIOD_EVENTS_MAX: Final = 100_000
 """If a query's time range has fewer events than this, the search may read and sort them all."""
 MERGED_TERMS_MAX: Final = 16

@@ -20,8 +20,8 @@ class Scope(Enum):
     """A permission granted to a token (RFC 6749 §3.3)."""
 
     LEDGER_READ = "ledger.read"
-    """Read everything that nodes store, including who is treated by whom; content stays encrypted.
-    For services and administrators."""
+    """The scope for services and administrators: read everything that nodes store, including who is
+    treated by whom. Content stays encrypted."""
     LEDGER_COMMON = "ledger.common"
     """Read data that concerns no patient: goods, proposals and node status."""
     LEDGER_SUBMIT = "ledger.submit"
@@ -73,7 +73,8 @@ def scoped(*scopes: Scope) -> Access:
 
 def fhir(permissions: str, resource_type: str | None = None) -> Access:
     """Returns an access rule that requires the FHIR `permissions` (letters of "cruds") for the
-    resource type in the URL, or else `resource_type`. If empty, any FHIR scope is sufficient."""
+    resource type in the URL, or else `resource_type`. With no permissions, any FHIR scope will do.
+    """
     return Access(fhir=FhirNeed(permissions, resource_type))
 
 
@@ -81,7 +82,7 @@ ANY_TOKEN: Final = scoped(*Scope)
 COMMON_DATA: Final = scoped(Scope.LEDGER_COMMON)
 SUBMITTERS: Final = scoped(Scope.LEDGER_SUBMIT)
 PATIENT_DATA: Final = scoped(Scope.LEDGER_READ, Scope.RECORDS_READ)
-"""The rule for routes about patients. Handlers must also check `node.api.auth.visibility`."""
+"""The access rule for routes about patients. Handlers must still check who the patient is."""
 
 _SOFTWARE: Final = frozenset({Scope.LEDGER_READ, Scope.LEDGER_COMMON, Scope.LEDGER_SUBMIT})
 _STAFF: Final = frozenset({Scope.LEDGER_COMMON, Scope.RECORDS_READ, Scope.LEDGER_SUBMIT})
@@ -147,15 +148,16 @@ class KnownPrincipal:
     registered: tuple[RegisteredKey, ...] = ()
 
     def accepts(self, credential: bytes) -> bool:
-        """Returns whether `credential` is a valid signing key or a registered key's fingerprint."""
+        """Returns whether `credential` identifies one of this principal's valid or registered
+        keys."""
         return credential in self.keys or any(
             key.fingerprint == credential for key in self.registered
         )
 
 
 Party: TypeAlias = bytes | str
-"""A holder of one share of the node's resources: either a principal of the node's own organization,
-or another member with all of its principals."""
+"""The account that the node's resource limits are charged to: either a principal of the node's own
+organization, or another member with all of its principals."""
 
 
 def party_of(known: KnownPrincipal, node_member: str) -> Party:
@@ -175,7 +177,6 @@ class Caller:
     token_digest: bytes
 
     def may(self, scope: Scope) -> bool:
-        """Returns whether the caller has `scope`."""
         return scope in self.scopes
 
     def has_fhir_scope(self, permissions: str, resource_type: str) -> bool:

@@ -138,7 +138,8 @@ def _read(api: ApiState, principal: bytes) -> KnownPrincipal | None:
 
 
 def _verifying_key(assertion: str, claims: Claims, known: KnownPrincipal | None) -> bytes | None:
-    """Returns the ledger key or registered key's fingerprint that verifies the assertion."""
+    """Returns the key that verifies a sign-in JWT: a ledger key or a registered one's
+    fingerprint."""
     if known is None:
         return None
     if claims.kid is None:

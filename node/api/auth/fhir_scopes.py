@@ -60,7 +60,7 @@ FHIR_SCOPES: Final = (
 
 
 def granted_part(text: str, allowed_scopes: Collection[FhirScope]) -> Iterator[FhirScope]:
-    """Yields the scope in `text` if `allowed_scopes` covers all of it, and otherwise nothing."""
+    """Yields the requested FHIR scope `text` if `allowed_scopes` covers all of it."""
     requested = parse(text)
     if requested is not None and all(
         any(scope.covers(letter, requested.resource_type) for scope in allowed_scopes)

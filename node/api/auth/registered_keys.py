@@ -45,7 +45,7 @@ ES384: Final = "ES384"
 RS384: Final = "RS384"
 _P384_BYTES: Final = 48
 _PRIVATE: Final = ("d", "p", "q", "dp", "dq", "qi", "oth", "k")
-"""Members of a JWK that contain a secret (RFC 7518 §6)."""
+"""The JSON Web Key fields that contain private key material (RFC 7518 §6)."""
 _NAME: Final = re.compile(r"[0-9a-f]{32}\.jwks\.json\Z")
 _WRITABLE_BY_OTHERS: Final = stat.S_IWGRP | stat.S_IWOTH
 _LOG: Final = logging.getLogger("medlock.api")
@@ -94,7 +94,7 @@ class RegisteredKeys:
         self._last: OrderedDict[bytes, _KeyFile] = OrderedDict()
 
     def check(self) -> None:
-        """Validates all files. Raises E025 with the file and field of the first invalid one."""
+        """Validates all key files. Raises `OperatorError` (E025) for the first invalid one."""
         for path in self._files():
             seen = _load(path, _NOTHING)
             if seen.problem:
@@ -159,7 +159,7 @@ _NOTHING: Final = _KeyFile(b"")
 
 
 def _load(path: Path, before: _KeyFile) -> _KeyFile:
-    """Reads `path`. Returns `before` if it is unchanged, or `_NOTHING` if it does not exist."""
+    """Reads a key file, which may be missing. Returns the cached `before` if it is unchanged."""
     try:
         raw = _read(path)
         if raw is None:
@@ -178,7 +178,7 @@ def _load(path: Path, before: _KeyFile) -> _KeyFile:
 
 
 def _read(path: Path) -> bytes | None:
-    """Reads at most one byte over the size limit. Never blocks, even on a pipe or device."""
+    """Reads a key file, up to one byte over the size limit. Never blocks, even on a pipe."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except FileNotFoundError:

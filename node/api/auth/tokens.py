@@ -18,8 +18,8 @@ _TOKEN_BYTES = 32
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """The permissions behind a token. `credential` is the signing key or registered key's
-    fingerprint that was used to sign in; the token is valid only as long as that key is."""
+    """What an access token permits. `credential` identifies the key that was used to sign in, and
+    the token is valid only as long as that key is."""
 
     digest: bytes
     party: Party
@@ -30,8 +30,8 @@ class Grant:
 
 
 class Tokens:
-    """The access tokens that this node has issued. At capacity, the party with the most tokens
-    loses its oldest."""
+    """The access tokens that this node has issued. When the table is full, the principal or member
+    with the most tokens loses its oldest."""
 
     def __init__(self) -> None:
         self._grants: OrderedDict[bytes, Grant] = OrderedDict()

@@ -39,7 +39,7 @@ async def may_see(
     call: Call, owner: bytes, power: Permission = "read", category: bytes | None = None
 ) -> bool:
     """Returns whether the caller may see `owner`'s entries in `category`, or in all categories if
-    it is None. A proxy needs the permission `power` or permission to read."""
+    it is None. A proxy needs either the named permission or permission to read."""
     caller = call.authenticated.principal
     if call.may(Scope.LEDGER_READ) or owner == caller:
         return True
@@ -62,8 +62,8 @@ def acts_for(
     power: Permission,
     category: bytes | None = None,
 ) -> bool:
-    """Returns whether `proxy` is appointed by `patient` at `at_ms`, with the permission `power` or
-    permission to read, for `category` (None for all categories)."""
+    """Returns whether `proxy` may act for `patient` in `category` (None for all) at `at_ms`. The
+    appointment must grant either the named permission or permission to read."""
     entry = APPOINTMENT.get(decoded(state), patient, proxy)
     categories = () if category is None else (category,)
     return (

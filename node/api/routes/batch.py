@@ -47,7 +47,6 @@ class Frames:
         self._start = 0
 
     def feed(self, chunk: bytes) -> None:
-        """Appends the next chunk of the stream."""
         del self._buffer[: self._start]
         self._start = 0
         self._buffer += chunk
@@ -59,7 +58,6 @@ class Frames:
 
     @property
     def size(self) -> int:
-        """The number of buffered bytes."""
         return len(self._buffer)
 
     @property
@@ -85,8 +83,7 @@ class Frames:
 
 
 class _ResponseLines:
-    """The NDJSON response. Its headers are sent with the first line, so earlier errors get a
-    4xx."""
+    """The streamed response to a batch. Until its first line, an error can still be a 4xx."""
 
     def __init__(self, request: web.Request) -> None:
         self._request = request
@@ -209,7 +206,7 @@ def _decode(frame: bytes) -> Submission | InvalidMessage:
 
 
 def _id_of(raw: bytes) -> str | None:
-    """Returns the transaction ID that the sender expects, or None if the bytes are malformed."""
+    """Returns a submission's transaction ID, or None if the submission is malformed."""
     try:
         return sha256(SIGNED.decode(raw).body).hexdigest()
     except InvalidMessage:

@@ -92,7 +92,6 @@ async def get_state_entry(call: Call) -> StateEntry:
 
 
 def tip_header(store: Store) -> Header:
-    """Returns the header of the latest block."""
     tip = store.tip()
     assert tip is not None, "the store has no genesis block"
     return tip.header

@@ -112,8 +112,8 @@ async def stream_events(call: Call) -> web.StreamResponse:
 
 @dataclass(frozen=True, slots=True)
 class _Subscription:
-    """A filter for one listener's alerts. Listeners get alerts about themselves and patients for
-    whom they are a proxy. The flags add those about all `patients` and about `goods`."""
+    """Selects the alerts for one listener: those about them and the patients they are a proxy for.
+    The flags `patients` and `goods` add the alerts about all patients and about goods."""
 
     principal: bytes
     patients: bool

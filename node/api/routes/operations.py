@@ -58,7 +58,7 @@ _TOKEN_FORM: Final[dict[str, Any]] = {
 
 
 class CutLinks(Record, frozen=True):
-    """The members from which a development node disconnects."""
+    """A request that a development node disconnect from these members."""
 
     cut: Annotated[tuple[MemberId, ...], Meta(max_length=VALIDATORS_MAX)]
 
@@ -192,7 +192,7 @@ async def get_token(call: Call) -> web.Response:
     problems=(401, 503),
 )
 async def get_token_of_member(call: Call) -> web.Response:
-    """Issues an access token, at the endpoint that a node without a public URL advertises."""
+    """Issues an access token. A node without a public URL advertises this token endpoint."""
     return await sign_in(call)
 
 

@@ -152,8 +152,8 @@ def _category_of(*versions: RecordEntry) -> bytes | None:
 def _sealed_content(
     store: AttachmentStore, entry: RecordEntry, content: str
 ) -> tuple[bytes | None, bytes | None]:
-    """Returns a record's encrypted (header, full content). One or, if unavailable, both are
-    None."""
+    """Returns a record's encrypted header or its whole ciphertext, as (header, ciphertext). The
+    other one is None, and both are if this node has no copy."""
     if content == "none" or entry.content is None:
         return None, None
     digest = entry.content.ciphertext

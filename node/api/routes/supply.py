@@ -74,11 +74,11 @@ ROUTES: Final = Router()
 ALERTS_LISTED_MAX: Final = 200
 OUTCOMES_LISTED_MAX: Final = 1_000
 ALERT_PAGES_MAX: Final = 16
-"""The number of pages of state entries that one response scans for alerts."""
+"""The most pages of state entries that one API response scans for alerts."""
 BLOCKS_MAX: Final = 1_000
-"""The number of blocks that one response scans for rejected attempts."""
+"""The most blocks that one API response scans for rejected supply chain transactions."""
 ATTEMPTS_MAX: Final = 200
-"""A response ends after the block in which it reaches this many rejected attempts."""
+"""A list of rejected transactions ends with the block in which it reaches this length."""
 _BLOCKS_CACHED: Final = 64
 _FOREVER_MS: Final = (1 << 63) - 1
 
@@ -441,7 +441,7 @@ def _open_alerts(
 
 
 def _attempts_at(store: Store, state: StateReader, height: int) -> Iterator[RejectedAttempt]:
-    """Yields the rejected transactions of a block that count as evidence."""
+    """Yields a block's rejected transactions that suggest counterfeit or misused goods."""
     results = store.results(height) or ()
     if not any(each.code in EVIDENCE for each in results):
         return

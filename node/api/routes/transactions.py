@@ -100,8 +100,7 @@ async def submit_transaction(call: Call) -> web.Response:
 
 
 async def _exemptions(call: Call, raw: bytes) -> tuple[ExplainedExemption, ...]:
-    """Returns the kinds of access that remain possible despite the transaction's denying
-    consents."""
+    """Returns the kinds of access that remain possible after a transaction that denies access."""
     if _GRANT not in raw:
         return ()  # The common case: avoid decoding the transaction again.
 

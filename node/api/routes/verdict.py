@@ -41,7 +41,7 @@ STEPS: Final[Mapping[StepCode, str]] = {
     "compare_label": "compare the lot and expiry date with the label before you dispense",
     "dispense": "dispense the pack, and record that you did",
 }
-"""The advice for each step, most urgent first. The first step that applies is recommended."""
+"""The advice on what to do with a scanned pack, by step code, most urgent first."""
 _STEP_AFTER: Final[Mapping[FindingCode, StepCode]] = {
     "recalled": "follow_recall",
     "expired": "dispose",
@@ -58,7 +58,7 @@ _STEP_AFTER: Final[Mapping[FindingCode, StepCode]] = {
     "not_custodian": "ask_supplier",
     "packed": "unpack",
 }
-"""The next step for each problem found, where it does not depend on who scanned the pack."""
+"""The advice for each problem with a pack, unless it depends on who scanned the pack."""
 _SCANNER: Final = "check the scanner's settings"
 _NO_SEPARATOR: Final = f"a separator is missing after the {{}}: {_SCANNER}"
 

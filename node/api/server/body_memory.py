@@ -53,4 +53,4 @@ class HeldMemory:
 
 
 HELD: Final = web.RequestKey("held_memory", HeldMemory)
-"""The key under which a request stores its reservation."""
+"""The key under which an aiohttp request stores its memory reservation."""

@@ -42,7 +42,7 @@ from storage.protocols import StateSnapshot
 MSGPACK: Final = CONTENT_TYPE
 JSON: Final = "application/json"
 CHAIN_BYTES: Final = 16
-"""The number of bytes of the genesis hash in a token endpoint's path."""
+"""How many bytes of the genesis hash appear in the path of the token endpoint."""
 
 
 class Slots:
@@ -81,7 +81,6 @@ class Cosignings:
         self._shares: FairTable[Party, bytes, Cosigning] = FairTable(COSIGNINGS_MAX)
 
     def add(self, party: Party, cosigning: Cosigning, now_ms: int) -> None:
-        """Adds a session that counts against the share of `party`."""
         self._drop_expired(now_ms)
         self._parties[cosigning.code] = party
         displaced = self._shares.put(party, cosigning.code, cosigning)
@@ -95,11 +94,9 @@ class Cosignings:
         return found if found is not None and now_ms < found.expires_ms else None
 
     def update(self, cosigning: Cosigning) -> None:
-        """Replaces an existing session."""
         self._shares.put(self._parties[cosigning.code], cosigning.code, cosigning)
 
     def remove(self, code: bytes) -> None:
-        """Ends an existing session."""
         self._shares.pop(self._parties.pop(code), code)
 
     def usage(self) -> Usage:
@@ -220,7 +217,6 @@ class Call:
         return self.api.next_block_ms(state.header)
 
     def may(self, scope: Scope) -> bool:
-        """Returns whether the caller has `scope`."""
         return self.caller is not None and self.caller.may(scope)
 
     @property

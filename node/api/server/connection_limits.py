@@ -42,18 +42,18 @@ from p2p.listener import readable
 _LOG: Final = logging.getLogger("medlock.api")
 _OUT_OF_DESCRIPTORS_PAUSE_S: Final = 0.2
 _COMPARED: Final = 8
-"""The number of oldest anonymous connections considered for eviction. A few are enough to protect
-one-time clients, and the cost stays constant."""
+"""How many of the oldest anonymous connections are compared to choose one to evict. A few are
+enough to protect one-time clients, and the cost stays constant."""
 _ACCEPTED_AT_ONCE: Final = 4_096
 """How many connections are accepted before yielding to other tasks. It is high because most of a
 flood is dropped within microseconds, and slower accepting would leave honest callers waiting in the
 kernel's queue."""
 _ADMITTED_AT_ONCE: Final = 8
 _HANDSHAKES_AT_ONCE: Final = 2
-"""The number of TLS handshakes before yielding to other tasks. Each takes milliseconds, and a
-request in progress waits for a whole batch at each of its steps."""
+"""How many TLS handshakes are done before other tasks get a turn. It is small because each takes
+milliseconds, during which all requests wait."""
 _PEEKED_BYTES: Final = 8_192
-"""Enough bytes for the headers of an ordinary request."""
+"""How much of a new connection's data is inspected. It covers an ordinary request's headers."""
 _party_of: Final = lru_cache(4_096)(party_of)
 
 
@@ -68,7 +68,6 @@ class RecentConnections:
         self._before: dict[str, int] = {}
 
     def add(self, party: str, now_s: float) -> None:
-        """Records one connection by `party`."""
         if now_s - self._since_s >= self._window_s or len(self._now) >= self._parties_max:
             self._since_s = now_s
             self._before, self._now = self._now, {}
@@ -80,23 +79,23 @@ class RecentConnections:
 
 
 class Slot:
-    """One connection's place in the limit. It is anonymous until `take` assigns it to a caller."""
+    """One open connection, counted against the limit. It is anonymous until it presents a token."""
 
     def __init__(self, limiter: "ConnectionLimiter", party: str) -> None:
         self.party = party
         self.paced_s = 0.0
-        """The earliest time at which the connection's next response may be sent without a delay."""
+        """The time from which the connection's next response is within the anonymous rate limit."""
         self.caller: Party | None = None
         self.task: asyncio.Task[None] | None = None
         self._limiter = limiter
 
     def take(self, caller: Party) -> None:
-        """Assigns the slot to `caller`, who has presented a valid token."""
+        """Counts this connection as belonging to `caller`, who has presented a valid token."""
         if self.caller != caller:
             self._limiter.identify(self, caller)
 
     async def throttle(self, party: str) -> None:
-        """Rate-limits the response to the address range `party` if the connection has no token."""
+        """Delays the response if the connection has no token and exceeds the rate limit."""
         if self.caller is None:
             await self._limiter.throttle(self, party)
 
@@ -143,7 +142,7 @@ class ConnectionLimiter:
         """The connections whose responses are being delayed, in order."""
         self._has_timer = False
         self._queued: list[tuple[str, sockets.socket]] = []
-        """Accepted connections that wait for a slot, with their parties."""
+        """The accepted connections that are waiting to be served, with their address ranges."""
         self._unstarted: dict[asyncio.Task[None], sockets.socket] = {}
         self._accepting: asyncio.Task[None] | None = None
 
@@ -174,7 +173,8 @@ class ConnectionLimiter:
         self._socket.close()
 
     def identify(self, slot: Slot, caller: Party) -> None:
-        """Counts a connection as authenticated. If full, evicts one of the caller with the most."""
+        """Counts a connection as authenticated. If there are too many, the caller with the most
+        connections loses one."""
         if slot.caller is not None:
             self._callers.pop(slot.caller, slot)
         elif slot in self._anonymous:
@@ -255,7 +255,7 @@ class ConnectionLimiter:
         return ending
 
     def _shorten_queue(self) -> None:
-        """Drops queued connections that have no free slot, except for a few infrequent clients."""
+        """Closes queued connections that exceed the limit, except for a few infrequent clients."""
         free = self._anonymous_max - len(self._anonymous)
         beyond = self._queued[free:]
         del self._queued[free:]
@@ -267,7 +267,7 @@ class ConnectionLimiter:
                 accepted.close()
 
     def _arrived(self) -> list[tuple[str, sockets.socket]]:
-        """Accepts waiting connections and returns those that may get a slot, with their party."""
+        """Accepts waiting connections. Returns those to be served, with their address ranges."""
         now_s = self._now_s()
         busiest = self._busiest() if len(self._anonymous) >= self._anonymous_max else None
         arrived: list[tuple[str, sockets.socket]] = []
@@ -315,15 +315,14 @@ class ConnectionLimiter:
         return max(self._recent.of(party), ANONYMOUS_CONNECTIONS_FEW), self._history.of(party)
 
     def _busiest(self) -> Slot:
-        """Returns the slot whose party has connected most often, among the oldest anonymous
-        ones."""
+        """Returns the old anonymous connection whose address range has connected most often."""
         oldest = islice(self._anonymous, _COMPARED)
         return max(oldest, key=lambda slot: self._recent.of(slot.party))
 
     def _is_busier(self, party: str, slot: Slot) -> bool:
         """Returns whether the address range `party` connects more often than the client of `slot`.
-        Always false for up to `ANONYMOUS_CONNECTIONS_FEW` recent connections, so that idle clients
-        cannot lock out those that connect twice."""
+        A few recent connections never count as more, so that idle clients cannot lock out others.
+        """
         return self._recent.of(party) > max(ANONYMOUS_CONNECTIONS_FEW, self._recent.of(slot.party))
 
     def _evict(self, slot: Slot) -> asyncio.Task[None]:
@@ -421,6 +420,6 @@ def _peek(accepted: sockets.socket) -> bytes:
 
 
 def _wake(turn: asyncio.Future[None]) -> None:
-    """Wakes a waiter unless it was canceled, as all are when the node stops."""
+    """Wakes a waiting connection, unless its wait was canceled because the node is stopping."""
     if not turn.done():
         turn.set_result(None)

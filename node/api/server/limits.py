@@ -7,15 +7,15 @@ CONNECTIONS_MAX: Final = 1_024
 ANONYMOUS_WINDOW_S: Final = 10.0
 """The window over which connections without a token are counted for each address range."""
 ANONYMOUS_HISTORY_S: Final = 60.0
-"""A longer window for ranking infrequent clients: in a large flood, each address connects
-rarely."""
+"""How long anonymous connections are remembered for ranking clients. It is longer than the normal
+window, because in a large flood each address connects only rarely."""
 ANONYMOUS_PARTIES_MAX: Final = 65_536
 ANONYMOUS_CONNECTIONS_FEW: Final = 5
-"""The number of connections per window up to which a client is not considered busy."""
+"""A client with at most this many anonymous connections per window counts as infrequent."""
 ANONYMOUS_REQUESTS_FREE: Final = 3
-"""How many requests without a token a connection can send before being delayed. Busy clients: 1."""
+"""How many requests without a token an infrequent client can send before it is delayed."""
 ANONYMOUS_REQUESTS_S: Final = 500
-"""The number of delayed responses per second, across all anonymous clients."""
+"""How many rate-limited responses are sent per second, to all anonymous clients together."""
 HANDSHAKE_S_MAX: Final = 10.0
 """The time allowed from accepting a socket until its TLS handshake is complete."""
 IDLE_S_MAX: Final = 30.0
@@ -23,8 +23,7 @@ IDLE_S_MAX: Final = 30.0
 complete."""
 HEADER_LINE_BYTES_MAX: Final = 8_190
 REQUEST_LINE_BYTES_MAX: Final = 1 << 14
-"""The HTTP request line limit. It exceeds `URL_BYTES_MAX`, so long URLs get an API-specific
-error."""
+"""The longest HTTP request line. It exceeds the URL limit, so a long URL gets a clear error."""
 HEADER_LINES_MAX: Final = 64
 READ_BUFFER_BYTES: Final = 1 << 16
 SHUTDOWN_S_MAX: Final = 5.0
@@ -63,9 +62,9 @@ BATCH_RECHECK_S: Final = 5.0
 BLOCKS_PAGE_MAX: Final = 100
 RECORDS_PAGE_MAX: Final = 200
 RECORDS_SCAN_MAX: Final = 5_000
-"""The number of records scanned for one page of a category."""
+"""The most records that are scanned to fill one page when listing a single category."""
 INLINE_BYTES_MAX: Final = 4_096
-"""The size of the largest attachment that is included in a list."""
+"""The largest attachment whose content is included in a list of records."""
 STATE_KEY_BYTES_MAX: Final = 256
 COMMIT_WAIT_MS_DEFAULT: Final = 10_000
 COMMIT_WAIT_MS_MAX: Final = 60_000

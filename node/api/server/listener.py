@@ -35,7 +35,7 @@ _LOG: Final = logging.getLogger("medlock.api")
 _RENEW_BEFORE: Final = dt.timedelta(days=14)
 _HTTPS_PORT: Final = 443
 _BACKLOG: Final = 4_096
-"""The length of the kernel's queue of new connections. Beyond it, clients retry a second later."""
+"""The length of the kernel's queue of new connections. If it is full, clients must retry."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,7 +204,7 @@ def _is_loopback(host: str) -> bool:
 
 
 def load_certificate(tls: TlsFiles) -> Certificate:
-    """Loads a certificate and its key. Raises E004 if they are unusable."""
+    """Loads the API's TLS certificate and key. Raises `OperatorError` if they are unusable."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.set_alpn_protocols(["http/1.1"])
@@ -221,8 +221,7 @@ def load_certificate(tls: TlsFiles) -> Certificate:
 
 
 def _check_dates(certificate: x509.Certificate) -> None:
-    """Logs certificate date problems. They affect clients but not peers, so the node keeps
-    running."""
+    """Logs a message if the API certificate is not valid yet, has expired or expires soon."""
     now = dt.datetime.now(dt.UTC)
     begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     if now < begins:
@@ -234,7 +233,7 @@ def _check_dates(certificate: x509.Certificate) -> None:
 
 
 def _names(certificate: x509.Certificate) -> list[str]:
-    """Returns the certificate's host names, which are the only ones that this node may claim."""
+    """Returns the host names in the API certificate, the only ones that this node may claim."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:

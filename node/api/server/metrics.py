@@ -22,6 +22,5 @@ class ApiMetrics:
         )
 
     def record(self, method: str, route: str, status: int, seconds: float) -> None:
-        """Records one response."""
         self._requests.labels(method, route, str(status)).inc()
         self._seconds.labels(method, route).observe(seconds)
