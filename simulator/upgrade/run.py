@@ -95,6 +95,8 @@ def _require_activation(simulation: Simulation, core: list[str], samples: Sample
             node,
             "the honest nodes do not activate the new rules",
         )
+    assert history.activation is not None
+    simulation.advance(max(0, history.activation.at_ms - simulation.now_ms) / 1_000)
     while history.version_at(simulation.height(node) + 1) != releases.new.rules_version:
         _require_response(simulation, simulation.submit(node), "acknowledged")
     _require_response(simulation, samples.submit(simulation, node, releases.new), "acknowledged")

@@ -121,3 +121,23 @@ def test_device_is_denied_supply_queries(cli: tuple[SupplyCommands, str]) -> Non
         assert caught.value.code == "auth.scope"
 
     ask(cli, "logger", check)
+
+
+def test_proposal_to_remove_a_member_lists_the_goods_that_it_leaves_behind(
+    cli: tuple[SupplyCommands, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    supply, _ = cli
+    kept, sent = supply.commission(2)
+    supply.commission(lot="OTHER")
+    supply.capture("manufacturer", events.shipping("manufacturer", [sent], "hospital-b", AT_MS))
+    removal = ("consortium", "organization", "remove", "manufacturer", "--loss", "its products")
+    proposal = supply.ok(*removal, "--as", "regulator-administrator")["proposal"]
+    show = ("consortium", "proposal", "show", proposal, "--as", "regulator")
+
+    goods = supply.ok(*show)["goods"]
+    assert (len(goods["lots"]), goods["shipments_to"], goods["is_complete"]) == (2, [], True)
+    assert supply.locate(kept)["lot"] in goods["lots"]
+    (shipment,) = goods["shipments_from"]
+    assert f"shipment {shipment}, which can still be received" in supply.output(*show)
+    monkeypatch.setattr("node.api.routes.consortium.REMAINING_GOODS_MAX", 1)
+    assert "and more" in supply.output(*show)

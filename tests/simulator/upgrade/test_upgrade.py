@@ -19,7 +19,12 @@ from tests.simulator.seeded_bugs.members import add_validator
 from tests.simulator.upgrades import RELEASES, amended, main, upgrade
 from tests.support.next_version import NEW, OLD, STRICTER, installed
 
-RARE = {"validators change", "rejected by new limit", "old node cannot start"}
+RARE = {
+    "activation during partition",
+    "validators change",
+    "rejected by new limit",
+    "old node cannot start",
+}
 """Coverage goals that a few dozen seeds may miss. Each has its own test below."""
 
 
@@ -141,6 +146,20 @@ def test_old_node_stops_and_cannot_start_until_it_is_upgraded(
     simulation.start("d")
     simulation.until(lambda: simulation.height("d") >= first)
     assert {"old node stops", "old node cannot start", "continues"} <= harness.goals.reached()
+
+
+def test_isolated_node_learns_of_an_activation_after_the_partition(harness: UpgradeHarness) -> None:
+    simulation = harness.simulation
+    simulation.install("d", NEW)
+    harness.force_activation(5_000)
+    simulation.partition("abc", "d")
+    simulation.advance(5)
+    assert harness.result_of("a", OLD) == "acknowledged", "the last block under the old rules"
+    assert harness.result_of("a", NEW) == "acknowledged"
+    simulation.heal()
+    simulation.until(lambda: simulation.height("d") == simulation.height("a"))
+    assert harness.result_of("d", NEW) == "acknowledged"
+    assert "activation during partition" in harness.goals.reached()
 
 
 def test_validator_is_admitted_between_the_vote_and_the_activation(
