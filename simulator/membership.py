@@ -1,5 +1,6 @@
 """Validator set and key changes, which administrators retry until they are on the chain."""
 
+from collections import Counter
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from functools import partial
@@ -8,6 +9,7 @@ from typing import Final, Literal
 
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.validators import faults_max
+from ledger.governance.rates import KEY_CHANGES
 from ledger.schema.consortium import NodeAnnounce, ValidatorAdmit, ValidatorRemove
 from simulator.administrators import Administrators, Attempts
 from simulator.cluster import Cluster
@@ -47,6 +49,7 @@ class Membership:
         self._is_ticking = False
         self._is_stopped = False
         self._pending: list[Change] = []
+        self._rotations: Counter[str] = Counter()
 
     def announce(self, member: str) -> None:
         """Registers the node of `member` on the ledger with its newest consensus key."""
@@ -55,6 +58,7 @@ class Membership:
     def rotate(self, member: str) -> None:
         """Generates a new consensus key, restarts the node to load it, and announces the key."""
         self._cluster.consortium.keys[member].make_next(self._administrators.announced_key(member))
+        self._rotations[member] += 1
         self._restart(member)
         self._request("rotate", member)
 
@@ -115,7 +119,7 @@ class Membership:
             "announce": [name for name in idle if name not in known],
             "admit": [name for name in known if name not in validators],
             "remove": [name for name in known if name in validators],
-            "rotate": known,
+            "rotate": [name for name in known if self._rotations[name] < KEY_CHANGES.most],
         }
         kinds = [kind for kind in _WEIGHTED if choices[kind]]
         if not kinds:

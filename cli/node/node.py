@@ -23,9 +23,10 @@ from cli.connection import (
     timeout_option,
     unlock_wallet,
 )
+from cli.error_mapping import rejection_error
 from cli.node.process import reload
 from cli.node.status import evidence
-from cli.output import json_option, print_document
+from cli.output import format_time, json_option, print_document
 from cli.records.bundle_submission import ledger_ms
 from cli.session import Session
 from client import endpoints
@@ -34,8 +35,10 @@ from client.builder import Network
 from client.errors import ApiError
 from client.genesis_file import MemberList, write_document
 from client.models.consortium import Consortium
+from ledger.codes import REJECTIONS
+from ledger.governance.rates import KEY_CHANGES
 from ledger.queries import organization, validators
-from ledger.schema.consortium import NodeAnnounce
+from ledger.schema.consortium import RECENT_ACTIONS, NodeAnnounce
 from ledger.schema.identity import OrganizationEntry
 from ledger.versions import RULE_SETS
 from node.operator.config import NodeConfig
@@ -214,6 +217,8 @@ class _Announcer:
             }
             if member.node == entry:
                 return {**made, "announced": False}
+            if made["validator"] and member.node and member.node.consensus_key != entry.consensus_key:
+                await _check_key_change(api, keys.member)
             action = NodeAnnounce(entry, await self._readiness(session, consortium, keys))
             return await session.submit(action, **made, announced=True)
 
@@ -251,6 +256,16 @@ class _Announcer:
             if each.readiness.consensus_key == key.public:
                 return each
         raise ConsensusKeyNotLoaded(f"the running node has not loaded the key {key.public.hex()}")
+
+
+async def _check_key_change(api: Client, member: str) -> None:
+    """Raises if the validator has changed its key too often. Unlike the ledger's result, the error
+    can say when the next change is possible."""
+    recent = await api.value(RECENT_ACTIONS.key(KEY_CHANGES.name, member), RECENT_ACTIONS)
+    if (allowed_ms := KEY_CHANGES.allowed_from_ms(recent)) > await ledger_ms(api):
+        code = "node.too_many_key_changes"
+        when = f"The next change is possible at {format_time(allowed_ms)}."
+        raise rejection_error(code, "", f"{REJECTIONS[code].rule} {when}")
 
 
 def _not_connected() -> OperatorError:

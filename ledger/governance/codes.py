@@ -40,6 +40,13 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Another member's node already uses this certificate.",
             "Announce the certificate that medlock init created for this node.",
         ),
+        "node.changes_reserved": Explanation(
+            (
+                "The validator set has changed 9,000 times, and the remaining 1,000 changes that "
+                "a receipt can prove are reserved for votes."
+            ),
+            "Have the validator removed by vote, announce the new key, and have it admitted again.",
+        ),
         "node.key_taken": Explanation(
             "Another member's node already uses this consensus key.",
             "Generate a new key for this node.",
@@ -47,6 +54,16 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "node.not_administrator": Explanation(
             "Only an administrator can announce an organization's node.",
             "Send the transaction as an administrator.",
+        ),
+        "node.too_many_key_changes": Explanation(
+            (
+                "A validator can change its consensus key four times in 30 days, because each "
+                "change makes all later receipts larger."
+            ),
+            (
+                "Announce the key again 30 days after the first of those four changes. If the "
+                "current key is stolen, have the validator removed by vote now."
+            ),
         ),
         "organization.exists": Explanation(
             "A current or former member already has this id.",
@@ -133,6 +150,10 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "members and the member concerned cannot vote."
             ),
             "Reinstate suspended members first.",
+        ),
+        "proposal.too_many": Explanation(
+            "A member can open 100 proposals in 30 days.",
+            "Ask another member to open it, or wait until the first of those 100 is 30 days old.",
         ),
         "proposal.undecided": Explanation(
             (
@@ -246,6 +267,10 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "validator.too_many": Explanation(
             "The consortium has the maximum number of validators.", "Remove a validator first."
+        ),
+        "validator.too_many_changes": Explanation(
+            "The validator set has changed 10,000 times, and a receipt cannot prove more changes.",
+            "Keep the current validators. To use others, start a network with a new genesis file.",
         ),
     }
 )

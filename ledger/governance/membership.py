@@ -12,16 +12,20 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from chain.genesis import NodeEntry
+from chain.lineage import LINEAGE_MAX
 from chain.readiness import Readiness, SignedReadiness
 from chain.validators import VALIDATORS_MAX, Validator, Validators, ValidatorSet, quorum
 from ledger.authority import is_organization_suspended, organization_of
+from ledger.governance.rates import KEY_CHANGES
 from ledger.queries import parameters_in, pending_activation
 from ledger.request import BlockContext, Request
 from ledger.schema.consortium import (
+    VALIDATOR_CHANGES,
     NodeAnnounce,
     RulesActivate,
     Subject,
     ValidatorAdmit,
+    ValidatorChangesEntry,
     ValidatorRemove,
 )
 from ledger.schema.identity import ORGANIZATION, VALIDATOR_SET
@@ -31,6 +35,8 @@ READY_HEIGHTS_MAX: Final = 1_000
 """The maximum number of blocks that a node may lag behind and still count as ready to vote."""
 READY_MS_MAX: Final = 600_000
 """The maximum difference between the timestamp of a readiness statement and block time."""
+CHANGES_RESERVED: Final = 1_000
+"""How many of the `LINEAGE_MAX` changes to the validator set only a vote can make."""
 
 
 def announce(request: Request, action: NodeAnnounce) -> None:
@@ -57,6 +63,10 @@ def announce(request: Request, action: NodeAnnounce) -> None:
     entry = replace(organization_of(request.state, member), node=node)
     ORGANIZATION.put(request.state, member, entry=entry)
     if rotates:
+        if _count_changes(request.state) >= LINEAGE_MAX - CHANGES_RESERVED:
+            raise Rejected("node.changes_reserved", "node.consensus_key")
+        if not KEY_CHANGES.try_count(request):
+            raise Rejected("node.too_many_key_changes", "node.consensus_key")
         _set_validators(
             request, _without(validators, member), Validator(member, node.consensus_key)
         )
@@ -190,6 +200,16 @@ def _without(validators: ValidatorSet, member: str) -> tuple[Validator, ...]:
     return tuple(each for each in validators if each.member != member)
 
 
+def _count_changes(state: EntryReader) -> int:
+    found = VALIDATOR_CHANGES.get(state)
+    return 0 if found is None else found.count
+
+
 def _set_validators(request: Request, current: Sequence[Validator], *more: Validator) -> None:
+    """Changes the validator set, unless the change would make later receipts undecodable."""
+    changes = _count_changes(request.state) + 1
+    if changes > LINEAGE_MAX:
+        raise Rejected("validator.too_many_changes", "proposal")
+    VALIDATOR_CHANGES.put(request.state, entry=ValidatorChangesEntry(changes))
     validators = ValidatorSet((*current, *more)).validators
     VALIDATOR_SET.put(request.state, entry=Validators(validators))

@@ -13,6 +13,7 @@ from chain.errors import Rejected
 from ledger.authority import is_organization_suspended
 from ledger.governance import amendments, decisions, departures, membership, organizations
 from ledger.governance.decisions import require_proposal
+from ledger.governance.rates import PROPOSALS
 from ledger.governance.succession import check_not_former
 from ledger.governance.voting import VOTES_MIN, Count, among_votes_cast, count
 from ledger.ids import OWNER_BYTES, organization_owner
@@ -56,6 +57,8 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
     rules, now_ms = voting_rules(request.state), request.block.timestamp_ms
     if count_votes(request.state, action.proposal, action.subject).status == "declined":
         raise Rejected("proposal.too_few_voters", "subject")
+    if not PROPOSALS.try_count(request):
+        raise Rejected("proposal.too_many", "proposal")
     entry = ProposalEntry(
         action.subject,
         member,

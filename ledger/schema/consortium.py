@@ -240,6 +240,24 @@ class ActivationEntry(Record, frozen=True):
     height: Height | None
 
 
+class RecentActionsEntry(Record, frozen=True):
+    """The block times of a member's latest actions of one kind, oldest first."""
+
+    times_ms: Annotated[tuple[Milliseconds, ...], Meta(max_length=100)]
+
+
+class ValidatorChangesEntry(Record, frozen=True):
+    """The number of changes to the validator set since genesis, including changes of keys."""
+
+    count: Unsigned
+
+
+RECENT_ACTIONS: Final = Table(
+    "recent-actions/", RecentActionsEntry, terminated("kind") + text("member")
+)
+"""The times at which each member last took an action that has a rate limit."""
+VALIDATOR_CHANGES: Final = Table("validator-changes", ValidatorChangesEntry, SINGLETON)
+"""How often the validator set has changed. Absent until the first change."""
 ACTIVATION: Final = Table("activation", ActivationEntry, SINGLETON)
 """The most recently approved rules version, and when it takes effect."""
 DECISION: Final = Table("decision/", DecisionEntry, terminated("subject type") + text("name"))

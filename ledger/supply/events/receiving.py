@@ -116,7 +116,7 @@ class Arrivals:
         oldest first. Returns the amount deducted."""
         state, found, looked = self._context.state, 0, 0
         prefix = SHIPMENT_LOOSE.prefix_for(receiver, item_class)
-        for key, entry in list(state.scan(prefix, SHIPMENT_LOOSE)):
+        for key, entry in state.scan(prefix, SHIPMENT_LOOSE):
             arrival = self._arrival(int.from_bytes(key[len(prefix) :], "big"))
             if self._returning and arrival.shipment.sender != self._context.organization:
                 continue

@@ -90,6 +90,7 @@ class Membership(RuleBasedStateMachine):
         self.validators = dict(self.nodes)
         self.suspended: set[str] = set()
         self.proposals: list[Proposed] = []
+        self.rotations: list[tuple[str, int]] = []
 
     def statement(
         self, member: str, name: str, *, behind: int = 0, late_ms: int = 0
@@ -112,11 +113,13 @@ class Membership(RuleBasedStateMachine):
     )
     def announce(self, by: str, name: str, behind: int, late_ms: int, acts_for: str) -> None:
         rotates = by in self.validators and self.validators[by] != name
+        now_ms = self.harness.next_block.timestamp_ms
+        recent = sum(it == by and now_ms - ms < 30 * 86_400_000 for it, ms in self.rotations)
         allowed = (
             by not in self.suspended
             and acts_for == "itself"
             and late_ms == 0
-            and not (rotates and behind)
+            and not (rotates and (behind or recent == 4))
             and all(taken != name for member, taken in self.nodes.items() if member != by)
         )
         of = MEMBERS[MEMBERS.index(by) - 1] if acts_for == "another member" else by
@@ -126,6 +129,8 @@ class Membership(RuleBasedStateMachine):
         assert (code == "ok") == allowed, code
         if allowed:
             self.nodes[by] = name
+            if rotates:
+                self.rotations.append((by, now_ms))
             if by in self.validators:
                 self.validators[by] = name
 

@@ -1,0 +1,39 @@
+"""Limits on how often a member can repeat an action that adds lasting work for all others.
+
+docs/ledger.md gives each action's limit, or the reason why it needs none.
+"""
+
+from typing import Final, NamedTuple
+
+from ledger.request import Request
+from ledger.schema.consortium import RECENT_ACTIONS, RecentActionsEntry
+
+WINDOW_MS: Final = 30 * 86_400_000
+
+
+class Rate(NamedTuple):
+    """An action that each member can take at `most` this many times within any `WINDOW_MS`."""
+
+    name: str
+    most: int
+
+    def allowed_from_ms(self, recent: RecentActionsEntry | None) -> int:
+        """Returns the block time from which a member with these `recent` actions can act again."""
+        times_ms = () if recent is None else recent.times_ms
+        return times_ms[-self.most] + WINDOW_MS if len(times_ms) >= self.most else 0
+
+    def try_count(self, request: Request) -> bool:
+        """Counts one action of the sender's organization. Returns False if it is over the limit."""
+        member, now_ms = request.principal.organization, request.block.timestamp_ms
+        recent = RECENT_ACTIONS.get(request.state, self.name, member) or RecentActionsEntry(())
+        if now_ms < self.allowed_from_ms(recent):
+            return False
+        entry = RecentActionsEntry((*recent.times_ms, now_ms)[-self.most :])
+        RECENT_ACTIONS.put(request.state, self.name, member, entry=entry)
+        return True
+
+
+KEY_CHANGES: Final = Rate("consensus-key", 4)
+"""Each change of a validator's key adds a step to every later receipt and state proof."""
+PROPOSALS: Final = Rate("proposal", 100)
+"""Each proposal needs the attention of every member's administrators, and stays in their list."""
