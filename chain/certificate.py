@@ -34,6 +34,11 @@ class Certificate(Record, frozen=True):
     block_hash: Hash
     seals: Annotated[tuple[Seal, ...], Meta(max_length=VALIDATORS_MAX)]
 
+    @property
+    def signers(self) -> tuple[str, ...]:
+        """The IDs of the validators that signed."""
+        return tuple(seal.validator for seal in self.seals)
+
 
 COMMIT: Final = Codec[Commit](Commit, name="commit", bytes_max=128)
 CERTIFICATE: Final = Codec[Certificate](Certificate, name="certificate", bytes_max=16_384)

@@ -3,8 +3,12 @@
 A header is certified if a quorum of its height's validators signed it. The genesis validators are
 known. The lineage lists every later change, each signed by the previous validator set. Verification
 does not trust the node that supplied the proof, and needs no clock or network.
+
+Former validators still have their keys, and can sign a history in which they were never replaced.
+Only a `Checkpoint` from a trusted source exposes such a history.
 """
 
+from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Annotated, Final
 
@@ -15,9 +19,13 @@ from chain.certificate import Certificate, check_certificate
 from chain.codec import Record
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
+from chain.types import Hash
 from chain.validators import ValidatorSet
 
 LINEAGE_MAX: Final = 10_000
+"""The most changes to the validator set. The ledger rejects any further change."""
+PROOF_BYTES_MAX: Final = 256 << 20
+"""A size that fits a receipt or state proof with the largest lineage, in binary or in JSON."""
 
 
 class LineageStep(Record, frozen=True):
@@ -31,13 +39,87 @@ class LineageStep(Record, frozen=True):
 Lineage = Annotated[tuple[LineageStep, ...], Meta(max_length=LINEAGE_MAX)]
 
 
+class Checkpoint(Record, frozen=True):
+    """A block that is known to be on the chain, with all validator set changes before it.
+
+    Call `verify` once before you use a checkpoint. The `check` methods raise `InvalidMessage`
+    (`checkpoint.contradicted`).
+    """
+
+    genesis_hash: Hash
+    header: Header
+    certificate: Certificate
+    lineage: Lineage
+
+    def verify(self, genesis: Genesis) -> None:
+        """Raises `InvalidMessage` unless the lineage leads from `genesis` to this block."""
+        if self.genesis_hash != genesis.hash:
+            raise InvalidMessage("checkpoint.other_network", "", "it is for another genesis file")
+        try:
+            check_certified(self.header, self.certificate, self.lineage, genesis)
+        except InvalidMessage as error:
+            cause = f"its lineage does not lead from genesis to its block: {error.code}"
+            raise InvalidMessage("checkpoint.broken_lineage", error.field, cause) from None
+
+    def check_header(self, header: Header) -> None:
+        """Requires `header` to agree with the checkpoint's nearest blocks before and after it."""
+        known = range(len(self.lineage) + 1)
+        index = bisect_left(known, header.height, key=lambda each: self._known(each).height)
+        fits = index == 0 or _can_precede(self._known(index - 1), header)
+        if index in known and (after := self._known(index)) != header:
+            is_same_set = (
+                header.validators_hash == header.next_validators_hash == after.validators_hash
+            )
+            fits = fits and is_same_set and _can_precede(header, after)
+        if not fits:
+            raise self._contradicted(header)
+
+    def check_history(self, header: Header, lineage: Sequence[LineageStep]) -> None:
+        """Requires `header` and its `lineage` to agree with the checkpoint, and to omit none of its
+        validator set changes."""
+        shown = {step.header.height: step.header for step in lineage}
+        for each in (*shown.values(), header):
+            self.check_header(each)
+        if any(each < header.height and each not in shown for each in self._change_heights()):
+            raise self._contradicted(header)
+
+    def has_replaced(self, height: int) -> bool | None:
+        """Returns whether the validator set of `height` had changed by the checkpoint's block, or
+        None if `height` is after that block."""
+        if height > self.header.height:
+            return None
+        return any(each >= height for each in self._change_heights())
+
+    def _known(self, index: int) -> Header:
+        return self.lineage[index].header if index < len(self.lineage) else self.header
+
+    def _change_heights(self) -> list[int]:
+        known = (*(step.header for step in self.lineage), self.header)
+        return [each.height for each in known if each.validators_hash != each.next_validators_hash]
+
+    def _contradicted(self, header: Header) -> InvalidMessage:
+        cause = f"block {header.height} contradicts the checkpoint at height {self.header.height}"
+        return InvalidMessage("checkpoint.contradicted", "", cause)
+
+
+def _can_precede(earlier: Header, later: Header) -> bool:
+    """Returns whether one chain can contain both blocks in this order."""
+    if later.height == earlier.height + 1 and later.parent_hash != earlier.hash:
+        return False
+    return earlier.height < later.height and earlier.timestamp_ms < later.timestamp_ms
+
+
 def check_certified(
-    header: Header, certificate: Certificate, lineage: Sequence[LineageStep], genesis: Genesis
+    header: Header,
+    certificate: Certificate,
+    lineage: Sequence[LineageStep],
+    genesis: Genesis,
+    checkpoint: Checkpoint | None = None,
 ) -> ValidatorSet:
     """Verifies that a quorum signed `header`, and returns the validator set of its height.
 
     `lineage` lists the validator set changes since genesis. Raises `InvalidMessage` (`lineage.*`,
-    `certificate.*`) if verification fails.
+    `certificate.*`, `checkpoint.*`) if verification fails.
     """
     validators, height = genesis.validators, 0
     for index, step in enumerate(lineage):
@@ -50,6 +132,8 @@ def check_certified(
             raise InvalidMessage("lineage.validators", f"{field}.validators")
         validators, height = following, step.header.height
     _check_step(header, certificate, validators, genesis, "")
+    if checkpoint is not None:
+        checkpoint.check_history(header, lineage)
     return validators
 
 

@@ -1,7 +1,7 @@
 """Receipts: proof that a transaction was committed with a given result, verifiable offline.
 
-Verification trusts only the consortium's genesis file, not the node that issued the receipt (see
-`chain.lineage`).
+Verification trusts only the consortium's genesis file and an optional checkpoint, not the node that
+issued the receipt (see `chain.lineage`).
 """
 
 from typing import Annotated, Final
@@ -13,12 +13,10 @@ from chain.certificate import Certificate
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
-from chain.lineage import Lineage, check_certified
+from chain.lineage import PROOF_BYTES_MAX, Checkpoint, Lineage, check_certified
 from chain.merkle import verify_path
 from chain.transaction import SIGNED, TRANSACTION_BYTES_MAX, merkle_leaf
-from chain.types import Hash, Unsigned
-
-RECEIPT_BYTES_MAX: Final = 256 << 20
+from chain.types import Hash, MemberId, Unsigned
 
 Path = Annotated[tuple[Hash, ...], Meta(max_length=32)]
 
@@ -37,11 +35,15 @@ class Receipt(Record, frozen=True):
     lineage: Lineage
 
 
-RECEIPT: Final = Codec[Receipt](Receipt, name="receipt", bytes_max=RECEIPT_BYTES_MAX)
+RECEIPT: Final = Codec[Receipt](Receipt, name="receipt", bytes_max=PROOF_BYTES_MAX)
 
 
 class Verified(Record, frozen=True):
-    """The facts that a valid receipt proves."""
+    """The facts that a valid receipt proves.
+
+    `replaced` says whether the validator set of the `signers` changed before the checkpoint. It is
+    None, for unknown, without a checkpoint at or after `height`.
+    """
 
     transaction_id: Hash
     height: Unsigned
@@ -50,20 +52,26 @@ class Verified(Record, frozen=True):
     result: Result
     signatures: Unsigned
     validators: Unsigned
+    signers: tuple[MemberId, ...]
+    replaced: bool | None
 
 
 def verify_receipt(
-    receipt: Receipt, genesis: Genesis, trusted: tuple[int, bytes] | None = None
+    receipt: Receipt,
+    genesis: Genesis,
+    trusted: tuple[int, bytes] | None = None,
+    *,
+    checkpoint: Checkpoint | None = None,
 ) -> Verified:
     """Verifies every hash and signature in `receipt` against `genesis`.
 
-    `trusted` is a (height, block hash) pair known from another source; a receipt from a different
-    history is then rejected. Raises `InvalidMessage` (`receipt.*`, `lineage.*`, `certificate.*`) if
-    verification fails.
+    `trusted` is a (height, block hash) pair known from another source. A receipt that contradicts
+    it or `checkpoint` is rejected. Raises `InvalidMessage` (`receipt.*`, `lineage.*`,
+    `certificate.*`, `checkpoint.*`) if verification fails.
     """
     signed = SIGNED.decode(receipt.transaction)
     header = receipt.header
-    validators = check_certified(header, receipt.certificate, receipt.lineage, genesis)
+    validators = check_certified(header, receipt.certificate, receipt.lineage, genesis, checkpoint)
     leaf = merkle_leaf(signed.id, signed.signature)
     sides = receipt.sides
     if len(receipt.transaction_path) != len(receipt.result_path):
@@ -82,6 +90,8 @@ def verify_receipt(
         receipt.result,
         len(receipt.certificate.seals),
         validators.n,
+        receipt.certificate.signers,
+        None if checkpoint is None else checkpoint.has_replaced(header.height),
     )
 
 

@@ -17,7 +17,7 @@ from chain.transport import check_address as check_node_address
 from client.verifier import parse_trusted
 from client.wire import from_hex
 from node.operator.config import split_address
-from node.operator.directory import Directory
+from node.operator.directory import Directory, read_genesis, read_members
 from node.operator.errors import InvalidArgument
 
 Command = TypeVar("Command", bound=Callable[..., Any])
@@ -63,7 +63,7 @@ def require(
 
 
 def proof_file(command: Callable[..., R]) -> Callable[..., R]:
-    """Adds the arguments of an offline verification: FILE, `--genesis`, `--dir`, `--trusted`."""
+    """Adds the arguments of an offline verification, and loads its genesis and checkpoint."""
 
     @click.argument("file", type=EXISTING_FILE)
     @click.option("--genesis", type=EXISTING_FILE, help="The network's genesis file.")
@@ -71,9 +71,21 @@ def proof_file(command: Callable[..., R]) -> Callable[..., R]:
     @click.option(
         "--trusted", type=_trusted_block, metavar="HEIGHT:HASH", help="A block known to be valid."
     )
+    @click.option(
+        "--checkpoint",
+        type=EXISTING_FILE,
+        help="A file from `medlock chain checkpoint` (default: the one in --dir, if any).",
+    )
     @functools.wraps(command)
-    def wrapped(*, genesis: Path | None, directory: Path | None, **given: Any) -> R:
-        return command(genesis=genesis_file(genesis, directory, "--genesis FILE"), **given)
+    def wrapped(
+        *, genesis: Path | None, directory: Path | None, checkpoint: Path | None, **given: Any
+    ) -> R:
+        network = read_genesis(genesis_file(genesis, directory, "--genesis FILE"))
+        if checkpoint is not None:
+            members = read_members(checkpoint, network)
+        else:
+            members = Directory(directory).members() if directory and not genesis else None
+        return command(genesis=network, checkpoint=members and members.checkpoint, **given)
 
     return wrapped
 

@@ -29,19 +29,21 @@ from chain.document import from_document
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis, Parameters
 from chain.keys import SigningKey
+from chain.lineage import Checkpoint, Lineage
 from chain.transaction import SIGNED
 from chain.types import PrincipalId
 from client import endpoints
 from client.builder import TransactionBuilder
 from client.endpoints import Endpoint, Listing
 from client.errors import ApiError, Tampered
+from client.genesis_file import MemberList
 from client.models.blocks import TransactionStatus
 from client.models.supply import LotHolders, SupplyAlerts
 from client.transport import Body, Request, Response, RetryPolicy, Transport, unusable
 from client.verifier import NotVerified, verify_state
 from client.wire import CONTENT_TYPE, SUBMISSION, Submission
 from ledger.schema.fields import Purpose
-from ledger.schema.identity import PARAMETERS, OrganizationEntry, PrincipalEntry
+from ledger.schema.identity import PARAMETERS, VALIDATOR_SET, OrganizationEntry, PrincipalEntry
 
 INLINE_BYTES_MAX: Final = 262_144
 """The most attachment bytes sent along with a transaction. Larger ones are uploaded first."""
@@ -84,6 +86,7 @@ class ProvenValue:
     value: bytes | None
     header: Header
     certificate: Certificate
+    lineage: Lineage
 
 
 class _Note(Record, frozen=True):
@@ -113,7 +116,8 @@ class Client:
         template = re.sub(r"\{\w+\}", "{}", endpoint.path)
         url = template.format(*(quote(_text(part), safe="") for part in path))
         given = {name.rstrip("_"): _text(it) for name, it in query.items() if it is not None}
-        return decode(endpoint.response, (await self._get(url, given)).document())
+        request = Request("GET", url, given, has_proof=endpoint.has_proof)
+        return decode(endpoint.response, (await self._transport.call(request)).document())
 
     async def pages(
         self, endpoint: Endpoint[P], cursor: str, *path: Argument, **query: Argument | None
@@ -164,9 +168,8 @@ class Client:
                 await self.put_attachment(each)
             attachments = ()
         body = SUBMISSION.encode(Submission(raw, tuple(attachments)))
-        request = Request(
-            "POST", "/v1/transactions", {"wait": wait}, body, {"Content-Type": CONTENT_TYPE}
-        )
+        headers = {"Content-Type": CONTENT_TYPE}
+        request = Request("POST", "/v1/transactions", {"wait": wait}, body, headers, has_proof=True)
         try:
             response = await self._transport.call(request)
         except ApiError as error:
@@ -196,9 +199,11 @@ class Client:
         """Returns the status of a transaction: committed, pending or unknown."""
         return _submitted(await self._get(f"/v1/transactions/{transaction_id.hex()}"))
 
-    async def state(self, key: bytes, genesis: Genesis) -> ProvenValue:
-        """Returns the value of a state key, verified against `genesis` so that no node can forge
-        it. The header shows how recent the value is.
+    async def state(
+        self, key: bytes, genesis: Genesis, checkpoint: Checkpoint | None = None
+    ) -> ProvenValue:
+        """Returns the value of a state key, verified against `genesis` and `checkpoint`. Without
+        a checkpoint, former validators can forge it. The header shows how recent the value is.
 
         Raises `NotVerified` if the proof is invalid or no block has been certified yet.
         """
@@ -220,8 +225,18 @@ class Client:
             certificate=found.certificate,
             lineage=found.lineage,
             genesis=genesis,
+            checkpoint=checkpoint,
         )
-        return ProvenValue(key, found.value, found.header, found.certificate)
+        return ProvenValue(key, found.value, found.header, found.certificate, found.lineage)
+
+    async def member_list(self, genesis: Genesis, known: Checkpoint | None = None) -> MemberList:
+        """Returns the current members, with the node's latest block as a checkpoint.
+
+        Raises `NotVerified` unless that block follows from `genesis` and the `known` checkpoint.
+        """
+        tip = await self.state(VALIDATOR_SET.key(), genesis, known)
+        checkpoint = Checkpoint(genesis.hash, tip.header, tip.certificate, tip.lineage)
+        return MemberList(checkpoint, await self.members())
 
     async def value(self, key: bytes, codec: Codec[T]) -> T | None:
         """Returns the decoded value of a state key, or None if it is absent. Checks no proof."""

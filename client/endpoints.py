@@ -24,9 +24,11 @@ T = TypeVar("T")
 
 
 class Endpoint(Generic[T]):
-    """A path, with placeholders in braces, and the type that `GET` returns for it."""
+    """A path, with placeholders in braces, and the type that `GET` returns for it. `has_proof`
+    marks responses that can contain a lineage, which may be very large."""
 
-    def __init__(self, path: str, response: type[T]) -> None:
+    def __init__(self, path: str, response: type[T], *, has_proof: bool = False) -> None:
+        self.has_proof = has_proof
         self.path = path
         self.response = response
 
@@ -41,11 +43,11 @@ class Listing(Endpoint[Page[T]]):
 
 # Transactions, blocks and state
 TRANSACTION: Final = Endpoint("/v1/transactions/{id}", blocks.TransactionStatus)
-RECEIPT: Final = Endpoint("/v1/receipts/{id}", blocks.TransactionReceipt)
+RECEIPT: Final = Endpoint("/v1/receipts/{id}", blocks.TransactionReceipt, has_proof=True)
 BLOCKS: Final = Listing("/v1/blocks", blocks.BlockSummary)
 BLOCK: Final = Endpoint("/v1/blocks/{block}", blocks.BlockDetails)
 GENESIS: Final = Endpoint("/v1/genesis", Genesis)
-STATE: Final = Endpoint("/v1/state/{key}", blocks.StateEntry)
+STATE: Final = Endpoint("/v1/state/{key}", blocks.StateEntry, has_proof=True)
 
 # Records and their keys
 _PATIENT: Final = "/v1/patients/{owner}"

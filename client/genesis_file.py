@@ -11,7 +11,7 @@ from chain.codec import Record
 from chain.document import from_document, to_document
 from chain.errors import InvalidMessage
 from chain.genesis import GENESIS_BYTES_MAX, Genesis, GenesisPrincipal, check_genesis
-from chain.types import Height
+from chain.lineage import PROOF_BYTES_MAX, Checkpoint
 from client.files import read_bounded, write_atomically
 from ledger.schema.identity import OrganizationEntry
 
@@ -22,9 +22,9 @@ T = TypeVar("T")
 
 
 class MemberList(Record, frozen=True):
-    """The members and their nodes, as a node reported them at `height` or later."""
+    """The members and their nodes at `checkpoint` or later, as reported by a node."""
 
-    height: Height
+    checkpoint: Checkpoint
     members: tuple[OrganizationEntry, ...]
 
 
@@ -52,8 +52,11 @@ def load_card(path: Path) -> Card:
     return _load(path, Card, _CARD_BYTES_MAX)
 
 
-def load_members(path: Path) -> MemberList:
-    return _load(path, MemberList, GENESIS_BYTES_MAX * 2)
+def load_members(path: Path, genesis: Genesis) -> MemberList:
+    """Reads a member list and verifies its checkpoint. Raises `InvalidMessage` or `OSError`."""
+    found = _load(path, MemberList, PROOF_BYTES_MAX * 2)  # The file is indented.
+    found.checkpoint.verify(genesis)
+    return found
 
 
 def load_principal(path: Path) -> GenesisPrincipal:

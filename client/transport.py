@@ -25,6 +25,7 @@ import msgspec
 from yarl import URL
 
 from chain.keys import SigningKey
+from chain.lineage import PROOF_BYTES_MAX
 from client.errors import ApiError
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, TOKEN_PATH, to_base64url
 
@@ -91,7 +92,8 @@ Body: TypeAlias = bytes | Callable[[], AsyncIterator[bytes]]
 @dataclass(frozen=True, slots=True)
 class Request:
     """A request to a node. `path` is percent-encoded and relative to the base URL. Statuses in
-    `expected` are returned like 2xx, without retrying or raising."""
+    `expected` are returned like 2xx, without retrying or raising. If the response `has_proof`, it
+    may be as large as the longest lineage requires."""
 
     method: str
     path: str
@@ -99,6 +101,7 @@ class Request:
     body: Body | None = field(default=None, repr=False)
     headers: Mapping[str, str] = field(default_factory=dict)
     expected: tuple[int, ...] = ()
+    has_proof: bool = False
 
 
 class _Retry(Exception):  # noqa: N818 - a signal inside this module
@@ -242,7 +245,9 @@ class Transport:
                     ssl=self._tls,
                 ) as response,
             ):
-                return await _read_response(response, RESPONSE_BYTES_MAX)
+                return await _read_response(
+                    response, PROOF_BYTES_MAX if call.has_proof else RESPONSE_BYTES_MAX
+                )
         except aiohttp.ClientSSLError:
             raise ApiError(
                 "api.tls",

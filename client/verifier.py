@@ -1,14 +1,14 @@
-"""Verifies receipts and state proofs offline, using only the consortium's genesis file."""
+"""Verifies receipts and state proofs offline, against the genesis file and a checkpoint."""
 
 from collections.abc import Callable, Sequence
 from hashlib import sha256
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from chain.block import Header
 from chain.certificate import Certificate
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
-from chain.lineage import LineageStep, check_certified
+from chain.lineage import Checkpoint, LineageStep, check_certified
 from chain.receipt import RECEIPT, Verified
 from chain.receipt import verify_receipt as verify_decoded
 from chain.state_proof import StateProof, verify_state_proof
@@ -18,6 +18,13 @@ from client.wire import from_hex
 from ledger.actions import ACTION, Action
 
 T = TypeVar("T")
+_FIXES: Final = {
+    "checkpoint.contradicted": (
+        "do not trust it, because former validators may have forged it; confirm the checkpoint "
+        "with another member, and tell the network's operators"
+    ),
+    "checkpoint.later": "wait until the node has caught up, or ask another node",
+}
 
 
 class NotVerified(ClientError):  # noqa: N818 - says what is the matter
@@ -26,17 +33,25 @@ class NotVerified(ClientError):  # noqa: N818 - says what is the matter
 
 
 def verify_receipt(
-    raw: bytes, genesis: Genesis, trusted: tuple[int, bytes] | None = None
+    raw: bytes,
+    genesis: Genesis,
+    trusted: tuple[int, bytes] | None = None,
+    *,
+    checkpoint: Checkpoint | None = None,
 ) -> Verified:
     """Verifies a receipt and returns the facts that it proves. Raises `NotVerified` if invalid.
 
-    `trusted` is a (height, block hash) known from another source. Every byte of `raw` is checked:
-    the encoding must be canonical, and every hash and signature is verified.
+    `trusted` is a (height, block hash) known from another source. Without a `checkpoint`, former
+    validators can forge a receipt for any height. Every byte of `raw` is checked: the encoding must
+    be canonical, and every hash and signature is verified.
     """
-    return _checked("receipt", lambda: verify_decoded(RECEIPT.decode(raw), genesis, trusted))
+    return _checked(
+        "receipt",
+        lambda: verify_decoded(RECEIPT.decode(raw), genesis, trusted, checkpoint=checkpoint),
+    )
 
 
-def verify_state(
+def verify_state(  # noqa: PLR0913 - the parts of a proof are passed by keyword
     *,
     key: bytes,
     value: bytes | None,
@@ -45,15 +60,20 @@ def verify_state(
     certificate: Certificate,
     lineage: Sequence[LineageStep],
     genesis: Genesis,
+    checkpoint: Checkpoint | None = None,
 ) -> None:
     """Verifies that the state key `key` had `value` (None if absent) after the block `header`.
 
-    Raises `NotVerified` if the proof or certificate is invalid. The value may have changed in later
-    blocks; check `header.height` to see how recent it is.
+    Raises `NotVerified` if the proof or certificate is invalid, or if the block contradicts or
+    precedes `checkpoint`. The value may have changed in later blocks; check `header.height` to see
+    how recent it is.
     """
 
     def check() -> None:
-        check_certified(header, certificate, lineage, genesis)
+        check_certified(header, certificate, lineage, genesis, checkpoint)
+        # Former validators can sign other blocks for their own term, so an old state is no proof.
+        if checkpoint is not None and header.height < checkpoint.header.height:
+            raise InvalidMessage("checkpoint.later", "", "the proof is older than the checkpoint")
         shown = verify_state_proof(proof, key, header.state_root)
         if shown != (None if value is None else sha256(value).digest()):
             raise InvalidMessage(
@@ -70,18 +90,36 @@ def _checked(what: str, check: Callable[[], T]) -> T:
         raise NotVerified(
             error.code,
             error.cause or f"the {what} failed verification",
-            f"get the {what} again, and check that the genesis file is this network's",
+            _FIXES.get(error.code)
+            or f"get the {what} again, and check that the genesis file is this network's",
             error.field,
         ) from None
 
 
 def statement(verified: Verified) -> str:
-    """Returns the line that `medlock receipt verify` prints."""
+    """Returns the text that `medlock receipt verify` prints."""
     result = "ok" if verified.result.ok else f"rejected {verified.result.code}"
     return (
         f"VALID height {verified.height}, "
-        f"{verified.signatures} of {verified.validators} signatures, result {result}"
+        f"{verified.signatures} of {verified.validators} signatures, result {result}\n"
+        f"{describe_signers(verified.signers, replaced=verified.replaced)}"
     )
+
+
+def describe_signers(signers: Sequence[str], *, replaced: bool | None) -> str:
+    """Names a block's signers, and says what is known about their replacement."""
+    known = {
+        None: (
+            "Without a --checkpoint at or after this height, Medlock cannot know whether these "
+            "validators were replaced."
+        ),
+        False: "The checkpoint shows that these validators had not been replaced.",
+        True: (
+            "These were the validators at this height, but the set has changed since. To rule out "
+            "later use of their old keys, get this block's hash from a member and pass --trusted."
+        ),
+    }
+    return f"Signed by {', '.join(signers)}.\n{known[replaced]}"
 
 
 def contents(raw: bytes) -> tuple[Transaction, tuple[Action, ...]]:

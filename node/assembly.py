@@ -21,6 +21,7 @@ from node.active_parameters import ActiveParameters
 from node.blocks.engine import Engine
 from node.blocks.overrides import latest
 from node.member import MemberNode, Parts
+from node.validator_sets import check_store
 from storage.protocols import Store
 from storage.votes import VoteStore
 
@@ -51,8 +52,11 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
     `keys`, and otherwise acts as an observer.
 
     If the vote record is lost, the node abstains until voting is safe. Raises `OperatorError` if
-    the next block requires a newer software version.
+    the next block requires a newer software version, or if the store contradicts the checkpoint.
     """
+    checkpoint = None if parts.later_members is None else parts.later_members.checkpoint
+    if checkpoint is not None:
+        check_store(parts.store, checkpoint)
     active = ActiveParameters(parts.store, parts.software)
     parameters = active.parameters
     parts.store.convert(parameters.rules_version)
@@ -109,5 +113,6 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
         workers=parts.workers,
         relay=RelayTable(parts.me),
         evidence=EvidenceLog(),
+        checkpoint=checkpoint,
     )
     return node

@@ -65,7 +65,7 @@ NOT_ADMITTED: Final = Reason(
     (
         "send card.json to a member, who runs medlock consortium organization admit CARD; the node "
         "continues automatically after the vote. If the vote has passed, check that the members "
-        "can reach this node's address, or run medlock node find-peers"
+        "can reach this node's address, or stop it and run medlock node find-peers"
     ),
 )
 FORMER: Final = Reason(

@@ -15,7 +15,7 @@ from node.backend import NotReady
 from node.blocks.execution import InvalidBlock
 from node.blocks.mempool import Mempool
 from node.clock import Clock
-from node.condition import CODES, CUT_OFF, SILENT, Facts, Reason, common_offset, is_any, reasons
+from node.condition import CODES, SILENT, Facts, Reason, common_offset, is_any, reasons
 from node.metrics import Metrics
 from node.observations import Observations
 from node.software import WARNING_CODES, NodeWarning, warnings_of
@@ -72,10 +72,6 @@ class Health:
         for reason in reasons(self._facts(), behind_s=0.0):
             if reason.code in SILENT:
                 raise NotReady(reason.cause)
-
-    def is_caught_up(self) -> bool:
-        """Returns whether a quorum is connected and not ahead of this node."""
-        return not is_any(reasons(self._facts(), behind_s=0.0), CUT_OFF)
 
     def warnings(self) -> tuple[NodeWarning, ...]:
         """Returns the problems that need an operator's attention even if the node is ready."""

@@ -1,4 +1,5 @@
-"""Looks up the validator set by height, and decides when a removed validator can shut down safely.
+"""Looks up validator sets, checks them against a checkpoint, and decides when a removed validator
+can shut down safely.
 
 The block that removes a validator may need that validator's own vote. If it shut down right after
 deciding the block, the others could be left without a quorum forever. So it must stay up until they
@@ -7,9 +8,12 @@ have the block too.
 
 from typing import Any
 
+from chain.errors import InvalidMessage
 from chain.genesis import Genesis
+from chain.lineage import Checkpoint
 from chain.validators import ValidatorSet
 from consensus.replica import Replica
+from node.operator.errors import InvalidCheckpoint
 from storage.protocols import Store
 
 
@@ -17,6 +21,25 @@ def validators_at(store: Store, genesis: Genesis, height: int) -> ValidatorSet:
     """Returns the validator set of `height`, which must be at most one above the tip."""
     raw = store.validators_at(height)
     return genesis.validators if raw is None else ValidatorSet.decode(raw)
+
+
+def check_store(store: Store, checkpoint: Checkpoint) -> None:
+    """Raises `InvalidCheckpoint` if the stored blocks and `checkpoint` are different histories."""
+    tip = store.tip()
+    assert tip is not None, "the store has no genesis block"
+    header = store.header(checkpoint.header.height) or tip.header
+    try:
+        checkpoint.check_history(header, store.lineage_steps(header.height))
+    except InvalidMessage as error:
+        raise InvalidCheckpoint(
+            f"this node's {error.cause}",
+            why="former validators have signed a second history, and one of the two is forged",
+            fix=(
+                "compare both with other members. If the checkpoint is forged, do not use it, and "
+                "delete DIR/members.json if it is there. Otherwise, move DIR/data away and sync "
+                "again"
+            ),
+        ) from None
 
 
 class RemovalStatus:

@@ -12,6 +12,7 @@ import msgspec
 
 from chain.document import schema
 from chain.genesis import Genesis
+from chain.lineage import Checkpoint
 from ledger.actions import Action
 from web.libraries import STATIC, VENDOR, import_map
 
@@ -45,8 +46,8 @@ class File:
 def files() -> Mapping[str, File]:
     """Returns all files by their path below `/app/`, or nothing if the libraries are missing.
 
-    Three files are generated: the schemas that the web app uses to encode ledger actions and
-    genesis files, and `files.json`, which lists the digests of all other files.
+    Four files are generated: the schemas that the web app uses to encode ledger actions, genesis
+    files and checkpoints, and `files.json`, which lists the digests of all other files.
     """
     if not (STATIC / VENDOR).is_dir():
         return {}
@@ -57,6 +58,7 @@ def files() -> Mapping[str, File]:
     }
     contents["actions.json"] = msgspec.json.encode(schema(Action))
     contents["genesis-schema.json"] = msgspec.json.encode(schema(Genesis))
+    contents["checkpoint-schema.json"] = msgspec.json.encode(schema(Checkpoint))
     found = {name: File(name, content) for name, content in contents.items()}
     digests = msgspec.json.encode({name: file.digest for name, file in found.items()})
     return found | {"files.json": File("files.json", digests)}

@@ -50,6 +50,7 @@ from node.operator.errors import (
     OperatorError,
 )
 from node.operator.keys import NodeKeys, add_consensus_key, node_entry
+from node.validator_sets import check_store
 from storage.integrity import open_store
 
 node = click.Group("node", [reload, evidence])
@@ -59,30 +60,36 @@ node = click.Group("node", [reload, evidence])
 @connection_options
 @json_option
 def find_peers(options: ConnectionOptions) -> None:
-    """Save the current member list from the node at --api for the node in --dir.
+    """Save the members and a checkpoint from the node at --api for the stopped node in --dir.
 
-    A node that is new or far behind knows only the peers in its genesis file or last block. If
-    those are gone, it uses the saved list until it has caught up. Restart the node afterward.
+    A node that is new or far behind knows only the peers and validators in its genesis file or last
+    block. It connects to the saved members until it reaches the checkpoint, and rejects blocks that
+    contradict it. Use a node that you trust, or compare the block hash with other members.
     """
     if options.directory is None or options.api is None:
         fix = "pass --dir DIR, and --api with the URL of another member's node"
         raise InvalidArgument("both --dir and --api are required", fix=fix)
     directory, endpoint = Directory(options.directory), resolve(options)
-    genesis = directory.genesis()
+    genesis, saved = directory.genesis(), directory.members()
 
     async def fetch(api: Client) -> MemberList:
         status = await api.get_json("/v1/status")
         if status["genesis_hash"] != genesis.hash.hex():
             raise InvalidGenesis(f"the node at {options.api} has a different genesis file")
-        return MemberList(status["height"], (await api.get(endpoints.MEMBERS)).members)
+        return await api.member_list(genesis, None if saved is None else saved.checkpoint)
 
     found = endpoint.call(fetch)
-    write_document(directory.members_path, to_document(found))
+    with directory.lock(base_url(directory.load_config({}, os.environ).config)):
+        if directory.data_path.exists():
+            with contextlib.closing(open_store(directory.data_path, genesis.hash)) as store:
+                check_store(store, found.checkpoint)
+        write_document(directory.members_path, to_document(found))
+    height, block_hash = found.checkpoint.header.height, found.checkpoint.header.hash.hex()
     nodes = [each.id for each in found.members if each.node is not None]
     print_document(
-        {"height": found.height, "nodes": nodes},
-        f"restart the node; it will connect to {', '.join(nodes)} until it reaches height "
-        f"{found.height}",
+        {"height": height, "block_hash": block_hash, "nodes": nodes},
+        f"saved the checkpoint {height}:{block_hash}\n"
+        f"start the node; it will connect to {', '.join(nodes)} until it has that block",
     )
 
 
@@ -217,7 +224,11 @@ class _Announcer:
             }
             if member.node == entry:
                 return {**made, "announced": False}
-            if made["validator"] and member.node and member.node.consensus_key != entry.consensus_key:
+            if (
+                made["validator"]
+                and member.node
+                and member.node.consensus_key != entry.consensus_key
+            ):
                 await _check_key_change(api, keys.member)
             action = NodeAnnounce(entry, await self._readiness(session, consortium, keys))
             return await session.submit(action, **made, announced=True)

@@ -9,17 +9,20 @@ import click
 
 from chain.block import Block
 from chain.document import from_document, to_document
-from chain.receipt import RECEIPT_BYTES_MAX
+from chain.genesis import Genesis
+from chain.lineage import PROOF_BYTES_MAX, Checkpoint
 from chain.transaction import SIGNED
 from cli.arguments import hex_id, output_option, proof_file
 from cli.connection import ConnectionOptions, connection_options, resolve
 from cli.output import Bar, json_option, print_document
+from client import endpoints
+from client.api import Client
 from client.files import read_bounded, write_atomically
+from client.genesis_file import MemberList, write_document
 from client.models.blocks import BlockDetails
 from client.transport import Request, Transport
-from client.verifier import statement, verify_receipt
+from client.verifier import describe_signers, statement, verify_receipt
 from node.operator.chain_file import CHECKED, ChainEntry, ChainWriter, verify_chain
-from node.operator.directory import read_genesis
 from node.operator.errors import UnexpectedResponse
 
 FETCHES_MAX: Final = 8
@@ -56,16 +59,39 @@ def export(options: ConnectionOptions, output: Path) -> None:
     )
 
 
+@chain.command("checkpoint")
+@output_option
+@connection_options
+@json_option
+def save_checkpoint(options: ConnectionOptions, output: Path) -> None:
+    """Save a node's latest block, validator changes and members as a checkpoint.
+
+    With a checkpoint, verifiers and new nodes reject histories in which former validators were
+    never replaced. Use a node that you trust, or compare the block hash with other members.
+    """
+
+    async def fetch(api: Client) -> MemberList:
+        return await api.member_list(await api.get(endpoints.GENESIS))
+
+    found = resolve(options).call(fetch)
+    write_document(output, to_document(found))
+    height, block_hash = found.checkpoint.header.height, found.checkpoint.header.hash.hex()
+    document = {"file": str(output), "height": height, "block_hash": block_hash}
+    print_document(document, f"checkpoint {height}:{block_hash} in {output}")
+
+
 @chain.command()
 @proof_file
 @json_option
-def verify(file: Path, genesis: Path, trusted: tuple[int, bytes] | None) -> None:
+def verify(
+    file: Path, genesis: Genesis, trusted: tuple[int, bytes] | None, checkpoint: Checkpoint | None
+) -> None:
     """Verify an export offline against the genesis file.
 
     Exits with code 7 if the export is invalid.
     """
     with file.open("rb") as stream, Bar("Verifying", file.stat().st_size) as bar:
-        found = verify_chain(stream, read_genesis(genesis), bar.to, trusted)
+        found = verify_chain(stream, genesis, bar.to, trusted, checkpoint=checkpoint)
     document = {
         "valid": True,
         "height": found.height,
@@ -73,12 +99,15 @@ def verify(file: Path, genesis: Path, trusted: tuple[int, bytes] | None) -> None
         "state_root": found.state_root.hex(),
         "transactions": found.transactions,
         "rejected": found.rejected,
+        "signers": list(found.signers),
+        "replaced": found.replaced,
         "checked": list(CHECKED),
     }
     checked = "\n".join(f"  checked {each}" for each in CHECKED)
     text = (
         f"VALID height {found.height}, {found.transactions} transactions"
-        f" ({found.rejected} rejected)\n{checked}"
+        f" ({found.rejected} rejected)\n{checked}\n"
+        f"{describe_signers(found.signers, replaced=found.replaced)}"
     )
     print_document(document, text)
 
@@ -126,10 +155,13 @@ def get(options: ConnectionOptions, transaction: bytes, output: Path) -> None:
 @receipt.command("verify")
 @proof_file
 @json_option
-def verify_receipt_command(file: Path, genesis: Path, trusted: tuple[int, bytes] | None) -> None:
+def verify_receipt_command(
+    file: Path, genesis: Genesis, trusted: tuple[int, bytes] | None, checkpoint: Checkpoint | None
+) -> None:
     """Verify a receipt offline against the genesis file.
 
     Exits with code 7 if the receipt is invalid.
     """
-    found = verify_receipt(read_bounded(file, RECEIPT_BYTES_MAX), read_genesis(genesis), trusted)
+    raw = read_bounded(file, PROOF_BYTES_MAX)
+    found = verify_receipt(raw, genesis, trusted, checkpoint=checkpoint)
     print_document({"valid": True, **to_document(found)}, statement(found))

@@ -35,6 +35,7 @@ from chain.block import BLOCK, Block
 from chain.certificate import Certificate, check_certificate
 from chain.codec import Value
 from chain.errors import InvalidMessage
+from chain.lineage import Checkpoint
 from consensus.effects import (
     Broadcast,
     CatchUp,
@@ -211,6 +212,7 @@ class Engine:
         workers: Workers,
         relay: RelayTable,
         evidence: EvidenceLog,
+        checkpoint: Checkpoint | None,
     ) -> None:
         self._me = me
         self._genesis_hash = genesis_hash
@@ -222,6 +224,7 @@ class Engine:
         self._workers = workers
         self._relay = relay
         self.evidence = evidence
+        self._checkpoint = checkpoint
         self._inputs: deque[Input] = deque()
         self._packets: FairQueue[str, PacketReceived] = FairQueue(PACKET_BYTES_MEMBER_MAX)
         self._sleep: asyncio.Future[None] | None = None
@@ -240,6 +243,13 @@ class Engine:
             return "ok"
         # The store may not have processed the `Distrust` effect yet.
         return self._votes.condition if self._votes.lost else "contradicted"
+
+    @property
+    def is_before_checkpoint(self) -> bool:
+        """Whether the checkpoint's block is still missing. Until then, the node only fetches
+        blocks: all of those heights are decided, and their validators may have been replaced."""
+        checkpoint = self._checkpoint
+        return checkpoint is not None and self.tip.header.height < checkpoint.header.height
 
     @property
     def waiting_inputs(self) -> int:
@@ -362,7 +372,7 @@ class Engine:
     async def _on_packet(self, item: PacketReceived) -> list[Effect]:
         packet, validators = item.packet, self.tip.validators
         sender, height = packet.signed.sender, packet.signed.message.height
-        if sender not in validators:
+        if sender not in validators or self.is_before_checkpoint:
             return self._receive_unverified(item)
         # At these heights every sender knows the validator set and must verify what it relays, so a
         # peer that relays a bad signature is as much at fault as its author.
@@ -462,6 +472,8 @@ class Engine:
         if certificate.block_hash != block.header.hash:
             raise InvalidMessage("sync.other_block", "certificate.block_hash")
         check_certificate(certificate, self.tip.validators, self._genesis_hash)
+        if self._checkpoint is not None:
+            self._checkpoint.check_header(block.header)
         # A wrong body under a valid header is the sender's fault, not a local divergence.
         check_body(block)
 
@@ -547,7 +559,7 @@ class Engine:
         suspect = self._host.suspects(now)
         effects = self.replica.suspect_primary(suspect, now) if suspect is not None else []
         due = self.replica.proposal_due
-        if due is None or self._building == (due.height, due.view):
+        if due is None or self.is_before_checkpoint or self._building == (due.height, due.view):
             return effects
         if due.empty_allowed or self._host.has_work():
             self._building = (due.height, due.view)

@@ -12,7 +12,7 @@ from storage.protocols import Store
 def known_members(store: Store, later: MemberList | None) -> tuple[OrganizationEntry, ...]:
     """Returns the consortium's members according to the state. If the saved member list `later` is
     newer than the tip, returns its members instead, since nodes may have moved or left."""
-    if later is not None and store.header(later.height) is None:
+    if later is not None and store.header(later.checkpoint.header.height) is None:
         return later.members
     return members(store.state)
 

@@ -1,7 +1,8 @@
 """Exports the chain to a single file, and verifies such a file.
 
 The file is a stream of MessagePack byte strings: a header that identifies the network, then one
-canonical `ChainEntry` per block from height 1. Verification trusts only the genesis file.
+canonical `ChainEntry` per block from height 1. Verification trusts only the genesis file and
+an optional checkpoint.
 """
 
 import tempfile
@@ -18,6 +19,7 @@ from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from chain.keys import verify
+from chain.lineage import Checkpoint
 from chain.transaction import signing_payload
 from chain.types import ChainId, Hash
 from ledger.execute import admissible
@@ -29,6 +31,7 @@ from ledger.request import BlockContext
 from ledger.state import decoded
 from node.assembly import begin_chain
 from node.blocks.execution import Executed, Executor, InvalidBlock
+from node.operator.directory import describe_invalid
 from node.operator.errors import OperatorError, VerificationFailed
 from node.software import check_software, installed_software
 from storage.integrity import create_store
@@ -66,13 +69,16 @@ class ChainEntry(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class VerifiedChain:
-    """The tip and the transaction counts of a verified chain."""
+    """The tip and the transaction counts of a verified chain. `signers` and `replaced` describe
+    the tip, as they do in `chain.receipt.Verified`."""
 
     height: int
     block_hash: bytes
     state_root: bytes
     transactions: int
     rejected: int
+    signers: tuple[str, ...]
+    replaced: bool | None
 
 
 _HEAD: Final = Codec[ChainHead](ChainHead, name="head", bytes_max=256)
@@ -99,11 +105,14 @@ def verify_chain(
     genesis: Genesis,
     progress: Callable[[int], None],
     trusted: tuple[int, bytes] | None = None,
+    *,
+    checkpoint: Checkpoint | None = None,
 ) -> VerifiedChain:
     """Verifies an exported chain by executing it from `genesis`. `progress` gets the bytes read.
 
     `trusted` is a (height, block hash) that the chain must contain. Raises `VerificationFailed` for
-    the first invalid block, or `UpgradeRequired` if the chain needs newer software.
+    the first block that is invalid or contradicts `checkpoint`, or `UpgradeRequired` if the chain
+    needs newer software.
     """
     frames = _frames(file, progress)
     _check_head(next(frames, b""), genesis)
@@ -111,13 +120,17 @@ def verify_chain(
         store = create_store(Path(scratch) / "state", genesis.parameters.state_buckets)
         try:
             begin_chain(store, genesis)
-            return _replay(frames, genesis, store, trusted)
+            return _replay(frames, genesis, store, trusted, checkpoint)
         finally:
             store.close()
 
 
 def _replay(
-    frames: Iterator[bytes], genesis: Genesis, store: LedgerStore, trusted: tuple[int, bytes] | None
+    frames: Iterator[bytes],
+    genesis: Genesis,
+    store: LedgerStore,
+    trusted: tuple[int, bytes] | None,
+    checkpoint: Checkpoint | None,
 ) -> VerifiedChain:
     executor = Executor(genesis, store)
     transactions = rejected = 0
@@ -125,8 +138,10 @@ def _replay(
         try:
             entry = _ENTRY.decode(raw)
             executed = _check_block(entry, genesis, store, executor)
+            if checkpoint is not None:
+                checkpoint.check_header(entry.block.header)
         except InvalidMessage as error:
-            raise _invalid_block(height, f"{error.code} at {error.field}") from None
+            raise _invalid_block(height, describe_invalid(error)) from None
         except InvalidBlock as error:
             raise _invalid_block(height, str(error)) from None
         following = executed.validators
@@ -149,8 +164,10 @@ def _replay(
         header = store.header(trusted[0])
         if header is None or header.hash != trusted[1]:
             raise _invalid_block(trusted[0], "does not match the trusted block at that height")
+    last, signers = tip.header, () if tip.certificate is None else tip.certificate.signers
+    replaced = None if checkpoint is None else checkpoint.has_replaced(last.height)
     return VerifiedChain(
-        tip.header.height, tip.header.hash, tip.header.state_root, transactions, rejected
+        last.height, last.hash, last.state_root, transactions, rejected, signers, replaced
     )
 
 

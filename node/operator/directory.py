@@ -24,9 +24,9 @@ from node.operator.errors import (
     AlreadyExists,
     DirectoryInUse,
     FileUnusable,
+    InvalidCheckpoint,
     InvalidGenesis,
     InvalidMemberCard,
-    MalformedFile,
     OperatorError,
 )
 from node.operator.keys import (
@@ -120,14 +120,10 @@ class Directory:
         return read_card(self.card_path)
 
     def members(self) -> MemberList | None:
-        """Returns the member list saved by `medlock node find-peers`, if any."""
+        """Returns the member list and checkpoint saved by `medlock node find-peers`, if any."""
         if not self.members_path.exists():
             return None
-        try:
-            return load_members(self.members_path)
-        except InvalidMessage as error:
-            cause = f"{self.members_path}: {describe_invalid(error)}"
-            raise MalformedFile(cause, fix="run medlock node find-peers again") from None
+        return read_members(self.members_path, self.genesis())
 
     def address(self) -> str | None:
         """Returns the peer address given to `medlock init`, used until one is announced."""
@@ -213,6 +209,14 @@ def read_genesis(path: Path) -> Genesis:
     except OSError as error:
         raise InvalidGenesis(f"{path}: {error.strerror}") from None
     return genesis
+
+
+def read_members(path: Path, genesis: Genesis) -> MemberList:
+    """Reads a member list and verifies its checkpoint. Raises `InvalidCheckpoint`."""
+    try:
+        return load_members(path, genesis)
+    except InvalidMessage as error:
+        raise InvalidCheckpoint(f"{path}: {describe_invalid(error)}") from None
 
 
 def read_card(path: Path) -> Card:

@@ -326,6 +326,16 @@ class UpgradeRequired(OperatorError):
     fix = "upgrade Medlock and restart the node; it will continue with the same store"
 
 
+class InvalidCheckpoint(OperatorError):
+    code, exit_code = "E038", Exit.CONFIG
+    cause = "the checkpoint cannot be used"
+    why = "a checkpoint must be complete, and must follow from this network's genesis file"
+    fix = (
+        "delete the file, and get a new one from a member that you trust with medlock chain "
+        "checkpoint or medlock node find-peers"
+    )
+
+
 class CommitTimeout(OperatorError):
     code, exit_code = "E040", Exit.NO_QUORUM
     cause = "timed out waiting for the commit"

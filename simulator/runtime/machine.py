@@ -17,6 +17,7 @@ from chain.block import ZERO_HASH, Block
 from chain.certificate import Certificate
 from chain.genesis import Genesis
 from chain.keys import Domain, SigningKey
+from client.genesis_file import MemberList
 from consensus.messages import MESSAGE, Message
 from consensus.votes import VOTE_RECORD, VoteRecord
 from ledger.schema.identity import VALIDATOR_SET
@@ -233,6 +234,8 @@ class Machine:
         self.keyring = keyring
         self.release = installed_software()
         """The installed software version, which changes only while the node is stopped."""
+        self.later_members: MemberList | None = None
+        """The member list and checkpoint that the node loads at its next start."""
         self.clock = MachineClock(loop)
         self.device = SimulatedDisk()
         self.ledger = Tables(self.device.faults)
@@ -305,6 +308,7 @@ class Machine:
             workers,
             api_workers,
             metrics,
+            later_members=self.later_members,
             software=self.release,
         )
         process.endpoint.slowness = self.slowness

@@ -3,10 +3,13 @@
 import msgspec
 import pytest
 
+from chain.certificate import Certificate, Seal
+from chain.document import to_document
 from chain.errors import InvalidMessage
-from chain.lineage import LineageStep
+from chain.lineage import LINEAGE_MAX, PROOF_BYTES_MAX, LineageStep
 from chain.receipt import RECEIPT, verify_receipt
-from chain.validators import ValidatorSet
+from chain.transaction import TRANSACTION_BYTES_MAX
+from chain.validators import VALIDATORS, VALIDATORS_MAX, Validator, Validators, ValidatorSet
 from tests.chain.harness import NAMES, Harness
 
 
@@ -109,3 +112,23 @@ def test_rejects_a_receipt_without_its_lineage(harness: Harness) -> None:
     receipt = msgspec.structs.replace(with_lineage(harness, three, NAMES[:3]), lineage=())  # type: ignore[type-var]
     code = refused(lambda: verify_receipt(receipt, harness.genesis))  # type: ignore[arg-type]
     assert code == "lineage.other_validators"
+
+
+def test_the_largest_lineage_fits_the_size_limits_of_proofs(harness: Harness) -> None:
+    name, most, receipt = "n" * 32, 2**63 - 1, harness.receipt()
+    header = msgspec.structs.replace(
+        receipt.header, chain_id="c" * 48, height=most, timestamp_ms=most, proposer=name
+    )
+    certificate = Certificate(most, most, bytes(32), (Seal(name, bytes(64)),) * VALIDATORS_MAX)
+    validators = VALIDATORS.encode(Validators((Validator(name, bytes(32)),) * VALIDATORS_MAX))
+    step = LineageStep(header, certificate, validators)
+    lineage_bytes = len(msgspec.msgpack.encode(step)) * LINEAGE_MAX
+    rest = 4 * TRANSACTION_BYTES_MAX
+    assert lineage_bytes + rest <= RECEIPT.bytes_max
+    assert lineage_bytes * 4 // 3 + rest <= PROOF_BYTES_MAX, "a receipt in base64"
+    as_json = msgspec.json.encode(to_document(step))
+    assert len(as_json) * LINEAGE_MAX + rest <= PROOF_BYTES_MAX, "a state proof"
+    longest = msgspec.structs.replace(
+        receipt, lineage=(LineageStep(receipt.header, receipt.certificate, b""),) * LINEAGE_MAX
+    )
+    assert RECEIPT.decode(RECEIPT.encode(longest)) == longest

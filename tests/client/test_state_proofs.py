@@ -10,7 +10,7 @@ from aiohttp import web
 
 from chain.certificate import Certificate
 from chain.document import to_document
-from chain.lineage import LineageStep
+from chain.lineage import Checkpoint, LineageStep
 from chain.validators import ValidatorSet
 from client.api import Client, connect
 from client.errors import ApiError
@@ -55,7 +55,7 @@ class StateProofs:
         lineage: tuple[LineageStep, ...] | None = None,
     ) -> dict[str, Any]:
         root = self.tree.root if root is None else root
-        header = self.harness.header(7, self.three, self.three, state_root=root)
+        header = self.harness.header(7, self.three, self.three, state_root=root, timestamp_ms=2_007)
         certificate: Certificate = self.harness.certify(header, signers)
         return {
             "key": key.hex(),
@@ -200,3 +200,35 @@ async def test_rejects_any_altered_field_of_the_response(
         saying(node, document)
         with pytest.raises((NotVerified, ApiError)):
             await api.state(KEY, proofs.harness.genesis)
+
+
+@pytest.mark.parametrize(
+    ("height", "changes", "code"),
+    [(5, False, None), (5, True, "checkpoint.contradicted"), (9, False, "checkpoint.later")],
+)
+async def test_state_proof_must_continue_from_the_checkpoint(
+    node: Node, api: Client, proofs: StateProofs, *, height: int, changes: bool, code: str | None
+) -> None:
+    harness, three = proofs.harness, proofs.three
+    following = harness.genesis.validators if changes else three
+    header = harness.header(height, three, following, timestamp_ms=2_000 + height)
+    checkpoint = Checkpoint(harness.genesis.hash, header, harness.certify(header), proofs.lineage())
+    checkpoint.verify(harness.genesis)
+    saying(node, proofs.document())
+    if code is None:
+        assert (await api.state(KEY, harness.genesis, checkpoint)).value == VALUE
+    else:
+        with pytest.raises(NotVerified, match=code):
+            await api.state(KEY, harness.genesis, checkpoint)
+
+
+async def test_responses_with_a_lineage_may_exceed_the_usual_size_limit(
+    node: Node, api: Client, proofs: StateProofs, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("client.transport.RESPONSE_BYTES_MAX", 10)
+    saying(node, proofs.document())
+    assert (await api.state(KEY, proofs.harness.genesis)).value == VALUE
+    position = {"id": "00" * 32, "height": 1, "index": 0, "result": {"code": "ok", "field": ""}}
+    for _ in range(2):
+        saying(node, position | {"receipt": to_base64url(b"receipt")})
+    assert await api.receipt(bytes(32)) == (await api.submit(b"raw")).receipt == b"receipt"

@@ -13,11 +13,14 @@ def harness() -> Harness:
     return Harness()
 
 
-def test_summarizes_a_receipt_in_one_line(harness: Harness) -> None:
+def test_summarizes_a_receipt_and_names_its_signers(harness: Harness) -> None:
     accepted = verify_receipt(RECEIPT.encode(harness.receipt(0)), harness.genesis)
-    assert statement(accepted) == "VALID height 7, 3 of 4 signatures, result ok"
+    verdict, signers, caveat = statement(accepted).splitlines()
+    assert verdict == "VALID height 7, 3 of 4 signatures, result ok"
+    assert signers == "Signed by hospital-a, hospital-b, manufacturer."
+    assert "cannot know whether these validators were replaced" in caveat
     failure_of = verify_receipt(RECEIPT.encode(harness.receipt(1)), harness.genesis)
-    assert statement(failure_of).endswith("result rejected record.exists")
+    assert statement(failure_of).splitlines()[0].endswith("result rejected record.exists")
 
 
 def test_rejects_every_flipped_byte(harness: Harness) -> None:

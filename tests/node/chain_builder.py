@@ -7,8 +7,10 @@ from pathlib import Path
 
 from chain.certificate import COMMIT, Certificate, Commit, Seal
 from chain.keys import Domain
+from chain.lineage import Checkpoint
 from chain.transaction import SIGNED, Transaction, sign_transaction
 from chain.validators import ValidatorSet
+from client.genesis_file import MemberList
 from ledger import queries
 from ledger.actions import ACTION, Action
 from ledger.request import BlockContext
@@ -20,6 +22,7 @@ from node.blocks.receipts import ReceiptWriter
 from node.operator.chain_file import ChainEntry, ChainWriter
 from storage.attachments import AttachmentStore
 from storage.memory import MemoryKeyValues, memory_store
+from storage.protocols import Store
 from tests.ledger.governance_harness import (
     admission,
     announcement,
@@ -50,6 +53,7 @@ class Chain:
         self.admission_check = Admission(GENESIS, self.stores[0], self.attachments, self._now_ms)
         self.keys = {member: key(votes_of(member)) for member in FOUR}
         self._nonces = count()
+        self.pause_ms = 0
 
     @property
     def height(self) -> int:
@@ -70,7 +74,7 @@ class Chain:
     def _now_ms(self) -> int:
         tip = self.stores[0].tip()
         assert tip is not None
-        return tip.header.timestamp_ms + BLOCK_MS
+        return tip.header.timestamp_ms + BLOCK_MS + self.pause_ms
 
     def signed(self, sender: str, *actions: Action) -> bytes:
         transaction = Transaction(
@@ -167,3 +171,55 @@ def admit_regulator(chain: Chain) -> Executed:
 def plain(chain: Chain) -> bytes:
     """Returns an arbitrary valid transaction."""
     return chain.signed("admin-a", removal(f"{chain.height}", "wholesaler"))
+
+
+def member_list(store: Store, height: int, genesis_hash: bytes = GENESIS.hash) -> MemberList:
+    """Returns the current members of `store`, with its block at `height` as the checkpoint."""
+    header, certificate = store.header(height), store.certificate(height)
+    assert header is not None
+    assert certificate is not None
+    checkpoint = Checkpoint(genesis_hash, header, certificate, store.lineage_steps(height))
+    return MemberList(checkpoint, queries.members(store.state))
+
+
+class History(Chain):
+    """A chain with one block for each letter of `script`, and the `receipts` of those blocks.
+
+    "a", "b" and "w" replace that validator's key, "." and "x" are two different transactions, and
+    "t" is a transaction after a long pause. Scripts that start alike share those blocks, so a
+    second script can describe what former validators sign with their old keys.
+    """
+
+    def __init__(self, path: Path, script: str) -> None:
+        super().__init__(path / script.replace(".", "-"))
+        self.receipts: dict[int, bytes] = {}
+        for height, letter in enumerate(script, 1):
+            self.pause_ms = 3_600_000 if letter == "t" else 0
+            member = {"a": "hospital-a", "b": "hospital-b", "w": "wholesaler"}.get(letter)
+            if member is None:
+                sent = self.signed("admin-a", removal(f"{letter} {height}", "wholesaler"))
+            else:
+                sent = self.signed(f"admin-{letter}", announcement(self, member, height))
+            assert self.commit(sent).results[0].ok
+            if member is not None:
+                self.keys[member] = key(votes_of(member, height))
+            self.receipts[height] = self.receipt(sent)
+
+    def members_at(self, height: int) -> MemberList:
+        return member_list(self.stores[0], height)
+
+
+REAL = "...a...b.."
+"""A history in which the validator set changes after blocks 4 and 8."""
+FORGERIES = {
+    "xxxxxxxxxxx": {1, 2},
+    "...xxxxxxxx": set(),
+    "txx": set(),
+    "...w......x": set(),
+    ".w.a......x": set(),
+    "...axxxxxxx": {5, 6},
+    "...atxx": set(),
+    "...a...bx.x": set(),
+}
+"""Other histories, each with the heights of its forged blocks that a checkpoint at the end of
+`REAL` cannot expose: they have the validators and a plausible time for their height."""

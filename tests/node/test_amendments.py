@@ -6,9 +6,7 @@ import pytest
 
 from chain.errors import InvalidMessage
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
-from client.genesis_file import MemberList
 from ledger.actions import Action
-from ledger.queries import members
 from ledger.schema.consortium import (
     ParametersChange,
     ParameterValue,
@@ -27,7 +25,6 @@ from p2p.mesh import Channel, PeerView
 from p2p.versions import SoftwareVersion
 from p2p.wire import TransactionBatch, TransactionItem, encode
 from simulator.consortium import VALID_MS, enroll_action
-from simulator.simulation import Simulation
 from tests.ledger.harness import ENCRYPTION, digest, key, person
 from tests.node.lone_validator import OTHERS, LoneValidator
 from tests.support import next_version
@@ -214,18 +211,6 @@ def test_stopping_node_waits_for_accepted_transactions_and_takes_no_more(one: Vo
     one.decide(one.executed(raw).block)
     assert draining.done()
     assert client.result().result.ok
-
-
-def test_later_member_list_applies_only_until_the_node_has_caught_up() -> None:
-    with Simulation(4) as simulation:
-        simulation.start()
-        node = simulation.machines["d"].process.node
-        others = tuple(each for each in members(node.parts.store.state) if each.id != "c")
-        node._later_members = MemberList(2**50, others)
-        node.follow_members()
-        assert [peer.member for peer in node.parts.mesh.peers()] == ["a", "b"]
-        simulation.advance(10)
-        assert [peer.member for peer in node.parts.mesh.peers()] == ["a", "b", "c"]
 
 
 @pytest.mark.parametrize(("ours", "older"), [(OLD, "this node"), (FAR_AHEAD, "b")])

@@ -13,22 +13,34 @@ from playwright.sync_api import Page, expect
 
 from chain.document import to_document
 from chain.errors import InvalidMessage
+from chain.lineage import Checkpoint
 from chain.receipt import RECEIPT, verify_receipt
+from client.genesis_file import MemberList
 from node.operator.chain_file import verify_chain
 from node.operator.errors import OperatorError
 from tests.ledger.governance_harness import announcement, vote, votes_of
 from tests.ledger.harness import key
-from tests.node.chain_builder import FIRST, GENESIS, Chain, admit_regulator, plain
+from tests.node.chain_builder import (
+    FIRST,
+    FORGERIES,
+    GENESIS,
+    REAL,
+    Chain,
+    History,
+    admit_regulator,
+    plain,
+)
 from tests.web.checks import check, loaded
 from tests.web.harness import Consortium, Devices
 
 GENESIS_FILE = json.dumps(to_document(GENESIS))
-VERIFY = """async ([text, files]) => {
-    const { readGenesis, verifyFile } = await import("/app/privacy/verifier.js");
+VERIFY = """async ([text, files, members]) => {
+    const { readCheckpoint, readGenesis, verifyFile } = await import("/app/privacy/verifier.js");
     const { hex, fromHex } = await import("/app/lib/bytes.js");
     const genesis = await readGenesis(new Blob([text])), verdicts = [];
+    const checkpoint = members ? await readCheckpoint(new Blob([members]), genesis) : [];
     for (const file of files) {
-        const verifying = verifyFile(new Blob([fromHex(file)]), genesis, () => {});
+        const verifying = verifyFile(new Blob([fromHex(file)]), genesis, () => {}, checkpoint);
         verdicts.push(await verifying.then(({ block }) => hex(block.hash), () => null));
     }
     return verdicts;
@@ -59,20 +71,25 @@ def five_receipts(chain: Chain) -> list[bytes]:
     return [chain.receipt(each) for each in sent]
 
 
-def in_python(file: bytes) -> str | None:
+def in_python(file: bytes, checkpoint: Checkpoint | None) -> str | None:
     """Returns the hash of the block that a file proves, or None if the file is invalid."""
     try:
         if file.startswith(b"\1"):
-            return verify_receipt(RECEIPT.decode(file), GENESIS).block_hash.hex()
-        return verify_chain(io.BytesIO(file), GENESIS, lambda _: None).block_hash.hex()
+            return verify_receipt(
+                RECEIPT.decode(file), GENESIS, checkpoint=checkpoint
+            ).block_hash.hex()
+        return verify_chain(
+            io.BytesIO(file), GENESIS, lambda _: None, checkpoint=checkpoint
+        ).block_hash.hex()
     except (InvalidMessage, OperatorError):
         return None
 
 
-def valid_among(page: Page, files: list[bytes]) -> int:
+def valid_among(page: Page, files: list[bytes], members: MemberList | None = None) -> int:
     """Returns the number of valid files, and asserts that the browser and Python agree on each."""
-    verdicts = page.evaluate(VERIFY, [GENESIS_FILE, [each.hex() for each in files]])
-    assert verdicts == [in_python(each) for each in files]
+    listed = members and json.dumps(to_document(members))
+    verdicts = page.evaluate(VERIFY, [GENESIS_FILE, [each.hex() for each in files], listed])
+    assert verdicts == [in_python(each, members and members.checkpoint) for each in files]
     return sum(each is not None for each in verdicts)
 
 
@@ -165,3 +182,35 @@ def test_another_networks_receipt_needs_its_genesis_file(page: Page, chain: Chai
     choose(page, GENESIS_FILE.encode(), "the transaction was rejected", "Your own genesis file")
     for message in ("says nothing about this server's", "changed 2 times", "could not confirm"):
         expect(page.get_by_text(message)).to_be_visible()
+
+
+def test_a_checkpoint_exposes_the_same_forgeries_as_in_python(page: Page, tmp_path: Path) -> None:
+    real, *forged = (History(tmp_path, script) for script in (REAL, *FORGERIES))
+    genuine = [*real.receipts.values(), real.export().read()]
+    others = [file for each in forged for file in (*each.receipts.values(), each.export().read())]
+    others = sorted(set(others) - set(genuine))
+    assert valid_among(page, others) == len(others)
+    for height in (4, 10):
+        assert valid_among(page, genuine, real.members_at(height)) == len(genuine)
+        assert 0 < valid_among(page, others, real.members_at(height)) < len(others)
+
+
+def test_explains_what_a_checkpoint_shows_and_why_one_is_unusable(
+    page: Page, tmp_path: Path
+) -> None:
+    real, forged = History(tmp_path, "a."), History(tmp_path, "xx")
+    choose(page, forged.receipts[2], "another network")
+    choose(page, GENESIS_FILE.encode(), "receipt is genuine", "Your own genesis file")
+    expect(page.get_by_text("Whether the signers had been replaced")).to_be_visible()
+    document = to_document(real.members_at(2))
+
+    def changed(**fields: object) -> bytes:
+        return json.dumps({"checkpoint": document["checkpoint"] | fields}).encode()
+
+    choose(page, changed()[:-99], "checkpoint is incomplete", "Checkpoint")
+    choose(page, changed(genesis_hash="0" * 64), "belongs to another network", "Checkpoint")
+    choose(page, changed(lineage=[]), "do not lead back to the genesis file", "Checkpoint")
+    choose(page, changed(), "contradicts the checkpoint", "Checkpoint")
+    choose(page, real.receipts[1], "receipt is genuine")
+    expect(page.get_by_text("used their old keys later")).to_be_visible()
+    expect(page.get_by_text("The checkpoint confirms")).to_be_visible()

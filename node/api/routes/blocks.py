@@ -110,7 +110,7 @@ def _block(store: Store, wanted: int | bytes | None) -> BlockDetails | None:
         for each, result in zip(signed, store.results(height) or (), strict=True)
     )
     changes = header.next_validators_hash != header.validators_hash
-    validators = store.lineage_steps(height + 1)[-1].validators if changes else None
+    validators = store.validators_at(height + 1) if changes else None
     return BlockDetails(header.hash, header, store.certificate(height), transactions, validators)
 
 
@@ -121,7 +121,7 @@ def _summary(store: Store, header: Header) -> BlockSummary:
         header.hash,
         header,
         None if certificate is None else certificate.view,
-        () if certificate is None else tuple(each.validator for each in certificate.seals),
+        () if certificate is None else certificate.signers,
         len(results),
         tuple(RejectionCount(*each) for each in rejected.most_common()),
     )

@@ -20,12 +20,15 @@ from chain.genesis import NodeEntry
 from chain.keys import SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import transport_certificate
+from cli.node.node import _check_key_change
+from cli.output import format_time
 from cli.records.bundle_submission import VALIDITY_MS, now_ms
 from client.api import connect
 from client.builder import TransactionBuilder
 from client.genesis_file import save_card
 from client.wire import DISCOVERY_PATH, TOKEN_PATH
 from ledger.schema.consortium import NodeAnnounce
+from node.operator.errors import TransactionRejected
 from tests.cli.member_commands import (
     MemberCommands,
     StaffedConsortium,
@@ -393,3 +396,19 @@ def test_proposing_rules_requires_software_that_supports_them(cli: GovernanceCom
     cli.vote(made["proposal"], "regulator")
     cli.vote(made["proposal"], "hospital-b")
     assert "rules.not_ready" in cli.rejected_vote(made["proposal"], "hospital-a")
+
+
+async def test_announce_says_when_the_next_key_change_is_possible(cli: GovernanceCommands) -> None:
+    staffed = cli.staffed_consortium
+    wallet = staffed.wallets["hospital-a-administrator"]
+    builder = TransactionBuilder(staffed.network, wallet, random_bytes)
+    for key in (OTHER_KEY, staffed.validator) * 2:
+        node = NodeEntry(key.public, transport_certificate(key), ("127.0.0.1:1",))
+        statement = Readiness("hospital-a", key.public, 0, now_ms(), 1)
+        builder.add(NodeAnnounce(node, sign_readiness(statement, key, staffed.genesis.hash)))
+    async with connect(cli.address, (wallet.principal, wallet.signing_key)) as api:
+        await _check_key_change(api, "hospital-a")
+        await api.commit(builder)
+        with pytest.raises(TransactionRejected, match="too_many_key_changes") as caught:
+            await _check_key_change(api, "hospital-a")
+        assert format_time(await api.time_ms() + 30 * 86_400_000) in caught.value.why

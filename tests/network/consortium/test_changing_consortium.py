@@ -270,7 +270,7 @@ async def test_a_node_without_a_chain_finds_members_admitted_after_genesis(
     found = await consortium.run_as(
         WHOLESALER, "node", "find-peers", "--api", consortium.bases[NEW]
     )
-    assert found == {"height": height, "nodes": sorted((B, MANUFACTURER, WHOLESALER, NEW))}
+    assert (found["height"], found["nodes"]) == (height, sorted((B, MANUFACTURER, WHOLESALER, NEW)))
     consortium.start(WHOLESALER, NEXT_VERSION)
     await consortium.wait_for_height(height, WHOLESALER)
     await consortium.wait_for_agreement(WHOLESALER, NEW)

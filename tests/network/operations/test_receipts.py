@@ -58,7 +58,7 @@ def test_a_receipt_verifies_offline(receipt: SavedReceipt) -> None:
     assert output.exit_code == 0, output.err
     proven = verify_receipt(receipt.raw, receipt.genesis)
     assert proven.signatures in {3, 4}
-    assert output.out.decode() == (
+    assert output.out.decode().startswith(
         f"VALID height {proven.height}, {proven.signatures} of 4 signatures, result ok\n"
     )
     known = f"{proven.height}:{proven.block_hash.hex()}"

@@ -6,7 +6,7 @@ import { hex } from "../lib/bytes.js";
 import { Problem, explain } from "../lib/problems.js";
 import { Details, Field, Page, html, useLoad } from "../lib/ui.js";
 import { dateTime, listed, t } from "../lib/i18n.js";
-import { readGenesis, verifyFile } from "./verifier.js";
+import { hasReplaced, readCheckpoint, readGenesis, verifyFile } from "./verifier.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 /** @import {Block} from "./verifier.js" */
@@ -17,11 +17,12 @@ import { readGenesis, verifyFile } from "./verifier.js";
 export default function ProofPage({ session }) {
   const [file, setFile] = useState(/** @type {File | undefined} */ (undefined));
   const [genesis, setGenesis] = useState(/** @type {File | undefined} */ (undefined));
+  const [checkpoint, setCheckpoint] = useState(/** @type {File | undefined} */ (undefined));
   const [progress, setProgress] = useState(0);
   const { data: proof, error } = useLoad(async () => {
     setProgress(0);
-    return file && examine(session, file, genesis, setProgress);
-  }, [file, genesis]);
+    return file && examine(session, file, genesis, checkpoint, setProgress);
+  }, [file, genesis, checkpoint]);
   const waiting = file ? t("privacy.proof.checking") : t("privacy.proof.answer");
 
   return html`<${Page}
@@ -45,24 +46,32 @@ export default function ProofPage({ session }) {
         hint=${t("privacy.proof.genesis_hint")}
         onChange=${(/** @type {any} */ event) => setGenesis(event.target.files[0])}
       />
+      <${Field}
+        type="file"
+        label=${t("privacy.proof.checkpoint")}
+        hint=${t("privacy.proof.checkpoint_hint")}
+        onChange=${(/** @type {any} */ event) => setCheckpoint(event.target.files[0])}
+      />
     </div>
   <//>`;
 }
 
 /**
  * @param {Session} session @param {File} file @param {File | undefined} ownGenesis
- * @param {(share: number) => void} onProgress
+ * @param {File | undefined} checkpointFile @param {(share: number) => void} onProgress
  */
-async function examine(session, file, ownGenesis, onProgress) {
+async function examine(session, file, ownGenesis, checkpointFile, onProgress) {
   const genesis = await readGenesis(ownGenesis ?? new Blob([await session.bytes("/v1/genesis")]));
-  const verified = await verifyFile(file, genesis, onProgress);
+  const checkpoint = checkpointFile ? await readCheckpoint(checkpointFile, genesis) : [];
+  const verified = await verifyFile(file, genesis, onProgress, checkpoint);
+  const replaced = hasReplaced(checkpoint, verified.block);
   const isOurs = genesis.hash === session.network.genesis_hash;
   const isOnNode = isOurs && (await nodeHas(session, verified.block));
   // A receipt is still valid if it contains actions from a newer software version.
   const actions = await Promise.all(
     (verified.receipt?.actions ?? []).map((raw) => decodeAction(raw).catch(() => hex(raw))),
   );
-  return { ...verified, genesis, isOurs, isOnNode, actions };
+  return { ...verified, genesis, isOurs, isOnNode, replaced, actions };
 }
 
 /**
@@ -89,7 +98,7 @@ function verdict({ block, receipt }) {
 
 /** @param {{session: Session, proof: Proof, isOwnGenesis: boolean}} props */
 function Findings({ session, proof, isOwnGenesis }) {
-  const { block, changes, receipt, chain, genesis, isOurs, isOnNode, actions } = proof;
+  const { block, changes, receipt, chain, genesis, isOurs, isOnNode, replaced, actions } = proof;
   const names = listed(block.signers.map((each) => (isOurs ? session.nameOf(each) : each)));
   const details = {
     genesis: genesis.hash,
@@ -104,6 +113,7 @@ function Findings({ session, proof, isOwnGenesis }) {
         <li>${chain ? t("privacy.proof.blocks", chain) : t("privacy.proof.included")}</li>
         <li>${t("privacy.proof.signers", { ...block, names, count: block.signers.length })}</li>
         <li>${t("privacy.proof.changes", { count: changes })}</li>
+        ${replaced !== null && html`<li>${t("privacy.proof.in_checkpoint")}</li>`}
         ${isOnNode && html`<li>${t("privacy.proof.on_node", session.network)}</li>`}
       </ul>
       <${Details}><pre class="document" lang="en">${JSON.stringify(details, null, 2)}</pre><//>
@@ -113,6 +123,8 @@ function Findings({ session, proof, isOwnGenesis }) {
       <ul>
         <li>${t("privacy.proof.rules")} <code lang="en">medlock chain verify</code></li>
         <li>${chain ? t("privacy.proof.later_blocks") : t("privacy.proof.later")}</li>
+        ${replaced === null && html`<li>${t("privacy.proof.maybe_replaced")}</li>`}
+        ${replaced && !isOnNode && html`<li>${t("privacy.proof.replaced")}</li>`}
         ${!isOnNode && html`<li>${t("privacy.proof.not_on_node")}</li>`}
         ${!isOwnGenesis && html`<li>${t("privacy.proof.node_genesis", session.network)}</li>`}
       </ul>

@@ -1,7 +1,7 @@
 /**
- * Verifies receipts and chain exports against a genesis file, like `chain/receipt.py`,
- * `chain/lineage.py` and `node/operator/chain_file.py`. It executes no transactions, and relies on
- * a quorum of validators for senders' signatures and the rules.
+ * Verifies receipts and chain exports against a genesis file and a checkpoint, like
+ * `chain/receipt.py`, `chain/lineage.py` and `node/operator/chain_file.py`. It executes no
+ * transactions, and relies on a quorum of validators for senders' signatures and the rules.
  */
 
 import { toFields } from "../lib/actions.js";
@@ -15,6 +15,7 @@ import { Problem } from "../lib/problems.js";
 /** @typedef {{keys: Map<string, Bytes>, hash: Bytes}} Validators */
 /** @typedef {{chainId: string, hash: string, timeMs: number, validators: Validators}} Genesis */
 /** @typedef {Awaited<ReturnType<typeof certified>>} Block */
+/** @typedef {Block[]} Checkpoint Its lineage, then its own block. Empty if there is none. */
 /**
  * @typedef {object} Verified The result of verifying a file.
  * @property {Block} block The receipt's block, or the export's last.
@@ -57,38 +58,112 @@ export async function readGenesis(file) {
 }
 
 /**
+ * Parses and verifies a checkpoint file. Throws a `Problem` if it is invalid.
+ * @param {Blob} file @param {Genesis} genesis @returns {Promise<Checkpoint>}
+ */
+export async function readCheckpoint(file, genesis) {
+  const schema = await (await request("/app/checkpoint-schema.json")).json();
+  let network;
+  try {
+    if (file.size > 2 * RECEIPT_BYTES_MAX) throw new RangeError("too large");
+    const { checkpoint } = JSON.parse(await file.text());
+    const [genesisHash, header, certificate, lineage] = toFields(schema, checkpoint, "checkpoint");
+    network = hex(genesisHash);
+    if (network === genesis.hash) return await history(header, certificate, lineage, genesis);
+  } catch (cause) {
+    throw new Problem(network ? "proof.broken_checkpoint" : "proof.no_checkpoint", { cause });
+  }
+  throw new Problem("proof.foreign_checkpoint");
+}
+
+/**
+ * Returns whether the validators of `block` had changed by the checkpoint, or null if the
+ * checkpoint cannot tell.
+ * @param {Checkpoint} checkpoint @param {Block} block
+ */
+export function hasReplaced(checkpoint, block) {
+  const later = checkpoint.filter((each) => each.height >= block.height);
+  return later.length ? later.some(changesValidators) : null;
+}
+
+/**
  * Verifies a receipt or export and returns what it proves. Throws a `Problem` if invalid.
  * @param {Blob} file @param {Genesis} genesis
- * @param {(share: number) => void} onProgress
+ * @param {(share: number) => void} onProgress @param {Checkpoint} checkpoint
  * @returns {Promise<Verified>}
  */
-export async function verifyFile(file, genesis, onProgress) {
+export async function verifyFile(file, genesis, onProgress, checkpoint = []) {
   try {
     const [marker] = await read(file, 0, 1);
-    if (LENGTH_BYTES.has(marker)) return await verifyChain(frames(file, onProgress), genesis);
+    if (LENGTH_BYTES.has(marker))
+      return await verifyChain(frames(file, onProgress), genesis, checkpoint);
     need(file.size <= RECEIPT_BYTES_MAX, "proof.malformed", "size");
-    return await verifyReceipt(await read(file, 0, file.size), genesis);
+    return await verifyReceipt(await read(file, 0, file.size), genesis, checkpoint);
   } catch (cause) {
     throw cause instanceof Problem ? cause : new Problem("proof.malformed", { cause });
   }
 }
 
-/** @param {Bytes} raw @param {Genesis} genesis @returns {Promise<Verified>} */
-async function verifyReceipt(raw, genesis) {
+/**
+ * Verifies a block through its lineage, and returns the lineage's blocks followed by that block.
+ * @param {any} header @param {unknown} certificate @param {unknown} lineage
+ * @param {Genesis} genesis
+ */
+async function history(header, certificate, lineage, genesis) {
+  const blocks = [];
+  let validators = genesis.validators;
+  for (const step of array(lineage)) {
+    const [stepHeader, stepCertificate, following] = array(step, 3);
+    const change = await certified(stepHeader, stepCertificate, validators, genesis);
+    const isInOrder = (blocks.at(-1)?.height ?? 0) < change.height && change.height < header[1];
+    need(isInOrder, "proof.changed", "lineage order");
+    validators = await validatorsAfter(change, validators, bytes(following));
+    blocks.push(change);
+  }
+  return [...blocks, await certified(header, certificate, validators, genesis)];
+}
+
+/**
+ * Requires `block` to agree with the checkpoint's nearest blocks before and after it.
+ * @param {Checkpoint} checkpoint @param {Block} block
+ */
+function checkBlock(checkpoint, block) {
+  const before = checkpoint.findLast((each) => each.height < block.height);
+  const after = checkpoint.find((each) => each.height >= block.height);
+  const fitsAfter =
+    !after ||
+    equal(after.hash, block.hash) ||
+    (equal(block.voters, after.voters) && !changesValidators(block) && canPrecede(block, after));
+  const fits = fitsAfter && (!before || canPrecede(before, block));
+  need(fits, "proof.contradicts_checkpoint", `block ${block.height}`);
+}
+
+/** @param {Block} earlier @param {Block} later */
+const canPrecede = (earlier, later) =>
+  earlier.height < later.height &&
+  earlier.timeMs < later.timeMs &&
+  (later.height !== earlier.height + 1 || equal(later.parent, earlier.hash));
+
+/** @param {Block} block */
+const changesValidators = (block) => !equal(block.voters, block.nextVoters);
+
+/**
+ * @param {Bytes} raw @param {Genesis} genesis @param {Checkpoint} checkpoint
+ * @returns {Promise<Verified>}
+ */
+async function verifyReceipt(raw, genesis, checkpoint) {
   const [signed, result, sides, transactionPath, resultPath, header, certificate, lineage] = array(
     decode(raw),
     8,
   );
-  let validators = genesis.validators;
-  let height = 0;
-  for (const step of array(lineage)) {
-    const [stepHeader, stepCertificate, following] = array(step, 3);
-    const change = await certified(stepHeader, stepCertificate, validators, genesis);
-    need(height < change.height && change.height < header[1], "proof.changed", "lineage order");
-    validators = await validatorsAfter(change, validators, bytes(following));
-    height = change.height;
-  }
-  const block = await certified(header, certificate, validators, genesis);
+  const blocks = await history(header, certificate, lineage, genesis);
+  const block = blocks[blocks.length - 1];
+  for (const each of blocks) checkBlock(checkpoint, each);
+  const shown = new Set(blocks.map((each) => each.height));
+  const omitsChange = checkpoint
+    .filter(changesValidators)
+    .some(({ height }) => height < block.height && !shown.has(height));
+  need(!omitsChange, "proof.contradicts_checkpoint", "lineage");
   const { id, body, leaf } = await readTransaction(signed);
   need(
     equal(await rootOfPath(leaf, sides, transactionPath), block.transactionRoot),
@@ -106,8 +181,11 @@ async function verifyReceipt(raw, genesis) {
   return { block, changes: lineage.length, receipt };
 }
 
-/** @param {AsyncGenerator<Bytes>} entries @param {Genesis} genesis @returns {Promise<Verified>} */
-async function verifyChain(entries, genesis) {
+/**
+ * @param {AsyncGenerator<Bytes>} entries @param {Genesis} genesis @param {Checkpoint} checkpoint
+ * @returns {Promise<Verified>}
+ */
+async function verifyChain(entries, genesis, checkpoint) {
   const [magic, chainId, genesisHash] = array(decode((await entries.next()).value), 3);
   need(magic === "medlock-chain", "proof.malformed", "head");
   need(
@@ -130,6 +208,7 @@ async function verifyChain(entries, genesis) {
       ? block.height === last.height + 1 && equal(block.parent, last.hash)
       : block.height === 1;
     need(follows && block.timeMs > (last ?? genesis).timeMs, "proof.changed", `${place}: order`);
+    checkBlock(checkpoint, block);
     const signed = await Promise.all(array(transactions).map(readTransaction));
     need(
       equal(await merkleRoot(signed.map(({ leaf }) => leaf)), block.transactionRoot),
@@ -193,6 +272,7 @@ async function certified(header, certificate, validators, genesis) {
     timeMs,
     transactionRoot,
     resultRoot,
+    voters,
     nextVoters,
     signers,
     validatorCount,

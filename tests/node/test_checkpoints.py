@@ -1,0 +1,175 @@
+"""With a checkpoint, verifiers and syncing nodes reject what former validators sign."""
+
+import dataclasses
+from collections.abc import Iterator
+
+import pytest
+from msgspec.structs import replace
+
+from chain.errors import InvalidMessage
+from client.genesis_file import MemberList
+from client.verifier import NotVerified, verify_receipt
+from node.assembly import assemble
+from node.backend import NotReady
+from node.operator.chain_file import verify_chain
+from node.operator.errors import InvalidCheckpoint, VerificationFailed
+from node.validator_sets import check_store
+from simulator.simulation import Simulation
+from tests.node.chain_builder import FORGERIES, GENESIS, REAL, History, member_list
+
+
+@pytest.fixture(scope="module")
+def real(tmp_path_factory: pytest.TempPathFactory) -> History:
+    return History(tmp_path_factory.mktemp("real"), REAL)
+
+
+def test_genuine_history_agrees_with_each_of_its_checkpoints(real: History) -> None:
+    for at in real.receipts:
+        checkpoint = real.members_at(at).checkpoint
+        checkpoint.verify(GENESIS)
+        check_store(real.stores[0], checkpoint)
+        for height, raw in real.receipts.items():
+            replaced = None if height > at else height <= 4 <= at or height <= 8 <= at
+            assert verify_receipt(raw, GENESIS, checkpoint=checkpoint).replaced is replaced
+    assert not verify_chain(real.export(), GENESIS, bool, checkpoint=checkpoint).replaced
+
+
+@pytest.mark.parametrize("script", FORGERIES)
+def test_checkpoint_exposes_a_history_signed_with_replaced_keys(
+    real: History, script: str, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    forged, checkpoint = History(tmp_path_factory.mktemp("forged"), script), real.members_at(10)
+    accepted = set()
+    for height, raw in forged.receipts.items():
+        assert verify_receipt(raw, GENESIS).replaced is None, "it passes without a checkpoint"
+        try:
+            verified = verify_receipt(raw, GENESIS, checkpoint=checkpoint.checkpoint)
+        except NotVerified as error:
+            assert error.code == "checkpoint.contradicted"  # noqa: PT017 - some are accepted
+            continue
+        if raw != real.receipts.get(height):
+            assert verified.replaced, "the verifier warns that the signers' keys are old"
+            accepted.add(height)
+    assert accepted == FORGERIES[script]
+    assert verify_chain(forged.export(), GENESIS, bool).replaced is None
+    with pytest.raises(VerificationFailed, match=r"checkpoint\.contradicted"):
+        verify_chain(forged.export(), GENESIS, bool, checkpoint=checkpoint.checkpoint)
+    with pytest.raises(InvalidCheckpoint, match="contradicts the checkpoint"):
+        check_store(forged.stores[0], checkpoint.checkpoint)
+
+
+def test_checkpoint_at_a_change_rules_out_the_set_that_it_replaces(
+    real: History, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    forged = History(tmp_path_factory.mktemp("forged"), "...xxx")
+    with pytest.raises(NotVerified, match=r"checkpoint\.contradicted"):
+        verify_receipt(forged.receipts[6], GENESIS, checkpoint=real.members_at(4).checkpoint)
+
+
+def test_checkpoint_must_follow_from_genesis(real: History) -> None:
+    whole = real.members_at(10).checkpoint
+    first, second = whole.lineage
+    broken = [
+        *(replace(whole, lineage=each) for each in ((), (first,), (second,), (second, first))),
+        replace(whole, lineage=(replace(first, validators=second.validators), second)),
+        replace(whole, header=replace(whole.header, height=11)),
+        replace(whole, certificate=replace(whole.certificate, seals=whole.certificate.seals[1:])),
+    ]
+    for each in broken:
+        with pytest.raises(InvalidMessage, match=r"checkpoint\.broken_lineage"):
+            each.verify(GENESIS)
+    with pytest.raises(InvalidMessage, match=r"checkpoint\.other_network"):
+        whole.verify(replace(GENESIS, time_ms=1))
+
+
+# Syncing nodes.
+
+
+def grow(simulation: Simulation, height: int) -> None:
+    """Commits transactions until node "a" has `height`."""
+    while (before := simulation.height("a")) < height:
+        simulation.submit("a")
+        simulation.until(lambda: simulation.height("a") > before)
+
+
+def saved(simulation: Simulation) -> MemberList:
+    store = simulation.machines["a"].process.store
+    return member_list(store, simulation.height("a"), simulation.genesis.hash)
+
+
+def rotated_history(simulation: Simulation) -> MemberList:
+    """Replaces the key of "a" in block 1, and returns a checkpoint at height 3."""
+    simulation.start()
+    simulation.membership.rotate("a")
+    simulation.until(lambda: not simulation.membership.pending)
+    grow(simulation, 3)
+    return saved(simulation)
+
+
+@pytest.fixture
+def forgers() -> Iterator[Simulation]:
+    """A network that still uses the genesis keys, and whose node "d" has the real checkpoint."""
+    with Simulation(4) as real:
+        members = rotated_history(real)
+    # The invariants would blame "d" for penalizing its peers.
+    with Simulation(4, invariants=()) as simulation:
+        simulation.machines["d"].later_members = members
+        yield simulation
+
+
+@pytest.mark.parametrize("is_late", [False, True], ids=["by their votes", "by syncing"])
+def test_node_with_a_checkpoint_does_not_follow_former_validators(
+    forgers: Simulation, *, is_late: bool
+) -> None:
+    forgers.start(*"abc" if is_late else "abcd")
+    grow(forgers, 5)
+    if is_late:
+        forgers.start("d")
+    forgers.advance(10)
+    node = forgers.machines["d"].process.node
+    assert forgers.height("d") == 0
+    assert not node.is_member(), "the gateway must not start"
+    assert node.health.reasons()
+    with pytest.raises(NotReady):
+        node.readiness()
+
+
+def test_node_does_not_start_if_its_store_contradicts_the_checkpoint(forgers: Simulation) -> None:
+    forgers.start(*"abc")
+    grow(forgers, 1)
+    parts = forgers.machines["a"].process.node.parts
+    with pytest.raises(InvalidCheckpoint, match="block 1 contradicts"):
+        assemble(
+            dataclasses.replace(parts, later_members=forgers.machines["d"].later_members), (), None
+        )
+
+
+def test_sole_founder_signs_no_block_before_its_checkpoint() -> None:
+    with Simulation(1) as real:
+        real.start()
+        grow(real, 2)
+        members = saved(real)
+    with Simulation(1) as simulation:
+        simulation.machines["a"].later_members = members
+        simulation.start()
+        simulation.submit("a")
+        simulation.advance(10)
+        assert simulation.height("a") == 0
+        reasons = simulation.machines["a"].process.node.health.reasons()
+        assert "chain.behind" in [each.code for each in reasons]
+
+
+def test_node_uses_the_saved_peers_until_the_checkpoint_and_then_takes_part() -> None:
+    with Simulation(4) as simulation:
+        members = rotated_history(simulation)
+        simulation.crash("d")
+        simulation.wipe("d", "data")
+        others = tuple(each for each in members.members if each.id != "c")
+        simulation.machines["d"].later_members = replace(members, members=others)
+        simulation.start("d")
+        node = simulation.machines["d"].process.node
+        assert [peer.member for peer in node.parts.mesh.peers()] == ["a", "b"]
+        simulation.until(node.is_member)
+        assert [peer.member for peer in node.parts.mesh.peers()] == ["a", "b", "c"]
+        simulation.crash("b")
+        grow(simulation, simulation.height("a") + 1)
