@@ -81,11 +81,11 @@ def proof_file(command: Callable[..., R]) -> Callable[..., R]:
         *, genesis: Path | None, directory: Path | None, checkpoint: Path | None, **given: Any
     ) -> R:
         network = read_genesis(genesis_file(genesis, directory, "--genesis FILE"))
-        if checkpoint is not None:
-            members = read_members(checkpoint, network)
-        else:
-            members = Directory(directory).members() if directory and not genesis else None
-        return command(genesis=network, checkpoint=members and members.checkpoint, **given)
+        members = None if checkpoint is None else read_members(checkpoint, network)
+        if members is None and genesis is None and directory is not None:
+            members = Directory(directory).members()
+        known = None if members is None else members.checkpoint
+        return command(genesis=network, checkpoint=known, **given)
 
     return wrapped
 

@@ -47,6 +47,15 @@ def test_every_privacy_guarantee_names_a_test() -> None:
     ] == []
 
 
+def test_every_security_statement_about_validators_and_stolen_keys_names_a_test() -> None:
+    statements = re.split(r"\n\n|\n- ", (ROOT / "SECURITY.md").read_text())
+    topics = re.compile(r"validator|quorum|former|stolen|thief|attacker|vote record", re.IGNORECASE)
+    relevant = [each for each in statements if topics.search(each) and not each.startswith("#")]
+    assert len(relevant) > 10
+    named = {each: [name for _, name in _PATH.findall(each)] for each in relevant}
+    assert [each for each in named if not any(it.startswith("test_") for it in named[each])] == []
+
+
 @pytest.mark.slow
 def test_the_site_builds_in_strict_mode_with_its_references(tmp_path: Path) -> None:
     done = subprocess.run(

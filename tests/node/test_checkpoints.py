@@ -144,6 +144,23 @@ def test_node_does_not_start_if_its_store_contradicts_the_checkpoint(forgers: Si
         )
 
 
+def test_node_that_synced_a_forged_block_never_becomes_ready() -> None:
+    with Simulation(4) as real:
+        real.start()
+        grow(real, 4)
+        members = saved(real)
+    with Simulation(4, invariants=()) as forgers:
+        forgers.machines["d"].later_members = members
+        forgers.start()
+        forgers.submit("b")
+        grow(forgers, 5)
+        forgers.advance(10)
+        assert 0 < forgers.height("d") < 3, "the checkpoint also names the hash of block 3"
+        node = forgers.machines["d"].process.node
+        assert node.health.reasons()
+        assert not node.is_member()
+
+
 def test_sole_founder_signs_no_block_before_its_checkpoint() -> None:
     with Simulation(1) as real:
         real.start()

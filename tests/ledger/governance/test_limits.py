@@ -60,7 +60,7 @@ def test_validator_changes_its_key_at_most_four_times_in_30_days(harness: Harnes
     assert rotate(harness, 2) == OK
 
 
-def test_key_limit_spares_addresses_observers_and_other_members(harness: Harness) -> None:
+def test_key_limit_exempts_addresses_observers_and_other_members(harness: Harness) -> None:
     use_all_key_changes(harness)
     assert rotate(harness, 0) == OK
     assert harness.submit("admin-a", announcement(harness, "hospital-a", 1)) == OK
