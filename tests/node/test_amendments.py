@@ -196,7 +196,10 @@ def test_old_software_warns_after_the_vote_and_stops_at_the_activation(
     assert warning.cause.startswith("this chain needs Medlock 0.2.0 or later from 20")
     one.decide(one.executed().block)
     assert one.node.health.warnings() == ()
-    with pytest.raises(OperatorError, match=r"E037.*from height 3; install that software version and start the node again"):
+    with pytest.raises(
+        OperatorError,
+        match=r"E037.*from height 3; install that software version and start the node again",
+    ):
         ActiveParameters(store, OLD)
 
 

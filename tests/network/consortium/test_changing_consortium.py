@@ -222,7 +222,10 @@ async def test_a_downgraded_node_stops_cleanly_when_new_rules_activate(
     async with consortium.load():
         for again in (OLD_VERSION, NEXT_VERSION):
             code, output = await consortium.wait_for_exit(WHOLESALER)
-            assert (code, f"{needs}; install that software version and start the node again" in output) == (3, True)
+            assert (
+                code,
+                f"{needs}; install that software version and start the node again" in output,
+            ) == (3, True)
             consortium.start(WHOLESALER, again)
         await consortium.wait_for_height(first, *NODES, NEW)
         assert "starting from genesis" not in consortium.log(WHOLESALER).partition(needs)[2]

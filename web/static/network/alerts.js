@@ -89,7 +89,12 @@ function nodeAlerts(session, { equivocators, validator_removal, gateway, warning
   if (validator_removal) texts.push(t("network.alerts.validator_removal"));
   const { activation } = rules;
   for (const code of new Set(warnings.map((each) => each.code)))
-    texts.push(t(`network.warnings.${code}`, { ...activation, when: activation && dateTime(activation.at_ms) }));
+    texts.push(
+      t(`network.warnings.${code}`, {
+        ...activation,
+        when: activation && dateTime(activation.at_ms),
+      }),
+    );
   if (gateway?.failures.count) texts.push(t("network.alerts.failures", gateway.failures));
   return texts.map((text) => ({ text }));
 }
