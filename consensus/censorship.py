@@ -106,6 +106,11 @@ class CensorshipWatch:
             if later_s >= self.timeout_s or _fits(transaction, block) or is_starved:
                 self._pass_over(transaction_id, watched, block.proposer, now)
 
+    @property
+    def has_skipped(self) -> bool:
+        """Whether a block has skipped a transaction that is still being watched."""
+        return bool(self._passed)
+
     def suspect(self, now: float) -> str | None:
         """Returns the primary if it is suspected of censorship. Reports each transaction once."""
         for watched in self._passed.values():

@@ -740,6 +740,13 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Sign again with a later valid_until_ms. The expired transaction can no longer be "
             "committed.",
         ),
+        "transaction.failed": Explanation(
+            "The transaction hit a defect in Medlock, so the node dropped it.",
+            (
+                "Ask the node's operator to report the error in its log. After the defect is "
+                "fixed, sign the transaction again."
+            ),
+        ),
         "transaction.missing_attachment": Explanation(
             "An action references an attachment that the transaction does not list.",
             "List every attachment that the actions reference.",

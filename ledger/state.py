@@ -1,4 +1,4 @@
-"""State access for the rules. Entries are decoded once, changed in memory and encoded once.
+"""State access for the rules. Entries are decoded once per block and changed in memory.
 
 This module knows nothing about specific rules or entries. Storage implements `StateReader`.
 """
@@ -104,11 +104,12 @@ class Overlay:
     """Uncommitted changes on top of a state, in two layers: the current transaction's, and those of
     earlier transactions in the block. The underlying state is never modified."""
 
-    __slots__ = ("_base", "_kept", "_pending", "_written_prefixes")
+    __slots__ = ("_base", "_encoded", "_kept", "_pending", "_written_prefixes")
 
     def __init__(self, base: DecodedState) -> None:
         self._base = base
         self._kept: dict[bytes, tuple[Codec[Any], Any]] = {}
+        self._encoded: dict[bytes, bytes | None] = {}
         self._pending: dict[bytes, tuple[Codec[Any], Any]] = {}
         self._written_prefixes: set[bytes] = set()
 
@@ -163,7 +164,17 @@ class Overlay:
             yield from _present(ahead[-1], changes[ahead.pop()])
 
     def keep(self) -> None:
-        """Merges a successful transaction's changes into the block's changes."""
+        """Merges a successful transaction's changes into the block's changes.
+
+        Raises `InvalidMessage` and keeps nothing if an entry could not be decoded again. Once
+        committed, such an entry would break every rule and query that reads it.
+        """
+        encoded: dict[bytes, bytes | None] = {}
+        for key, (codec, entry) in self._pending.items():
+            encoded[key] = raw = None if entry is None else codec.encode(entry)
+            if raw is not None:
+                codec.decode(raw)
+        self._encoded.update(encoded)
         self._kept.update(self._pending)
         self._pending.clear()
 
@@ -173,10 +184,7 @@ class Overlay:
     def encoded(self) -> dict[bytes, bytes | None]:
         """Returns the block's changes as encoded values by key (None deletes). They are in the
         order of first write, which is the same on every node."""
-        return {
-            key: None if entry is None else codec.encode(entry)
-            for key, (codec, entry) in self._kept.items()
-        }
+        return self._encoded
 
 
 def _present(key: bytes, entry: T | None) -> Iterator[tuple[bytes, T]]:

@@ -2,17 +2,23 @@
 
 Data written by a member reaches every node, and again after each restart, so an unusable value must
 affect only its own action, patient or recipient. Do not use this in consensus or storage: a replica
-that continues after an unexpected error could contradict its own votes.
+that continues after an unexpected error could contradict its own votes. Checking or executing a
+transaction changes nothing, so even a failed assertion there fails only that transaction.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
+import logging
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final, TypeVar
 
+from chain.errors import InvalidMessage, Rejected
+from ledger.execute import ExecutionFailed, defect_error
 from node.metrics import Metrics
 from storage.errors import StoreProblem
 
 T = TypeVar("T")
+_LOG: Final = logging.getLogger("medlock.node")
 
 
 async def failing(
@@ -54,6 +60,31 @@ def message_failed(error: Exception, metrics: Metrics) -> None:
     asyncio.get_running_loop().call_exception_handler(
         {"message": "failed to handle a peer's message", "exception": error}
     )
+
+
+def transaction_failed(error: Exception, metrics: Metrics) -> InvalidMessage:
+    """Logs and counts an unexpected error from checking or executing transactions, and returns the
+    error for their senders. A fault of this machine is re-raised instead."""
+    for cause in error.errors.values() if isinstance(error, ExecutionFailed) else (error,):
+        if is_local(cause):
+            raise cause
+        metrics.transaction_failures.inc()
+        _LOG.error(
+            "a transaction hit a defect in Medlock; please report it with this log entry",
+            exc_info=cause,
+        )
+    return defect_error()
+
+
+@contextmanager
+def contained(metrics: Metrics) -> Iterator[None]:
+    """Turns an unexpected error in the checks of one transaction into `InvalidMessage`."""
+    try:
+        yield
+    except (InvalidMessage, Rejected):
+        raise
+    except Exception as error:  # noqa: BLE001 - a transaction must not stop the node
+        raise transaction_failed(error, metrics) from None
 
 
 def is_local(error: BaseException) -> bool:

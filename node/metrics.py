@@ -82,6 +82,11 @@ class Metrics:
             "Peer messages that caused an unexpected error",
             registry=self.registry,
         )
+        self.transaction_failures = Counter(
+            "medlock_transaction_failures_total",
+            "Times that checking or executing a transaction caused an unexpected error",
+            registry=self.registry,
+        )
         self.mempool_bytes = Gauge(
             "medlock_mempool_bytes", "Bytes waiting for a block", registry=self.registry
         )

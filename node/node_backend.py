@@ -9,6 +9,7 @@ from chain.errors import InvalidMessage, Rejected
 from chain.readiness import SignedReadiness
 from client.models.node import DiskStatus, NodeStatus, PeerStatus
 from consensus.evidence import VerifiedEvidence
+from ledger.execute import defect_error
 from limits.usage import Tables
 from node.backend import Busy, Committed, FreshBlock
 from node.blocks.admission import Offered, OnChain, Outcome
@@ -136,6 +137,8 @@ class NodeBackend:
         commit = self._find_commit(transaction_id)
         if commit is not None:
             return commit
+        if transaction_id in self._node.parts.mempool.banned:
+            raise defect_error()
         return await self._node.waiting.transaction(transaction_id, timeout_s)
 
     def _find_commit(self, transaction_id: bytes) -> Committed | None:

@@ -119,7 +119,7 @@ class ItemDetails(Record, frozen=True):
     containers: tuple[Item, ...]
     contents: tuple[Content, ...]
     devices: tuple[PrincipalId, ...]
-    exposure_ms: Milliseconds
+    exposure_ms: Unsigned
     events: tuple[NumberedEvent, ...]
     height: Height
     timestamp_ms: Milliseconds
@@ -270,7 +270,7 @@ class DerivedLots(Record, frozen=True):
 
 class RecallDetails(Record, frozen=True):
     """A recall and its progress. `outcomes` lists lots that are recalled because they were made
-    from recalled goods, up to a limit. `cut` is true if there were too many lots to examine."""
+    from recalled goods, up to a limit. `cut` is true if there were too many lots or units."""
 
     id: SupplyId
     recall: RecallEntry

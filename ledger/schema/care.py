@@ -231,7 +231,7 @@ class Walk(Record, frozen=True):
     """How far an erasure has scanned the state: the key range (`place`) and the last key read."""
 
     place: Unsigned
-    after: bytes
+    after: Annotated[bytes, Meta(max_length=256)]
 
 
 class ErasureEntry(Record, frozen=True):

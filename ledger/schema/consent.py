@@ -203,7 +203,7 @@ ACTIVE_CONSENTS_MAX: Final = 256
 class AppointmentEntry(Record, frozen=True):
     """A proxy appointment, active from `valid_from_ms` until it expires or is revoked."""
 
-    powers: tuple[Permission, ...]
+    powers: Annotated[tuple[Permission, ...], Meta(max_length=4)]
     categories: Categories
     valid_from_ms: Milliseconds
     valid_until_ms: Milliseconds | None

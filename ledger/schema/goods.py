@@ -10,7 +10,12 @@ from ledger.schema.fields import KeyCommitment
 from ledger.schema.supply_fields import (
     CONDITIONS_MAX,
     DEVICES_MAX,
+    EVENT_LOTS_MAX,
+    MIXED_LOTS_MAX,
+    OUTSIDE_MAX,
     READINGS_MAX,
+    RECALLS_MAX,
+    RECEIPTS_MAX,
     Amount,
     ClassQuantities,
     Condition,
@@ -23,11 +28,14 @@ from ledger.schema.supply_fields import (
     Item,
     ItemClass,
     ItemGroups,
+    ItemOrEmpty,
     LotFacts,
+    LotName,
     MilliCelsiusRange,
     Reading,
     Status,
     SupplyId,
+    Unit,
 )
 from ledger.schema.table import (
     SINGLETON,
@@ -164,7 +172,7 @@ EventNumber = Unsigned
 class History(Record, frozen=True):
     """An item's or lot's latest event numbers, and how many `pages` of older ones are stored."""
 
-    events: tuple[EventNumber, ...]
+    events: Annotated[tuple[EventNumber, ...], Meta(max_length=RECENT_EVENTS_MAX)]
     pages: Unsigned
 
 
@@ -182,6 +190,9 @@ class Recalled(Record, frozen=True):
     source: ItemClass | None
 
 
+Recalls = Annotated[tuple[Recalled, ...], Meta(max_length=RECALLS_MAX)]
+
+
 class ProductEntry(Record, frozen=True):
     """A registered product, with the limits from `ProductRegister` and its holds and recalls."""
 
@@ -193,7 +204,7 @@ class ProductEntry(Record, frozen=True):
     shelf_life_ms: Milliseconds | None
     seals: Hash | None
     holds: Unsigned
-    recalls: tuple[Recalled, ...]
+    recalls: Recalls
 
 
 class LotEntry(Record, frozen=True):
@@ -206,11 +217,11 @@ class LotEntry(Record, frozen=True):
 
     gtin: Gtin | None
     expires_ms: Milliseconds | None
-    unit: str | None
+    unit: Unit | None
     pieces: Unsigned
     amount: Amount | None
     holds: Unsigned
-    recalls: tuple[Recalled, ...]
+    recalls: Recalls
     history: History
 
 
@@ -232,7 +243,7 @@ class ItemEntry(Record, frozen=True):
     `ContainerEntry`. `uses` counts partial dispensings, which leave the item active.
     """
 
-    lot: str
+    lot: ItemOrEmpty
     custodian: MemberId
     shipment: Unsigned | None
     packed: Packed | None
@@ -247,7 +258,7 @@ class ItemEntry(Record, frozen=True):
 class Content(Record, frozen=True):
     """A quantity of one lot: `pieces` packs with serial numbers, plus an `amount` without them."""
 
-    item_class: ItemClass
+    item_class: LotName
     pieces: Unsigned
     amount: Amount | None
 
@@ -279,12 +290,12 @@ class ContainerEntry(Record, frozen=True):
     children: Unsigned
     levels: Unsigned
     held: Unsigned
-    contents: tuple[Content, ...]
-    loose: tuple[Content, ...]
+    contents: Annotated[tuple[Content, ...], Meta(max_length=MIXED_LOTS_MAX)]
+    loose: Annotated[tuple[Content, ...], Meta(max_length=MIXED_LOTS_MAX)]
     worst_ms: int
-    devices: tuple[PrincipalId, ...]
+    devices: Annotated[tuple[PrincipalId, ...], Meta(max_length=DEVICES_MAX)]
     reported_ms: Milliseconds | None
-    outside: tuple[Span, ...]
+    outside: Annotated[tuple[Span, ...], Meta(max_length=OUTSIDE_MAX)]
     cleared_ms: Unsigned
 
 
@@ -312,7 +323,7 @@ class OutcomeEntry(Record, frozen=True):
     """A node in the linked list of lots made from one source lot. `events` counts the
     transformations that link the two, less any reversed. `next` names the next lot, or is ""."""
 
-    next: str
+    next: ItemOrEmpty
     events: Unsigned
 
 
@@ -334,10 +345,10 @@ class ShipmentEntry(Record, frozen=True):
     receiver: MemberId
     shipped_ms: Milliseconds
     due_ms: Milliseconds
-    shipped: tuple[Content, ...]
-    open: tuple[Content, ...]
+    shipped: Annotated[tuple[Content, ...], Meta(max_length=EVENT_LOTS_MAX)]
+    open: Annotated[tuple[Content, ...], Meta(max_length=EVENT_LOTS_MAX)]
     items: Unsigned
-    received: tuple[EventNumber, ...]
+    received: Annotated[tuple[EventNumber, ...], Meta(max_length=RECEIPTS_MAX)]
     void: bool
 
 
@@ -356,9 +367,9 @@ class EventEntry(Record, frozen=True):
     event: EventKey
     kind: EventKind
     action: EventAction | None
-    step: str
-    disposition: str | None
-    conditions: tuple[Condition, ...]
+    step: BizStep
+    disposition: Disposition | None
+    conditions: Annotated[tuple[Condition, ...], Meta(max_length=CONDITIONS_MAX)]
     binding: bool
     event_time_ms: Milliseconds
     parent: Item | None

@@ -33,7 +33,7 @@ class Policies(Record, frozen=True):
     - `staff_accesses_max`: the number of recent accesses listed per organization
     """
 
-    treating_roles: tuple[Role, ...] = ("clinic", "hospital")
+    treating_roles: Annotated[tuple[Role, ...], Meta(max_length=8)] = ("clinic", "hospital")
     duty_to_treat: bool = True
     emergency_ms: Positive = 4 * HOUR_MS
     emergency_review_ms: Positive = 7 * DAY_MS

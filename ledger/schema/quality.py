@@ -12,6 +12,7 @@ from ledger.schema.supply_fields import (
     Disposal,
     Item,
     ItemClass,
+    ItemOrEmpty,
     LotFacts,
     QuarantineReason,
     RecallClass,
@@ -160,7 +161,7 @@ class Ahead(Record, frozen=True):
     the recalled lot or product with the index `position`."""
 
     position: Unsigned
-    outcome: str
+    outcome: ItemOrEmpty
 
 
 class RecallEntry(Record, frozen=True):
@@ -168,7 +169,7 @@ class RecallEntry(Record, frozen=True):
     products it covers so far. `ahead` is where the search for derived lots resumes, or None."""
 
     organization: MemberId
-    scope: tuple[ItemClass, ...]
+    scope: Annotated[tuple[ItemClass, ...], Meta(max_length=RECALLED_MAX)]
     recall_class: RecallClass
     opened_ms: Milliseconds
     closed_ms: Milliseconds | None

@@ -21,6 +21,12 @@ QUANTITIES_MAX: Final = 64
 READINGS_MAX: Final = 64
 DEVICES_MAX: Final = 16
 RECALLED_MAX: Final = 64
+RECALLS_MAX: Final = 64
+"""The maximum number of active recalls on one lot or product."""
+RECEIPTS_MAX: Final = 16
+"""The number of recent receiving events kept in a shipment's entry."""
+OUTSIDE_MAX: Final = 8
+"""The out-of-range periods kept per container, so that overlapping reports count only once."""
 UNITS_MAX: Final = 64
 """The maximum number of different units of measure in one `Totals` value."""
 MIXED_LOTS_MAX: Final = 64
@@ -31,8 +37,12 @@ EVENT_CONTAINERS_MAX: Final = 256
 """The most containers that one event may update because their contents' quality holds change."""
 NESTED_LEVELS_MAX: Final = 8
 """The maximum number of nested containers around one item."""
+LOT_NUMBER_CHARACTERS_MAX: Final = 60
+"""The maximum length of the lot number in a lot's name: GS1's 20 characters, each percent-encoded.
+With longer names, a shipment of `EVENT_LOTS_MAX` lots might not fit in its entry."""
 LOT_AMOUNT_MAX: Final = 10**9
 """The maximum total amount of a lot. It fits an `Amount` even with six decimal places."""
+MANTISSA_MAX: Final = 10**15
 EXPONENT_MIN: Final = -6
 """Amounts have a resolution of one millionth of a unit. Clients round finer values."""
 
@@ -43,6 +53,13 @@ Item = Annotated[str, Meta(min_length=1, max_length=160, pattern=_PRINTABLE)]
 
 ItemClass = Annotated[str, Meta(min_length=1, max_length=160, pattern=_PRINTABLE)]
 """The name of a lot, or of a product if no lot is known."""
+
+_LOT_NAME_MAX: Final = len("01/09521141012345/10/") + LOT_NUMBER_CHARACTERS_MAX
+LotName = Annotated[str, Meta(min_length=1, max_length=_LOT_NAME_MAX, pattern=_PRINTABLE)]
+"""An `ItemClass` of which goods can be commissioned."""
+
+ItemOrEmpty = Annotated[str, Meta(max_length=160, pattern=r"^[!-~]*\Z")]
+Unit = Annotated[str, Meta(max_length=3, pattern=r"^[A-Z0-9]*\Z")]
 
 Gtin = Annotated[str, Meta(pattern=r"^[0-9]{14}\Z")]
 Gln = Annotated[str, Meta(pattern=r"^[0-9]{13}\Z")]
@@ -75,9 +92,9 @@ class Amount(Record, frozen=True):
     The mantissa has no trailing zero unless the exponent is 0, so each value has one encoding.
     """
 
-    mantissa: Annotated[int, Meta(ge=1, le=10**15)]
+    mantissa: Annotated[int, Meta(ge=1, le=MANTISSA_MAX)]
     exponent: Annotated[int, Meta(ge=EXPONENT_MIN, le=0)]
-    unit: Annotated[str, Meta(max_length=3, pattern=r"^[A-Z0-9]*\Z")]
+    unit: Unit
 
 
 Totals = Annotated[tuple[Amount, ...], Meta(max_length=UNITS_MAX)]

@@ -6,7 +6,7 @@ The rules never round. Clients that read amounts from a document round them once
 from collections.abc import Mapping
 from typing import Final
 
-from ledger.schema.supply_fields import EXPONENT_MIN, LOT_AMOUNT_MAX, Amount, Totals
+from ledger.schema.supply_fields import EXPONENT_MIN, LOT_AMOUNT_MAX, MANTISSA_MAX, Amount, Totals
 
 LOT_MILLIONTHS_MAX: Final[int] = LOT_AMOUNT_MAX * 10**-EXPONENT_MIN
 """The largest amount that a lot can have, in millionths of its unit."""
@@ -28,9 +28,18 @@ def amount_of(count: int, unit: str) -> Amount | None:
     return Amount(mantissa, exponent, unit)
 
 
+def total_of(count: int, unit: str) -> Amount | None:
+    """Like `amount_of`, for a sum over several lots, which may have too many digits for an
+    `Amount`. Drops the decimal places that do not fit, so rules must not use it."""
+    step = 1
+    while count // step > MANTISSA_MAX:
+        step *= 10
+    return amount_of(count - count % step, unit)
+
+
 def totals_of(counts: Mapping[str, int]) -> Totals:
     """Converts a mapping of units to millionths into one `Amount` per unit, sorted by unit."""
-    found = [amount_of(counts[unit], unit) for unit in sorted(counts)]
+    found = [total_of(counts[unit], unit) for unit in sorted(counts)]
     return tuple([each for each in found if each is not None])
 
 

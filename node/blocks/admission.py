@@ -25,6 +25,8 @@ from ledger.supply.queries.evidence import evidence_in
 from node.backend import Busy
 from node.blocks.mempool import COMMITTED_ALREADY
 from node.clock import next_block_ms
+from node.containment import contained
+from node.metrics import Metrics
 from storage.attachments import AttachmentStore
 from storage.errors import AttachmentErased, QuotaExceeded
 from storage.pending import PARTY_BYTES
@@ -86,11 +88,13 @@ class Admission:
         store: Store,
         attachments: AttachmentStore,
         wall_ms: Callable[[], int],
+        metrics: Metrics,
     ) -> None:
         self._genesis = genesis
         self._store = store
         self._attachments = attachments
         self._wall_ms = wall_ms
+        self._metrics = metrics
 
     def admit(
         self,
@@ -115,7 +119,9 @@ class Admission:
         validated: list[_Validated | OnChain | InvalidMessage | Rejected] = []
         for each in offered:
             try:
-                validated.append(self._validate(each, parameters, state, context, strict=strict))
+                with contained(self._metrics):
+                    outcome = self._validate(each, parameters, state, context, strict=strict)
+                validated.append(outcome)
             except (InvalidMessage, Rejected) as error:
                 validated.append(error)
         return self._store_attachments(validated)

@@ -12,12 +12,14 @@ from chain.genesis import Genesis
 from chain.merkle import MerkleTree
 from chain.transaction import merkle_leaf
 from chain.validators import ValidatorSet
-from ledger.execute import Execution, admissible, execute, execute_admissible
+from ledger.execute import Execution, ExecutionFailed, admissible, execute, execute_admissible
 from ledger.prepare import Prepared
 from ledger.request import BlockContext
 from ledger.schema.identity import VALIDATOR_SET
 from ledger.state import DecodedState, decoded
 from node.blocks.mempool import Entry
+from node.containment import contained, transaction_failed
+from node.metrics import Metrics
 from storage.protocols import StagedState, Store
 
 
@@ -46,9 +48,10 @@ class InvalidBlock(Exception):  # noqa: N818 - named like `InvalidMessage`
 class Executor:
     """Executes blocks on top of the store's tip without modifying the store."""
 
-    def __init__(self, genesis: Genesis, store: Store) -> None:
+    def __init__(self, genesis: Genesis, store: Store, metrics: Metrics | None = None) -> None:
         self._genesis = genesis
         self._store = store
+        self._metrics = metrics or Metrics()
 
     def build(
         self,
@@ -58,8 +61,8 @@ class Executor:
         timestamp_ms: int,
         proposer: str,
     ) -> tuple[Executed, list[Entry]]:
-        """Builds a block from mempool entries. Also returns the entries that are no longer
-        valid."""
+        """Builds a block from mempool entries. Also returns the entries that are no longer valid.
+        Entries that hit a defect are left out, but are not returned (see `failures`)."""
         context = BlockContext(tip.height + 1, timestamp_ms)
         state = decoded(self._store.state)
         carried: list[Entry] = []
@@ -67,10 +70,33 @@ class Executor:
         for entry in entries:
             (carried if self._is_admissible(state, context, entry) else stale).append(entry)
         prepared = [entry.prepared for entry in carried]
-        execution = execute_admissible(state, context, prepared)
+        execution = None
+        while execution is None:
+            try:
+                execution = execute_admissible(state, context, prepared)
+            except ExecutionFailed as failure:
+                transaction_failed(failure, self._metrics)
+                prepared = [each for at, each in enumerate(prepared) if at not in failure.errors]
         executed = self._assemble(tip, validators, context, proposer, prepared, execution)
         # If the tip moved meanwhile, they were checked against the wrong state; keep them.
         return executed, stale if self._store.header(context.height) is None else []
+
+    def failures(
+        self, tip: Header, entries: Sequence[Entry], timestamp_ms: int
+    ) -> dict[bytes, InvalidMessage]:
+        """Executes each entry alone on `tip`, and returns the errors of those that hit a defect, by
+        ID. Every node finds the same ones, and no transaction is blamed for another in its block.
+        """
+        context = BlockContext(tip.height + 1, timestamp_ms)
+        state = decoded(self._store.state)
+        errors: dict[bytes, InvalidMessage] = {}
+        for entry in entries:
+            try:
+                if self._is_admissible(state, context, entry):
+                    execute_admissible(state, context, (entry.prepared,))
+            except ExecutionFailed as failure:
+                errors[entry.id] = transaction_failed(failure, self._metrics)
+        return errors if self._store.header(context.height) is None else {}
 
     def validate(
         self, tip: Header, validators: ValidatorSet, block: Block, entries: Sequence[Entry]
@@ -88,7 +114,10 @@ class Executor:
             if not self._is_admissible(state, context, entry):
                 raise InvalidBlock("block.inadmissible", f"transactions[{index}]")
         prepared = [entry.prepared for entry in entries]
-        execution = execute_admissible(state, context, prepared)
+        try:
+            execution = execute_admissible(state, context, prepared)
+        except ExecutionFailed as failure:
+            raise self._invalid_block(failure) from failure
         # Use the header's time and proposer, so that every backup derives the same block.
         executed = self._assemble(tip, validators, context, header.proposer, prepared, execution)
         return self._compare_roots(header, executed, block)
@@ -103,6 +132,8 @@ class Executor:
             execution = execute(self._store.state, context, prepared)
         except InvalidMessage as error:
             raise InvalidBlock("block.inadmissible", error.field) from error
+        except ExecutionFailed as failure:
+            raise self._invalid_block(failure) from failure
         executed = self._assemble(
             tip, validators, context, block.header.proposer, prepared, execution
         )
@@ -120,13 +151,18 @@ class Executor:
         if header.validators_hash != validators.hash:
             raise InvalidBlock("block.other_validators")
 
+    def _invalid_block(self, failure: ExecutionFailed) -> InvalidBlock:
+        transaction_failed(failure, self._metrics)
+        return InvalidBlock("block.transaction_failed", str(failure))
+
     def _is_admissible(self, state: DecodedState, context: BlockContext, entry: Entry) -> bool:
         """Rechecks a mempool entry. Since admission it may have expired, its key may have been
         replaced, or it may have been committed while a thread was admitting it."""
         if self._store.is_recent(entry.id):
             return False
         try:
-            keys = admissible(state, context, entry.prepared)
+            with contained(self._metrics):
+                keys = admissible(state, context, entry.prepared)
         except InvalidMessage:
             return False
         return entry.key in keys

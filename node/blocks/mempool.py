@@ -5,9 +5,9 @@ principal. Blocks are filled by repeatedly serving the member with the least wei
 heavy sender delays only itself. Within a member, the order is by lane (urgent, normal, bulk), then
 round robin by sender, then by arrival.
 
-An entry leaves when it is committed, expires, or is evicted for a higher-priority transaction of
-the same member. An entry whose attachments are not yet replicated is parked outside the queue, and
-is rechecked only when there is news about one of them.
+An entry leaves when it is committed, expires, hits a defect, or is evicted for a higher-priority
+transaction of the same member. An entry whose attachments are not yet replicated is parked outside
+the queue, and is rechecked only when there is news about one of them.
 """
 
 import math
@@ -19,16 +19,20 @@ from itertools import islice
 from typing import Final
 
 from chain.errors import InvalidMessage
+from ledger.execute import defect_error
 from ledger.prepare import Prepared
 from ledger.rules import Lane
 from limits.budget import FairBudget, Path
 from node.backend import Busy
+from p2p.gossip import Seen
 
 COMMITTED_ALREADY: Final = "attachment.committed_already"
 """The error code for naming an attachment that another transaction has committed."""
 SETTLED_MAX: Final = 16_384
 """How many recently committed attachments are remembered, to catch transactions that were being
 admitted during the commit."""
+BANNED_MAX: Final = 16_384
+"""How many transactions that hit a defect are remembered, because peers may still offer them."""
 LANES: Final = tuple(sorted(int(lane) for lane in Lane))
 """The transaction priorities (urgent, normal, bulk), highest first."""
 
@@ -276,6 +280,7 @@ class Mempool:
         self.bytes = 0
         self._attachment_index = _AttachmentIndex()
         self._settled = _Settled()
+        self.banned = Seen(BANNED_MAX)
         self._revalidate: Callable[[Prepared], Prepared] | None = None
 
     def __len__(self) -> int:
@@ -353,10 +358,12 @@ class Mempool:
         """Adds `entry` unless its ID is already present.
 
         Raises `Busy` if the mempool is full. Raises `InvalidMessage` if a recent block committed
-        one of its attachments, or if it is invalid under new consortium parameters.
+        one of its attachments, if it is invalid under new parameters, or if it is banned.
         """
         if entry.id in self._by_id:
             return
+        if entry.id in self.banned:
+            raise defect_error()
         if self._revalidate is not None:
             # A thread may have admitted it under the previous parameters.
             entry = entry.with_prepared(self._revalidate(entry.prepared))
@@ -401,6 +408,11 @@ class Mempool:
             self.bytes -= entry.bytes
             self._attachment_index.remove(entry)
         return removed
+
+    def ban(self, transaction_id: bytes) -> None:
+        """Removes a transaction that hit a defect, and refuses it if it arrives again."""
+        self.remove((transaction_id,))
+        self.banned.add(transaction_id)
 
     def revalidate(self, fit: Callable[[Prepared], Prepared]) -> dict[bytes, InvalidMessage | Busy]:
         """Rechecks all transactions with the function `fit` after the consortium's parameters

@@ -21,6 +21,7 @@ from node.blocks.admission import Admission, Admitted, Offered, OnChain, account
 from node.blocks.execution import Executed, Executor, InvalidBlock
 from node.blocks.mempool import Entry, Mempool
 from node.clock import Clock, next_block_ms
+from node.containment import contained
 from node.metrics import Metrics
 from node.workers import Workers
 from storage.attachments import AttachmentStore
@@ -86,6 +87,7 @@ class Proposals:
         take_from_inbox: Callable[[Sequence[bytes]], Awaitable[list[Offered]]],
         fetch_attachments: Callable[[Sequence[bytes]], Awaitable[None]],
         is_replicated: Callable[[Entry], bool],
+        dropped: Callable[[bytes, InvalidMessage], None],
         clock: Clock,
         workers: Workers,
         metrics: Metrics,
@@ -98,6 +100,7 @@ class Proposals:
         self._take_from_inbox = take_from_inbox
         self._fetch_attachments = fetch_attachments
         self._is_replicated = is_replicated
+        self._dropped = dropped
         self._clock = clock
         self._workers = workers
         self._metrics = metrics
@@ -105,6 +108,8 @@ class Proposals:
         self._started: tuple[int, float] | None = None
         """The height of the latest proposal that this node built or validated, and when it
         began."""
+        self._tried: tuple[int, list[bytes]] = (0, [])
+        """The height and the transaction IDs of the latest trial by `drop_failing`."""
 
     def has_work(self, parameters: Parameters) -> bool:
         """Returns whether there is a transaction that this node could propose now."""
@@ -121,9 +126,31 @@ class Proposals:
             lambda: self._build(tip.header, tip.validators, entries, timestamp_ms)
         )
         self._mempool.remove([entry.id for entry in stale])
+        handled = {each.id for each in executed.prepared} | {entry.id for entry in stale}
+        if left_out := [entry for entry in entries if entry.id not in handled]:
+            await self._try_alone(tip.header, left_out)
         if not executed.prepared and not empty_allowed:
             return None
         return executed
+
+    async def drop_failing(self, tip: Header, parameters: Parameters, received_s: float) -> None:
+        """Drops the transactions that hit a defect, among those that this node would propose next
+        and has had since `received_s`."""
+        due = self._proposable(parameters, count_max=parameters.block_transactions_max)
+        entries = [entry for entry in due if entry.received_s <= received_s]
+        trial = (tip.height, [entry.id for entry in entries])
+        if entries and trial != self._tried:
+            self._tried = trial
+            await self._try_alone(tip, entries)
+
+    async def _try_alone(self, tip: Header, entries: Sequence[Entry]) -> None:
+        timestamp_ms = next_block_ms(self._clock.wall_ms(), tip)
+        errors = await self._workers.run(
+            lambda: self._executor.failures(tip, entries, timestamp_ms)
+        )
+        for transaction_id, error in errors.items():
+            self._mempool.ban(transaction_id)
+            self._dropped(transaction_id, error)
 
     def _build(
         self,
@@ -191,7 +218,8 @@ class Proposals:
             prepared: list[Prepared] = []
             for raw in block.transactions:
                 known = self._mempool.find(raw)
-                prepared.append(known.prepared if known else prepare(raw, parameters))
+                with contained(self._metrics):
+                    prepared.append(known.prepared if known else prepare(raw, parameters))
             return self._executor.replay(tip.header, tip.validators, block, prepared)
 
         try:

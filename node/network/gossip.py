@@ -52,6 +52,7 @@ HARMLESS: Final = frozenset(
         "rules.changed",
         "transaction.attachment_too_large",
         "transaction.expired",
+        "transaction.failed",
         "transaction.too_heavy",
         "transaction.too_large",
         "transaction.too_many_actions",

@@ -447,6 +447,21 @@ class NoHonestPenalties(Invariant):
             self.fail(machine.name, height, f"the node penalized honest {member}: {reason}")
 
 
+class NoDefects(Invariant):
+    """No transaction raises an unexpected error. Nodes survive one, so nothing else would tell."""
+
+    name = "defect"
+
+    def sampled(self) -> None:
+        for machine in self.simulation.machines.values():
+            if machine.process is not None:
+                # All simulated nodes share their metrics, so one look is enough.
+                (failures,) = machine.process.node.parts.metrics.transaction_failures.collect()
+                if failures.samples[0].value:
+                    self.fail("", -1, "a transaction raised an unexpected error; see the log")
+                return
+
+
 class AttachmentsStored(Invariant):
     """A node stores a block's attachments before voting, and committed attachments never expire."""
 
@@ -503,6 +518,7 @@ INVARIANTS: Final[tuple[Callable[[], Invariant], ...]] = (
     WithinLimits,
     AttachmentsStored,
     NoHonestPenalties,
+    NoDefects,
 )
 
 

@@ -167,6 +167,7 @@ GROWING = {
         "_Settled.hashes": "SETTLED_MAX",
         "_Settled._blocks": "SETTLED_MAX",
         "Mempool.budget": "mempool",
+        "Mempool.banned": "BANNED_MAX",
     },
     "node/blocks/receipts.py": {"ReceiptWriter._recent": CHAIN},
     "node/blocks/waiting.py": {

@@ -19,6 +19,7 @@ from node.blocks.admission import Admission, Admitted, Offered, Outcome
 from node.blocks.execution import Executed, Executor
 from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
+from node.metrics import Metrics
 from node.operator.chain_file import ChainEntry, ChainWriter
 from storage.attachments import AttachmentStore
 from storage.memory import MemoryKeyValues, memory_store
@@ -50,7 +51,9 @@ class Chain:
         self.attachments = AttachmentStore.create(
             path / "attachments", lambda: START_MS, pending_bytes_max=1, pairs=MemoryKeyValues()
         )
-        self.admission_check = Admission(GENESIS, self.stores[0], self.attachments, self._now_ms)
+        self.admission_check = Admission(
+            GENESIS, self.stores[0], self.attachments, self._now_ms, Metrics()
+        )
         self.keys = {member: key(votes_of(member)) for member in FOUR}
         self._nonces = count()
         self.pause_ms = 0

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.schema.goods import SHIPMENT_LOOSE, LooseEntry, ShipmentEntry
+from ledger.schema.supply_fields import RECEIPTS_MAX
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.observing import Observer, observe_amounts
@@ -17,8 +18,6 @@ from ledger.supply.events.shipping import read_shipment, write_shipment
 from ledger.supply.holdings import in_transit
 from ledger.supply.tallies import Tally
 
-RECEIPTS_MAX: Final = 16
-"""The number of recent receiving events kept in a shipment's entry."""
 LOOSE_SHIPMENTS_MAX: Final = 64
 """The most shipments from which one received amount of unserialized goods can be taken."""
 

@@ -10,6 +10,7 @@ from typing import Final
 from chain.errors import InvalidMessage
 from ledger.schema.goods import ProductRegister, SupplyCapture
 from ledger.schema.supply_fields import (
+    LOT_NUMBER_CHARACTERS_MAX,
     NAMES_MAX,
     Amount,
     ClassQuantities,
@@ -24,7 +25,7 @@ ITEM_BYTES_MAX: Final = 160
 _TRADE_ITEM: Final = "01/"
 _PACK: Final = re.compile(r"01/[0-9]{14}/21/[^/]+\Z")
 _PACKS: Final = re.compile(r"01/[0-9]{14}/21\Z")
-_CLASS: Final = re.compile(r"01/[0-9]{14}(/10/[^/]+)?\Z")
+_CLASS: Final = re.compile(rf"01/[0-9]{{14}}(/10/[^/]{{1,{LOT_NUMBER_CHARACTERS_MAX}}})?\Z")
 _NESTING: Final = ("aggregation", "association")
 
 
@@ -158,5 +159,8 @@ def _check_quantities(quantities: ClassQuantities, field: str) -> None:
         path = f"{field}[{index}]"
         item_class = quantity.item_class
         if item_class.startswith(_TRADE_ITEM) and _CLASS.match(item_class) is None:
-            raise InvalidMessage("capture.unclear_item", f"{path}.item_class", "01/GTIN/10/lot")
+            cause = (
+                f"expected 01/GTIN/10/LOT; LOT has at most {LOT_NUMBER_CHARACTERS_MAX} characters"
+            )
+            raise InvalidMessage("capture.unclear_item", f"{path}.item_class", cause)
         _check_amount(quantity.amount, f"{path}.amount")

@@ -12,14 +12,12 @@ from chain.errors import Rejected
 from ledger.request import Request
 from ledger.schema.goods import LOT, PRODUCT, LotEntry, Recalled
 from ledger.schema.quality import RECALL
-from ledger.schema.supply_fields import SupplyId
+from ledger.schema.supply_fields import RECALLS_MAX, SupplyId
 from ledger.state import EntryReader, Overlay
 from ledger.supply.custody import active_recalls, lot_of, product_of
 from ledger.supply.histories import NO_HISTORY
 from ledger.supply.naming import gtin_of, is_product
 
-RECALLS_MAX: Final = 64
-"""The maximum number of active recalls on one lot or product."""
 RECALLS_PER_MEMBER_MAX: Final = 8
 """The maximum number of active recalls per organization on one lot or product. It keeps an
 ingredient's manufacturer from using all slots and blocking recalls of the finished product."""

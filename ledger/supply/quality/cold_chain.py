@@ -15,14 +15,11 @@ from chain.errors import Rejected
 from ledger.schema.goods import ATTACHED_DEVICE, CONTAINER, ITEM, ContainerEntry, ItemEntry, Span
 from ledger.schema.identity import PRINCIPAL
 from ledger.schema.quality import ExcursionEntry
-from ledger.schema.supply_fields import Reading
+from ledger.schema.supply_fields import OUTSIDE_MAX, Reading
 from ledger.state import EntryReader, Overlay
 from ledger.supply.custody import container_of, custody_of, gtin_of, item_of, product_of
 from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.quality.holds import place_excursion
-
-OUTSIDE_MAX = 8
-"""The out-of-range periods kept per container, so that overlapping reports count only once."""
 
 
 class Limits(NamedTuple):

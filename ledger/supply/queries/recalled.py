@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from ledger.schema.goods import DISPENSING, DISPENSING_COUNT, EventEntry
 from ledger.schema.quality import RECALL, RECALL_COVERED, AcknowledgementEntry, CoveredEntry
-from ledger.schema.supply_fields import EXPONENT_MIN, Amount, Totals
+from ledger.schema.supply_fields import EXPONENT_MIN, UNITS_MAX, Amount, Totals
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths, totals_of
 from ledger.supply.naming import gtin_of, is_product, product_name
@@ -100,7 +100,7 @@ def dispensers(state: StateReader, lot: str) -> Iterator[tuple[str, int]]:
 
 def progress_of(state: StateReader, recall: bytes) -> tuple[tuple[Progress, ...], bool]:
     """Returns the recall progress of each affected or acknowledging member, sorted by id, and a
-    flag that is True if lots beyond `LOTS_READ_MAX` were left out."""
+    flag that is True if lots beyond `LOTS_READ_MAX` or units beyond `UNITS_MAX` were left out."""
     found: dict[str, _Figures] = {}
     cut = False
     for examined, (_, lot) in enumerate(covered_lots(state, recall)):
@@ -120,6 +120,8 @@ def progress_of(state: StateReader, recall: bytes) -> tuple[tuple[Progress, ...]
         if name in found or acknowledgement is not None:
             figures = found.get(name) or _Figures()
             held, dispensed = totals_of(figures.held), totals_of(figures.dispensed)
+            cut = cut or max(len(held), len(dispensed)) > UNITS_MAX
+            held, dispensed = held[:UNITS_MAX], dispensed[:UNITS_MAX]
             result.append(Progress(name, held, dispensed, figures.dispensings, acknowledgement))
     return tuple(result), cut
 

@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 from ledger.schema.goods import LOT
 from ledger.schema.supply_fields import Amount, Hold
 from ledger.state import StateReader, decoded
-from ledger.supply.amounts import amount_of, millionths
+from ledger.supply.amounts import millionths, total_of
 from ledger.supply.custody import holds_of_class
 from ledger.supply.queries.inventory import Inventory, inventory_of, lots_of
 
@@ -59,4 +59,4 @@ def _sum(left: Amount | None, right: Amount | None) -> Amount | None:
     """Adds two optional amounts that have the same unit."""
     if left is None or right is None:
         return left or right
-    return amount_of(millionths(left) + millionths(right), left.unit)
+    return total_of(millionths(left) + millionths(right), left.unit)

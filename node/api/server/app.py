@@ -94,9 +94,8 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     api.openapi = cache(lambda: msgspec.json.encode(describe()))
     api.docs = cache(lambda: openapi.reference_page(describe()))
     error_handlers = extension.error_handlers if extension is not None else {}
-    app = web.Application(
-        middlewares=[delay_anonymous, _handle_preflight, problem_middleware(error_handlers)]
-    )
+    handle_errors = problem_middleware(error_handlers)
+    app = web.Application(middlewares=[delay_anonymous, _handle_preflight, handle_errors])
     app[API] = api
     if extension is not None:
         extension.attach(app)
@@ -104,7 +103,7 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     app.on_response_prepare.append(_add_cors_headers)
     app.on_shutdown.append(_end_streams)
     for route in served:
-        handler = counted(route, endpoint(route))
+        handler = counted(route, partial(handle_errors, handler=endpoint(route)))
         for pattern in (route.pattern, *route.aliases):
             for method in (route.method, "HEAD") if route.head else (route.method,):
                 app.router.add_route(method, pattern, handler)

@@ -69,7 +69,10 @@ def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamRespon
 def counted(
     route: Route, respond: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
-    """Wraps a handler to record each response's status and duration in the route's metrics."""
+    """Wraps a handler to record each response's status and duration in the route's metrics.
+
+    `respond` must turn errors into responses. An aborted request is recorded with status 499.
+    """
 
     async def count(request: web.Request) -> web.StreamResponse:
         metrics = request.app[API].metrics
@@ -79,9 +82,6 @@ def counted(
         try:
             response = await respond(request)
             status = response.status
-        except Problem as problem:
-            status = problem.status
-            raise
         finally:
             metrics.record(route.method, route.path, status, loop.time() - started_s)
         return response

@@ -28,6 +28,7 @@ _STATUS: Final = {
     "transaction.too_large": 413,
     "transaction.attachments_too_large": 413,
     "transaction.committed": 409,
+    "transaction.failed": 500,
 }
 
 

@@ -35,6 +35,7 @@ from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
 from node.blocks.waiting import Waiting
 from node.condition import Reason
+from node.metrics import Metrics
 from storage.attachments import AttachmentStore
 from storage.memory import MemoryKeyValues, memory_store
 
@@ -164,7 +165,7 @@ class Solo:
         self.tables = Tables()
         begin_chain(self.store, self.genesis)
         self._admission = Admission(
-            self.genesis, self.store, self.attachments, lambda: self.clock.now_ms
+            self.genesis, self.store, self.attachments, lambda: self.clock.now_ms, Metrics()
         )
         self._executor = Executor(self.genesis, self.store)
         self._receipts = ReceiptWriter(self.store)

@@ -5,6 +5,7 @@ For each code, a block with exactly that fault is rejected, and the same block w
 
 import ast
 from collections.abc import Callable
+from contextlib import nullcontext
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
@@ -14,8 +15,10 @@ from msgspec.structs import replace
 
 from chain.block import Block
 from chain.transaction import SIGNED, SignedTransaction
+from ledger.schema.identity import PrincipalEnroll
 from node.blocks.execution import Executed, InvalidBlock
 from p2p.wire import TransactionBatch, TransactionItem
+from tests.ledger.planted import plant, raising
 from tests.node.lone_validator import LoneValidator
 
 NODE: Final = Path(__file__).parents[3] / "node"
@@ -208,6 +211,13 @@ def attachment_over_quota_until_decided(one: LoneValidator, faulty: bool) -> Exe
     if faulty:
         return one.result(one.node.proposals.validate(tip, block, parameters, fresh=True))
     return validate(one, block)
+
+
+@rejected_as("block.transaction_failed")
+def transaction_hits_a_defect(one: LoneValidator, faulty: bool) -> Executed:
+    block = one.executed(one.transaction()).block
+    with plant(PrincipalEnroll, apply=raising(KeyError())) if faulty else nullcontext():
+        return validate(one, block)
 
 
 def test_every_rejection_code_has_a_test_case() -> None:

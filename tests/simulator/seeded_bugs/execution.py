@@ -9,17 +9,22 @@ import pytest
 from chain.block import Block, Header
 from chain.genesis import Parameters
 from consensus.tip import Tip
+from ledger.schema.goods import PartyRegister
 from node.backend import Committed
 from node.blocks.admission import Admission
 from node.blocks.engine import Engine
 from node.blocks.execution import Executed, Executor, InvalidBlock
 from node.blocks.proposals import Proposals
 from node.member import MemberNode
+from simulator.cluster import Violation
 from simulator.faults.swarm import FaultProfile
+from simulator.simulation import Simulation
 from storage import keyspace
 from storage.attachments import AttachmentStore
 from storage.state import StagedTree
 from storage.store import LedgerStore
+from tests.ledger.planted import plant, raising
+from tests.simulator.defects import DEFECTS_ALLOWED, gossip
 from tests.simulator.seeded_bugs.bug import Bug, swarm, with_profile
 from tests.simulator.seeded_bugs.scripts import (
     ahead,
@@ -30,6 +35,7 @@ from tests.simulator.seeded_bugs.scripts import (
     honest_blocks,
     isolated_primary,
     postdated,
+    scripted,
 )
 
 
@@ -170,6 +176,38 @@ def _never_marked(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(AttachmentStore, "mark_committed", only_looked_for)
 
 
+def _rule_raises(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr("ledger.execute._check_erased", raising(KeyError()))
+
+
+def _defect_not_contained(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr("node.containment.is_local", lambda _: True)
+
+
+def _only_the_primary_drops(patch: pytest.MonkeyPatch) -> None:
+    async def keep_all(*_: Any) -> None:
+        return
+
+    patch.setattr(Proposals, "drop_failing", keep_all)
+
+
+def _failing_transaction(simulation: Simulation, _: object) -> None:
+    """Gossips a transaction whose rule raises, while a client waits for it at the last backup."""
+    simulation.start()
+    simulation.advance(1)
+    raw = simulation.consortium.transaction(
+        "b", simulation.signing_ms("b"), PartyRegister("1" * 13)
+    )
+    with plant(PartyRegister, apply=raising(KeyError())):
+        gossip(simulation, raw)
+        simulation.advance(0.1)
+        submission = simulation.submit("d", raw=raw)
+        simulation.advance(10)
+    if submission.error != "transaction.failed":
+        raise Violation("live", "d", -1, "the client was not told that its transaction failed")
+
+
+_FAILING = scripted(_failing_transaction, invariants=DEFECTS_ALLOWED)
 _ATTACHMENTS = with_profile(
     FaultProfile(4, chaos_s=8, transactions=10, attachments=0.8, partitions=10, crashes=10)
 )
@@ -236,6 +274,33 @@ BUGS: Final = (
         0,
         honest_blocks,
         "any transaction",
+    ),
+    Bug(
+        "a rule raises an exception",
+        "a rule raises only `Rejected`",
+        _rule_raises,
+        "defect",
+        0,
+        with_profile(FaultProfile(4, chaos_s=3, transactions=5)),
+        "any transaction",
+    ),
+    Bug(
+        "exception in a rule is not contained",
+        "a transaction can fail itself, never a node",
+        _defect_not_contained,
+        "stopped",
+        0,
+        _FAILING,
+        "a gossiped transaction hits a defect",
+    ),
+    Bug(
+        "only the primary drops a failing transaction",
+        "an accepted transaction is committed or rejected with a code",
+        _only_the_primary_drops,
+        "live",
+        0,
+        _FAILING,
+        "a gossiped transaction hits a defect",
     ),
     Bug(
         "signers are stored in the state",

@@ -6,8 +6,7 @@ from msgspec.structs import replace
 from chain.block import OK, Result
 from ledger.schema.goods import LOT_EXPIRY
 from ledger.schema.policies import DAY_MS
-from ledger.schema.supply_fields import LotFacts
-from ledger.supply.events.receiving import RECEIPTS_MAX
+from ledger.schema.supply_fields import RECEIPTS_MAX, LotFacts
 from ledger.supply.queries import items
 from tests.ledger.harness import person
 from tests.ledger.supply.harness import (

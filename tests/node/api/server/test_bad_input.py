@@ -10,8 +10,10 @@ from chain.codec import FORMAT_VERSION
 from chain.errors import InvalidMessage
 from chain.transaction import SIGNED, SignedTransaction, Transaction, sign_transaction
 from client.wire import SUBMISSION, Submission
+from ledger.execute import defect_error
 from node.api.server.app import ROUTES
 from node.api.server.parameters import Parameter
+from node.backend import Busy
 from tests.node.api.conftest import Node
 
 MARK = "tellmenot"
@@ -297,6 +299,25 @@ async def test_unexpected_error_is_an_incident_without_request_data(
     assert vars(record)["incident"] == reply.document["incident"]
     assert vars(record)["exception"] == "RuntimeError"
     assert MARK not in str(vars(record))
+
+
+@pytest.mark.parametrize(
+    ("error", "status"),
+    [
+        (RuntimeError(), 500),
+        (defect_error(), 500),
+        (InvalidMessage("transaction.expired"), 400),
+        (Busy("mempool.full", "full"), 503),
+    ],
+)
+async def test_metrics_count_an_error_with_the_status_that_was_sent(
+    node: Node, error: Exception, status: int
+) -> None:
+    node.solo.failure = error
+    reply = await node.submit(node.transactions.enroll(node.transactions.newcomer()).raw)
+    assert reply.status == status
+    labels = {"method": "POST", "route": "/v1/transactions", "status": str(status)}
+    assert node.solo.registry.get_sample_value("medlock_http_requests_total", labels) == 1
 
 
 async def test_every_response_has_the_security_headers(node: Node) -> None:
