@@ -1,14 +1,18 @@
 """File helpers: atomic replacement, bounded reads and locks."""
 
+import errno
 import fcntl
 import os
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
 PRIVATE_MODE: Final = 0o600
+LOCK_S_MAX: Final = 60.0
+LOCK_POLL_S: Final = 0.01
 
 
 def write_atomically(path: Path, content: bytes, mode: int = PRIVATE_MODE) -> None:
@@ -39,15 +43,29 @@ def read_bounded(path: Path, bytes_max: int) -> bytes:
 
 @contextmanager
 def locked(path: Path) -> Iterator[None]:
-    """Locks `path` against other Medlock processes, using a lock file next to it."""
+    """Locks `path` against other Medlock processes, using a lock file next to it. Raises
+    `TimeoutError` if another process keeps the lock for `LOCK_S_MAX` seconds."""
     descriptor = os.open(
         path.with_name(f".{path.name}.lock"), os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, PRIVATE_MODE
     )
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        deadline_s = time.monotonic() + LOCK_S_MAX
+        while not _try_lock(descriptor):
+            if time.monotonic() >= deadline_s:
+                cause = "locked by another medlock process; let it finish or stop it"
+                raise TimeoutError(errno.ETIMEDOUT, cause, str(path))
+            time.sleep(LOCK_POLL_S)
         yield
     finally:
         os.close(descriptor)
+
+
+def _try_lock(descriptor: int) -> bool:
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
 
 
 def _sync_folder(folder: Path) -> None:

@@ -76,6 +76,8 @@ class Response:
     body: bytes
     attempts: int = 1
     retry_after_s: float = 0.0
+    unread: aiohttp.ClientResponse | None = None
+    """The open response to a `streamed` request, whose body has not been read."""
 
     def document(self) -> Any:
         """Parses the body as JSON. Raises `ApiError` if it is malformed."""
@@ -102,6 +104,7 @@ class Request:
     headers: Mapping[str, str] = field(default_factory=dict)
     expected: tuple[int, ...] = ()
     has_proof: bool = False
+    streamed: bool = False
 
 
 class _Retry(Exception):  # noqa: N818 - a signal inside this module
@@ -151,7 +154,6 @@ class Transport:
         self._now_s = now_s
         self._jitter = jitter
         self._token: Token | None = None
-        self._audience = ""
         self._signing_in = asyncio.Lock()
 
     async def call(self, call: Request) -> Response:
@@ -197,28 +199,37 @@ class Transport:
 
     @asynccontextmanager
     async def stream(self, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Streams the body at `path` without retries. The caller must check that it is complete."""
-        deadline_s = time.monotonic() + self.retry_policy.deadline_s
+        """Streams the body at `path`. The caller must check that it is complete.
+
+        Retries like `call` until the body begins. After that, a lost connection or a pause longer
+        than the policy's `attempt_s` raises `ApiError`.
+        """
+        response = (await self.call(Request("GET", path, streamed=True))).unread
+        if response is None:
+            raise unusable("the response has no content")
+
+        async def chunks() -> AsyncIterator[bytes]:
+            while True:
+                async with asyncio.timeout(self.retry_policy.attempt_s):
+                    chunk = await response.content.readany()
+                if not chunk:
+                    return
+                yield chunk
+
         try:
-            headers = await self._authorization(deadline_s)
-        except _Retry as retry:
-            raise retry.failure from None
-        try:
-            async with self._session.get(
-                self._url(path), headers=headers, allow_redirects=False, ssl=self._tls
-            ) as response:
-                if response.status != HTTPStatus.OK:
-                    raise _problem(await _read_response(response, PROBLEM_BYTES_MAX))
-                yield response.content.iter_any()
+            async with response:
+                yield chunks()
         except _CONNECTION_ERRORS as error:
             raise _connection_error(error) from None
 
     async def _attempt(self, call: Request, deadline_s: float) -> Response:
         """Sends a request. After a 401 response, signs in again and repeats it once."""
-        response = await self._authorized(call, deadline_s)
-        if response.status == HTTPStatus.UNAUTHORIZED and self._token is not None:
-            self._token = None
-            response = await self._authorized(call, deadline_s)
+        token = await self._valid_token(deadline_s)
+        response = await self._send(call, deadline_s, token)
+        if response.status == HTTPStatus.UNAUTHORIZED and token is not None:
+            response = await self._send(
+                call, deadline_s, await self._valid_token(deadline_s, token)
+            )
         is_success = HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES
         if is_success or response.status in call.expected:
             return response
@@ -226,28 +237,26 @@ class Transport:
             raise _Retry(_problem(response), response.retry_after_s)
         raise _problem(response)
 
-    async def _authorized(self, call: Request, deadline_s: float) -> Response:
-        headers = await self._authorization(deadline_s)
-        return await self._send(replace(call, headers={**call.headers, **headers}), deadline_s)
-
-    async def _send(self, call: Request, deadline_s: float) -> Response:
+    async def _send(self, call: Request, deadline_s: float, token: Token | None = None) -> Response:
         left_s = min(self.retry_policy.attempt_s, deadline_s - time.monotonic())
         body = call.body() if callable(call.body) else call.body
+        bearer = {} if token is None else {"Authorization": f"Bearer {token.text}"}
         try:
-            async with (
-                asyncio.timeout(left_s),
-                self._session.request(
+            async with asyncio.timeout(left_s):
+                response = await self._session.request(
                     call.method,
                     self._url(call.path, call.query),
                     data=body,
-                    headers=call.headers,
+                    headers={**call.headers, **bearer},
                     allow_redirects=False,
                     ssl=self._tls,
-                ) as response,
-            ):
-                return await _read_response(
-                    response, PROOF_BYTES_MAX if call.has_proof else RESPONSE_BYTES_MAX
                 )
+                if call.streamed and response.status == HTTPStatus.OK:
+                    return Response(response.status, b"", unread=response)
+                async with response:
+                    return await _read_response(
+                        response, PROOF_BYTES_MAX if call.has_proof else RESPONSE_BYTES_MAX
+                    )
         except aiohttp.ClientSSLError:
             raise ApiError(
                 "api.tls",
@@ -257,23 +266,33 @@ class Transport:
         except _CONNECTION_ERRORS as error:
             raise _Retry(_connection_error(error)) from None
 
-    async def _authorization(self, deadline_s: float) -> dict[str, str]:
+    async def _valid_token(self, deadline_s: float, rejected: Token | None = None) -> Token | None:
+        """Returns a token other than `rejected`, or None without an identity. Concurrent callers
+        share one sign-in."""
         if self._identity is None:
-            return {}
-        async with self._signing_in:
-            token = self._token
-            if token is None or self._now_s() >= token.expires_s - TOKEN_MARGIN_S:
-                token = self._token = await self._sign_in(*self._identity, deadline_s)
-        return {"Authorization": f"Bearer {token.text}"}
+            return None
+        try:
+            async with asyncio.timeout(deadline_s - time.monotonic()), self._signing_in:
+                token = self._token
+                if (
+                    token is None
+                    or token is rejected
+                    or self._now_s() >= token.expires_s - TOKEN_MARGIN_S
+                ):
+                    self._token = None
+                    token = self._token = await self._sign_in(*self._identity, deadline_s)
+        except TimeoutError as error:
+            raise _Retry(_connection_error(error)) from None
+        return token
 
     async def _sign_in(
         self, principal: bytes, key: SigningKey, deadline_s: float, scope: str | None = None
     ) -> Token:
         """Exchanges a new assertion for a token (SMART Backend Services; RFC 7523)."""
-        if not self._audience:
-            self._audience = await self._token_endpoint(deadline_s)
+        # Not cached, because another node may have taken over the address.
+        audience = await self._token_endpoint(deadline_s)
         now_s = self._now_s()
-        assertion = make_assertion(principal, key, self._audience, now_s, secrets.token_hex(16))
+        assertion = make_assertion(principal, key, audience, now_s, secrets.token_hex(16))
         form = {
             "grant_type": "client_credentials",
             "client_assertion_type": ASSERTION_TYPE,

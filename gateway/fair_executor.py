@@ -6,6 +6,7 @@ from typing import Final, TypeVar
 from weakref import WeakValueDictionary
 
 from gateway.database import DatabaseProblem
+from gateway.turns import Turns
 from node.workers import ThreadWorkers
 
 THREADS: Final = 4
@@ -23,12 +24,12 @@ class FairExecutor:
 
     def __init__(self) -> None:
         self._workers = ThreadWorkers(THREADS)
-        self._slots = WeakValueDictionary[bytes, asyncio.Semaphore]()
+        self._slots = WeakValueDictionary[bytes, Turns]()
         self._closed = False
 
     async def run(self, caller: bytes, work: Callable[[], T], share: int = CALLER_THREADS_MAX) -> T:
         """Runs `work` in a thread, using at most `share` threads for `caller` at a time."""
-        slots = self._slots.setdefault(caller, asyncio.Semaphore(share))
+        slots = self._slots.setdefault(caller, Turns(share))
         await slots.acquire()
 
         def release(done: asyncio.Task[T]) -> None:

@@ -246,16 +246,20 @@ class Gateway:
             yield self.staff_sessions.usage()
         yield from self.supply.usage()
 
+    def heights(self) -> dict[str, int]:
+        """Returns the last block height that each consumer has processed, by consumer name."""
+        visibility = self.record_index.visibility
+        return {
+            name: height
+            for follower in self._followers
+            for name, height in follower.heights().items()
+        } | ({visibility.name: visibility.height} if self._followers else {})
+
     def document(self) -> dict[str, Any]:
         """Returns the `gateway` section of the node status: consumer progress and problems."""
-        problem, visibility = self.local_log.problem, self.record_index.visibility
+        problem = self.local_log.problem
         return {
-            "consumers": {
-                name: height
-                for follower in self._followers
-                for name, height in follower.heights().items()
-            }
-            | ({visibility.name: visibility.height} if self._followers else {}),
+            "consumers": self.heights(),
             "database": self.database.status(),
             "deferred": self.deferred.document(),
             "epcis": self.supply.document(),
@@ -310,23 +314,29 @@ class ErasureService:
     """Deletes erased data on a node without a gateway. It cannot confirm this on the chain."""
 
     def __init__(self, directory: Path, backend: Backend) -> None:
+        self._backend = backend
         # An all-zero key is enough, because this database stores only heights and error names.
-        self._database = open_database(directory / ERASING_FOLDER, bytes(32))
-        self._failures = Failures(self._database, backend)
+        self.database = open_database(directory / ERASING_FOLDER, bytes(32))
+        self._failures = Failures(self.database, backend)
         backend.registry.register(self._failures)
         self._follower = Follower(
-            backend, Cursors(self._database), [Eraser(backend)], self._failures
+            backend, Cursors(self.database), [Eraser(backend)], self._failures
         )
 
     async def run(self) -> None:
-        await self._follower.run()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(watch(self._backend, self.database))
+            tasks.create_task(self._follower.run())
+
+    def heights(self) -> dict[str, int]:
+        return self._follower.heights()
 
     def document(self) -> dict[str, Any]:
         return {
-            "consumers": self._follower.heights(),
-            "database": self._database.status(),
+            "consumers": self.heights(),
+            "database": self.database.status(),
             "failures": self._failures.document(),
         }
 
     def close(self) -> None:
-        self._database.close()
+        self.database.close()

@@ -96,7 +96,7 @@ def open_plugin(
             ),
         )
     if gateway is not None:
-        backend.gateway = gateway.document
+        backend.health.gateway = gateway
         return GatewayPlugin(gateway, config.workers)
     why = "keys/ has no service wallet" if config.gateway_enabled else "gateway.enabled is false"
     _LOG.warning(
@@ -104,7 +104,7 @@ def open_plugin(
         why,
     )
     erasing = ErasureService(directory.path, backend)
-    backend.gateway = erasing.document
+    backend.health.gateway = erasing
     return GatewayPlugin(erasing, config.workers)
 
 

@@ -1,6 +1,5 @@
 """Builds, signs and commits all of the gateway's transactions, as the organization's service."""
 
-import asyncio
 import logging
 from contextlib import nullcontext
 from hashlib import sha256
@@ -13,6 +12,7 @@ from client.crypto.category import Recipient
 from client.crypto.sealing import Random
 from client.wallets.key_replacement import activate_pending_keys
 from client.wallets.wallet import Wallet
+from gateway.turns import Turns
 from ledger import queries
 from ledger.actions import Action
 from ledger.authority import organization_of
@@ -64,7 +64,7 @@ class Submitter:
         self.account = account_of(self.member, wallet.principal)
         """The storage quota account that is charged for uncommitted attachments."""
         self.network = Network(backend.genesis.chain_id, backend.genesis.hash)
-        self._large = asyncio.Semaphore(LARGE_PENDING_MAX)
+        self._large = Turns(LARGE_PENDING_MAX)
 
     @property
     def recipient(self) -> Recipient:

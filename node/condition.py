@@ -25,6 +25,8 @@ Code = Literal[
     "proposal.refused",
     "proposals.not_accepted",
     "attachments.missing",
+    "gateway.database",
+    "gateway.stalled",
 ]
 CODES: Final[tuple[Code, ...]] = get_args(Code)
 CUT_OFF: Final = frozenset[Code](
@@ -40,6 +42,8 @@ STALLED_TIMEOUTS: Final = 20
 """How many view timeouts without a block count as a stall: enough for four failed primaries."""
 RECENT_S: Final = 600.0
 """How long a rejected proposal continues to be reported."""
+CONSUMER_STALLED_S: Final = 60.0
+"""How long a block consumer may be behind without progress before that is reported."""
 UNACCEPTED_MIN: Final = 2
 """How many of this node's proposals must fail in a row to be reported. One failure is normal."""
 
@@ -94,6 +98,14 @@ class Unaccepted(NamedTuple):
     ago_s: float
 
 
+class StuckConsumer(NamedTuple):
+    """A block consumer that is behind the tip and has been at `height` for `for_s` seconds."""
+
+    name: str
+    height: int
+    for_s: float
+
+
 @dataclass(frozen=True, slots=True)
 class Facts:
     """The measurements from which a node's readiness is decided.
@@ -102,7 +114,7 @@ class Facts:
     the node has been behind, or None. `vote_record` is the reason for an abstention, and
     `abstains_until` the height that ends it, once known. `stalled_s` is how long a transaction has
     waited without a new block, or None. `clock_ms` is how far the peers' clocks are ahead
-    (`common_offset`).
+    (`common_offset`). `database` has the cause and fix of a problem with the gateway's database.
     """
 
     quorum: int
@@ -119,6 +131,8 @@ class Facts:
     refused: Refused | None = None
     unaccepted: Unaccepted | None = None
     attachments_missing: int = 0
+    database: tuple[str, str] | None = None
+    stuck: StuckConsumer | None = None
 
 
 def reasons(facts: Facts, *, behind_s: float = BEHIND_S) -> tuple[Reason, ...]:
@@ -132,6 +146,7 @@ def reasons(facts: Facts, *, behind_s: float = BEHIND_S) -> tuple[Reason, ...]:
         *_participation_problems(facts, behind_s),
         *_disagreements(facts),
         *_missing_data(facts),
+        *_gateway_problems(facts),
     )
 
 
@@ -158,7 +173,10 @@ def _participation_problems(facts: Facts, behind_s: float) -> Iterator[Reason]:
     if facts.vote_record != "ok":
         until = "it has caught up with the other validators"
         if facts.abstains_until is not None:
-            until = f"it has committed block {facts.abstains_until}"
+            until = (
+                f"it has committed block {facts.abstains_until} (an idle network needs new "
+                "transactions to get there)"
+            )
         fix = (
             f"the node will vote again once {until}; if too few other validators are voting to "
             "reach that point, stop it and run medlock votes accept-loss --dir DIR"
@@ -256,4 +274,20 @@ def _missing_data(facts: Facts) -> Iterator[Reason]:
                 "peers to see which nodes are unreachable"
             ),
             {"count": missing},
+        )
+
+
+def _gateway_problems(facts: Facts) -> Iterator[Reason]:
+    """Yields the reasons that the gateway cannot do its work."""
+    if facts.database is not None:
+        yield Reason("gateway.database", *facts.database)
+    if (stuck := facts.stuck) is not None and stuck.for_s >= CONSUMER_STALLED_S:
+        yield Reason(
+            "gateway.stalled",
+            (
+                f"the gateway's block consumer `{stuck.name}` has not advanced past block "
+                f"{stuck.height} for {stuck.for_s:.0f} s"
+            ),
+            "the node's log and the gateway section of medlock status show what it is waiting for",
+            {"height": stuck.height, "seconds": round(stuck.for_s)},
         )

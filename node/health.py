@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Final
+from typing import Any, Final, Protocol
 
 from chain.block import Header
 from consensus.replica import Replica
@@ -15,7 +15,16 @@ from node.backend import NotReady
 from node.blocks.execution import InvalidBlock
 from node.blocks.mempool import Mempool
 from node.clock import Clock
-from node.condition import CODES, SILENT, Facts, Reason, common_offset, is_any, reasons
+from node.condition import (
+    BEHIND_S,
+    CODES,
+    SILENT,
+    Facts,
+    Reason,
+    common_offset,
+    is_any,
+    reasons,
+)
 from node.metrics import Metrics
 from node.observations import Observations
 from node.software import WARNING_CODES, NodeWarning, warnings_of
@@ -29,6 +38,24 @@ MOVING_S: Final = 1.0
 """If a block was committed this recently, the node is not stalled."""
 SAMPLED_MAX: Final = 100
 """How many waiting transactions of each member are examined when looking for a stall."""
+
+
+class _Database(Protocol):
+    def explain_problem(self) -> tuple[str, str] | None: ...
+
+
+class GatewayReport(Protocol):
+    """What a gateway tells its node about itself."""
+
+    @property
+    def database(self) -> _Database:
+        """The gateway's database."""
+
+    def document(self) -> dict[str, Any]:
+        """Returns the `gateway` section of the node's status."""
+
+    def heights(self) -> dict[str, int]:
+        """Returns the last block height that each block consumer has processed, by name."""
 
 
 class Health:
@@ -60,6 +87,7 @@ class Health:
         self._syncing = syncing
         self._active = active
         self._genesis_hash = genesis_hash
+        self.gateway: GatewayReport | None = None
         self._warned: tuple[NodeWarning, ...] = ()
         self._observed = Observations(clock.monotonic_s())
 
@@ -136,15 +164,20 @@ class Health:
         )
         offsets_ms = self._mesh.clock_offsets_ms()
         reported_ms = [offsets_ms[each] for each in connected if each in offsets_ms]
-        attachments = self._attachments
+        attachments, gateway = self._attachments, self.gateway
+        in_reach = (replica.phase != "observing") + len(connected)
+        behind_s = observed.behind_s(now_s, is_behind=is_behind)
+        # Block consumers wait on purpose while the node cannot commit.
+        is_cut_off = in_reach < validators.quorum or (behind_s or 0.0) >= BEHIND_S
+        consumers = {} if gateway is None or is_cut_off else gateway.heights()
         return Facts(
             quorum=validators.quorum,
-            in_reach=(replica.phase != "observing") + len(connected),
+            in_reach=in_reach,
             # Peers connect only to members, so a connected node is admitted even if it is behind.
             is_admitted=any(peer.channels for peer in peers)
             or organization(self._store.state, replica.me) is not None,
             is_former=former_member(decoded(self._store.state), replica.me) is not None,
-            behind_s=observed.behind_s(now_s, is_behind=is_behind),
+            behind_s=behind_s,
             vote_record=self._vote_record(),
             abstains_until=replica.abstains_until,
             timeout_s=parameters.timeout_base_ms / 1_000,
@@ -154,6 +187,8 @@ class Health:
             refused=observed.refused(now_s),
             unaccepted=observed.unaccepted(now_s),
             attachments_missing=observed.late(attachments.missing, attachments.is_awaited, now_s),
+            database=None if gateway is None else gateway.database.explain_problem(),
+            stuck=observed.stuck(consumers, replica.tip.header.height, now_s),
         )
 
     def _stalled_s(self, now_s: float) -> float | None:

@@ -43,8 +43,7 @@ class NodeBackend:
         self.tables.add(node.usage)
         self._receipts = ReceiptWriter(parts.store)
         self._removal = RemovalStatus(parts.me, parts.genesis, parts.store)
-        self.gateway: Callable[[], dict[str, Any]] | None = None
-        """Returns the gateway's part of `status`, if the node has a gateway."""
+        self.health = node.health
 
     # Transactions.
 
@@ -175,7 +174,7 @@ class NodeBackend:
 
     def status(self) -> NodeStatus:
         node = self._node
-        replica, tip = node.engine.replica, node.engine.tip
+        replica, tip, gateway = node.engine.replica, node.engine.tip, self.health.gateway
         return {
             "chain_id": self.genesis.chain_id,
             "genesis_hash": self.genesis.hash.hex(),
@@ -205,7 +204,7 @@ class NodeBackend:
             "warnings": [asdict(each) for each in node.health.warnings()],
             "rules": self._rules(),
             "tables": [each.document() for each in self.tables],
-            "gateway": self.gateway() if self.gateway is not None and node.is_member() else None,
+            "gateway": gateway.document() if gateway is not None and node.is_member() else None,
             "version": self.version,
         }
 

@@ -4,10 +4,10 @@
 """
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from node.condition import Refused, Unaccepted
+from node.condition import Refused, StuckConsumer, Unaccepted
 
 ATTACHMENT_GRACE_S: Final = 10.0
 """How long a committed attachment may be missing before it is reported; it may be in transit."""
@@ -29,6 +29,8 @@ class Observations:
         self._unaccepted_count = 0
         self._unaccepted_s = now_s
         self._recent: deque[tuple[float, bytes]] = deque(maxlen=RECENT_ATTACHMENTS_MAX)
+        self._lagging: dict[tuple[str, int], float] = {}
+        """When each block consumer that is behind was first seen at its current height."""
 
     def record_verdict(self, block_hash: bytes, code: str | None) -> None:
         """Records the error code with which this node rejected a block, or None if it was valid."""
@@ -61,6 +63,15 @@ class Observations:
         if self._behind_since is None:
             self._behind_since = now_s
         return now_s - self._behind_since
+
+    def stuck(self, heights: Mapping[str, int], tip: int, now_s: float) -> StuckConsumer | None:
+        """Records the block consumers' `heights`. Returns the one that has been behind `tip`
+        without progress for the longest time, or None if none is behind."""
+        self._lagging = {
+            place: self._lagging.get(place, now_s) for place in heights.items() if place[1] < tip
+        }
+        found = (StuckConsumer(*place, now_s - since_s) for place, since_s in self._lagging.items())
+        return max(found, key=lambda each: (each.for_s, -each.height), default=None)
 
     def idle_s(self, now_s: float) -> float:
         """Returns the seconds since the last committed block."""

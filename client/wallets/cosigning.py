@@ -7,6 +7,7 @@ and signs it, and the sender submits the transaction (ADR 0040). Neither trusts 
 
 import asyncio
 import base64
+import time
 from collections.abc import Callable
 from hashlib import sha256
 from textwrap import wrap
@@ -18,6 +19,7 @@ from chain.genesis import GenesisPrincipal
 from chain.transaction import approval_payload
 from chain.types import Hash, Milliseconds, Nonce, PrincipalId, Signature
 from client.api import Client, decode
+from client.errors import ApiError
 from ledger.actions import ACTION
 from ledger.schema.consent import ProxyAppoint, ProxyKeys
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
@@ -26,6 +28,8 @@ T = TypeVar("T")
 PATH: Final = "/v1/cosignings"
 LINK_PATH: Final = "/app/#/account/join?code="
 POLL_S: Final = 0.25
+STEP_S_MAX: Final = 660.0
+"""How long to wait for the other device. A correct node ends the session after ten minutes."""
 FINGERPRINT_BYTES: Final = 10
 
 Purpose = Literal["patient.activate", "recovery.open", "proxy.appoint"]
@@ -115,10 +119,12 @@ class CosigningApi:
     async def wait_for(self, part: Callable[[Cosigning], T | None]) -> T:
         """Polls the co-signing session until `part(session)` is not None, and returns that
         value."""
-        while True:
+        deadline_s = time.monotonic() + STEP_S_MAX
+        while time.monotonic() < deadline_s:
             if (found := part(await self.read())) is not None:
                 return found
             await asyncio.sleep(POLL_S)
+        raise ApiError("api.timeout", "the other device did not respond in time", "start again")
 
     async def post(self, step: Literal["card", "draft", "signature"], document: Record) -> None:
         """Sends this device's next step to the session: a card, a draft transaction or a

@@ -5,7 +5,7 @@ import secrets
 import threading
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Final
 
@@ -15,6 +15,8 @@ from gateway.database.schema import Engine, Schema
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 IDLE_READERS_MAX: Final = 8
+WRITER_POLL_S: Final = 0.1
+"""How often a waiting writer checks whether the database has failed."""
 _CORE: Final = Schema(
     "core", 1, ("CREATE TABLE cursor (name {text} PRIMARY KEY, height bigint NOT NULL)",)
 )
@@ -101,6 +103,11 @@ class Database(ABC):
         self.keys = keys
         self.problem: DatabaseProblem | None = None
         """The most recent database error, or None once the database has recovered."""
+        self.is_stopping = False
+        """Set this when the node begins to stop, to cut waits for the server short."""
+        self._is_write_failing = False
+        self._undos: list[Callable[[], None]] = []
+        """The functions that undo writes whose commit failed but may have taken effect."""
         self._schemas = {_CORE.name: _CORE}
         self._prepared = 0
         self._instance: int | None = None
@@ -135,19 +142,42 @@ class Database(ABC):
                 self._open.reading = None
 
     @contextmanager
-    def writing(self) -> Iterator[Rows]:
+    def writing(self, undo: Callable[[], None] | None = None) -> Iterator[Rows]:
         """Opens a write transaction that commits durably on exit and rolls back on an exception.
-        Writers run one at a time. A nested call joins the outer transaction."""
+        Writers run one at a time. A nested call joins the outer transaction.
+
+        A commit that fails may still take effect. If that would do harm, pass an idempotent `undo`,
+        which then runs at the start of the next write transaction.
+        """
         if self._open.writing is not None:
+            assert undo is None, "only the outermost transaction can be undone"
             yield self._open.writing
             return
         self._prepare()
-        with self._write_lock, self._transaction(writes=True) as connection:
-            self._open.writing = connection
-            try:
-                yield connection
-            finally:
-                self._open.writing = None
+        with self._sole_writer():
+            with self._transaction(writes=True) as connection:
+                self._open.writing = connection
+                try:
+                    for each in self._undos:
+                        each()
+                    yield connection
+                finally:
+                    self._open.writing = None
+                if undo is not None:
+                    self._undos.append(undo)
+            self._undos.clear()
+
+    @contextmanager
+    def _sole_writer(self) -> Iterator[None]:
+        """Waits for the other writers, but not while the database is failing, because each of them
+        would wait for the server in turn."""
+        while not self._write_lock.acquire(timeout=WRITER_POLL_S):
+            if (problem := self.problem) is not None:
+                raise DatabaseProblem(problem.code)
+        try:
+            yield
+        finally:
+            self._write_lock.release()
 
     @abstractmethod
     def purge(self) -> None:
@@ -162,6 +192,17 @@ class Database(ABC):
         """Writes a test row to find out whether the database has recovered from an error."""
         with self.writing() as rows:
             rows.run(_COUNT_COMMIT)
+
+    def ping(self) -> None:
+        """Runs an empty read to find out whether the server still responds."""
+        with self.reading():
+            pass
+
+    def explain_problem(self) -> tuple[str, str] | None:
+        """Returns the cause and fix of the current problem, or None. Does not block."""
+        if (problem := self.problem) is None:
+            return None
+        return f"{problem.description} ({problem.code})", problem.fix
 
     def status(self) -> dict[str, Any]:
         """Returns the engine and current problem for `medlock status`. Does not block."""
@@ -185,7 +226,7 @@ class Database(ABC):
             raise DatabaseProblem("database.unreachable")
         if self._prepared == len(self._schemas):
             return
-        with self._write_lock, self._reporting_problems():
+        with self._sole_writer(), self._reporting_problems(writes=True):
             schemas = tuple(self._schemas.values())
             try:
                 with self._transaction(writes=True) as rows:
@@ -217,7 +258,7 @@ class Database(ABC):
 
     @contextmanager
     def _transaction(self, *, writes: bool) -> Iterator[Connection]:
-        with self._reporting_problems():
+        with self._reporting_problems(writes=writes):
             connection = self._begin(writes=writes)
             connection.changed = False
             try:
@@ -250,10 +291,12 @@ class Database(ABC):
                     idle.begin(writes=writes)
             except DatabaseProblem as problem:
                 # A restarted server has dropped the idle connections but accepts new ones.
-                if problem.code != "database.unreachable":
+                if problem.code != "database.unreachable" or self.is_stopping:
                     raise
             else:
                 return idle
+        if self.is_stopping and self.is_unreachable():
+            raise DatabaseProblem("database.unreachable")
         self._is_connecting = True
         try:
             connection = self._connect(writes=writes)
@@ -286,25 +329,29 @@ class Database(ABC):
             connection.close()
 
     @contextmanager
-    def _reporting_problems(self) -> Iterator[None]:
+    def _reporting_problems(self, *, writes: bool) -> Iterator[None]:
         """Records a `DatabaseProblem` for `status`, and logs it once."""
         try:
             yield
         except DatabaseProblem as problem:
             known = self.problem
+            self._is_write_failing |= writes
             if not self._closed and (known is None or known.code != problem.code):
                 _LOG.error("%s: %s", problem.code, problem.cause)
                 self.problem = DatabaseProblem(problem.code)
+                if self.is_unreachable():
+                    self._disconnect()  # Each idle connection could cost another timeout.
             raise
 
     def _succeeded(self, *, changed: bool) -> None:
         """Clears `problem` if a successful transaction shows that the database has recovered. A
-        corruption error is never cleared, and a full disk is cleared only by a successful write."""
+        corruption error is never cleared. A failed write is cleared only by a successful one,
+        because a server that is full or waits for a standby still serves reads."""
         problem = self.problem
         if problem is None or problem.code == "database.damaged":
             return
-        if changed or problem.code not in ("database.full", "database.not_writable"):
-            self.problem = None
+        if changed or not self._is_write_failing:
+            self.problem, self._is_write_failing = None, False
             _LOG.info("the gateway's database has recovered")
 
 

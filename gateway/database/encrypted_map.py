@@ -1,5 +1,6 @@
 """An encrypted key-value map of opaque bytes, stored in the gateway's database."""
 
+from functools import partial
 from typing import Final
 
 from gateway.database.database import Database
@@ -50,6 +51,11 @@ class EncryptedMap:
                 " ON CONFLICT (shelf, tag) DO UPDATE SET sealed = excluded.sealed",
                 (*place, sealed),
             )
+
+    def add(self, name: bytes, content: bytes) -> None:
+        """Durably adds the new `name`. If this fails, a commit that took effect is undone."""
+        with self._database.writing(undo=partial(self.remove, name)):
+            self.put(name, content)
 
     def update(self, name: bytes, content: bytes) -> None:
         """Durably replaces the value of `name`. Does nothing if `name` is not in the map."""

@@ -1,11 +1,17 @@
 """Opens the database engine that the configuration selects."""
 
 from pathlib import Path
+from typing import Final
 
 from gateway.database.database import Connection, Database
 from gateway.database.errors import DatabaseProblem
 from gateway.database.keys import Keys
 from gateway.database.sqlite import DATABASE_FILE, SqliteDatabase
+
+RESPONSE_S: Final = 30.0
+"""How long PostgreSQL may take for one statement or commit before it counts as unreachable."""
+STOPPING_RESPONSE_S: Final = 1.0
+"""The same limit while the node is stopping."""
 
 
 class PostgresqlDatabase(Database):
@@ -24,7 +30,9 @@ class PostgresqlDatabase(Database):
             from gateway.database.postgresql import PostgresqlConnection  # noqa: PLC0415 - optional
         except ImportError:
             raise DatabaseProblem("database.no_driver") from None
-        return PostgresqlConnection(self._url)
+        return PostgresqlConnection(
+            self._url, lambda: STOPPING_RESPONSE_S if self.is_stopping else RESPONSE_S
+        )
 
 
 def open_database(folder: Path, key: bytes, url: str | None = None) -> Database:

@@ -7,10 +7,10 @@ from node.backend import Busy
 _REBUILD: Final = 'rebuild the database from the chain (docs/gateway.md, "Rebuilding")'
 PROBLEMS: Final = {
     "database.unreachable": (
-        "cannot be reached",
+        "cannot be reached or does not respond",
         (
             "check that the server is running and that gateway.database has the right address, "
-            "role and password"
+            "role and password; if only writes fail, check the server's synchronous standby"
         ),
     ),
     "database.no_driver": (
@@ -34,7 +34,13 @@ PROBLEMS: Final = {
         "cannot be read or written",
         "check the disk, its free space, and the node's permissions",
     ),
-    "database.locked": ("is locked", "if this persists, stop the other program that is using it"),
+    "database.locked": (
+        "is locked",
+        (
+            "if this persists, stop the other program that is using it; on PostgreSQL, also check "
+            "whether a commit is waiting for a synchronous standby"
+        ),
+    ),
     "database.too_new": (
         "was written by a newer version of Medlock",
         f"run that version, or {_REBUILD}",

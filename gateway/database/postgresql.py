@@ -1,15 +1,19 @@
 """The PostgreSQL engine. The psycopg driver is optional, so import this only when configured."""
 
+import socket
 import time
-from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from typing import Any, Final, TypeVar
 
 import psycopg
+from psycopg.abc import PQGen
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from gateway.database.database import Connection
 from gateway.database.errors import DatabaseProblem, StatementError, TooCostly
 
+T = TypeVar("T")
 _DEFAULTS: Final = {
     "application_name": "medlock",
     "connect_timeout": 3,
@@ -23,11 +27,12 @@ _SESSION: Final = """
     SET client_encoding = UTF8; SET lock_timeout = '10s'; SET tcp_keepalives_idle = 10;
     SET tcp_keepalives_interval = 5; SET jit = off; SET join_collapse_limit = 1;
     SET enable_hashjoin = off; SET enable_mergejoin = off; SET enable_seqscan = off;
-    SET enable_bitmapscan = off;
+    SET enable_bitmapscan = off; SET idle_in_transaction_session_timeout = '60s';
     SELECT set_config('synchronous_commit', 'on', false)
     WHERE current_setting('synchronous_commit') = 'off'
 """
-"""Session settings that make joins run in the order written, regardless of table statistics."""
+"""Session settings. Joins run in the order written, regardless of table statistics, and a
+transaction that this client has abandoned releases its locks."""
 _BEGIN_WRITING: Final = """
     BEGIN ISOLATION LEVEL READ COMMITTED;
     SELECT pg_advisory_xact_lock(hashtext('medlock'), hashtext(current_schema()))
@@ -53,15 +58,42 @@ _PROBLEMS: Final = {
 """Problem codes by SQLSTATE or SQLSTATE class (PostgreSQL manual, appendix A)."""
 
 
+class _TimedConnection(psycopg.Connection[Any]):
+    """A driver connection that disconnects if a statement takes over `response_s()` seconds. The
+    server's timeouts do not cover a commit that waits for a standby, or a frozen server."""
+
+    response_s: Callable[[], float]
+
+    def wait(self, gen: PQGen[T], *arguments: Any, **options: Any) -> T:
+        return super().wait(self._timed(gen), *arguments, **options)
+
+    def _timed(self, exchange: PQGen[T]) -> PQGen[T]:
+        """Runs `exchange`, which the driver resumes ten times a second while it waits."""
+        started_s = time.monotonic()
+        try:
+            wanted = next(exchange)
+            while True:
+                ready = yield wanted
+                if time.monotonic() - started_s > self.response_s():
+                    # The driver then fails the statement as it does for any lost connection.
+                    with suppress(OSError), socket.socket(fileno=socket.dup(self.fileno())) as copy:
+                        copy.shutdown(socket.SHUT_RDWR)
+                wanted = exchange.send(ready)
+        except StopIteration as done:
+            result: T = done.value
+            return result
+
+
 class PostgresqlConnection(Connection):
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, response_s: Callable[[], float]) -> None:
         self._timeout: tuple[float | None, float] = (None, 0.0)
         """The statement deadline last sent to PostgreSQL, and the time at which it was sent."""
         try:
             options: dict[str, Any] = {**_DEFAULTS, **conninfo_to_dict(url)}
-            self._raw = psycopg.connect(make_conninfo(**options), autocommit=True)
+            self._raw = _TimedConnection.connect(make_conninfo(**options), autocommit=True)
         except (psycopg.Error, UnicodeError):
             raise DatabaseProblem("database.unreachable") from None
+        self._raw.response_s = response_s
         try:
             self._execute(_SESSION)
         except BaseException:

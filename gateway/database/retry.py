@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, TypeVar
 
 from gateway.database.database import Database
@@ -15,11 +16,20 @@ T = TypeVar("T")
 
 
 async def watch(backend: Backend, database: Database) -> None:
-    """Probes a failed database until it recovers, even if it is otherwise idle. Runs forever."""
-    while True:
-        await asyncio.sleep(RETRY_S_MAX)
-        if (problem := database.problem) is not None and problem.code != "database.damaged":
-            await run_with_retries(backend, database.probe)
+    """Notices when an idle database fails or recovers. Runs until canceled, which also cuts all
+    waits for the database short."""
+    database.is_stopping = False
+    try:
+        while True:
+            await asyncio.sleep(RETRY_S_MAX)
+            with suppress(DatabaseProblem):  # The database reports the problem itself.
+                if (problem := database.problem) is not None:
+                    if problem.code != "database.damaged":
+                        await backend.in_thread(database.probe)
+                elif database.engine == "postgresql":
+                    await backend.in_thread(database.ping)
+    finally:
+        database.is_stopping = True
 
 
 async def run_with_retries(backend: Backend, work: Callable[[], T]) -> T:

@@ -144,7 +144,7 @@ class SqliteDatabase(Database):
     def purge(self) -> None:
         """Moves the write-ahead log into the database file, then overwrites the log."""
         self._prepare()
-        with self._write_lock, self._reporting_problems():
+        with self._write_lock, self._reporting_problems(writes=True):
             self._empty_log(PURGE_WAIT_MS)
             # Cached pages still contain deleted data, which would be written to the log again.
             self._disconnect()

@@ -83,7 +83,7 @@ class Keyring:
                 tampered = error
                 continue
             if key is not None:
-                if has_vault:
+                if self._vault.database.problem is None:
                     self.keep(key)
                 return key
         if tampered is not None:

@@ -22,7 +22,6 @@ Each step is crash-safe:
 - After step 4, the block is delivered again but no epoch is overdue.
 """
 
-import asyncio
 import logging
 from collections.abc import Iterable, Sequence
 from functools import partial
@@ -46,6 +45,7 @@ from gateway.keys.rights import (
 )
 from gateway.keys.vault import Vault
 from gateway.submitter import Submitter
+from gateway.turns import Turns
 from ledger import queries
 from ledger.actions import Action
 from ledger.ids import organization_owner, owner_of
@@ -86,7 +86,7 @@ class KeyRotator:
     def __init__(self, submitter: Submitter, vault: Vault, keyring: Keyring) -> None:
         self._submitter = submitter
         self._keyring = keyring
-        self._rotating = asyncio.Lock()
+        self._rotating = Turns()
         self.expiry = ConsentExpiry(submitter, vault.database, self.rotate)
         """A second block consumer, which triggers rotations when consents expire."""
 

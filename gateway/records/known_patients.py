@@ -18,6 +18,7 @@ from gateway.fhir.model.demographics import (
     issued_by,
 )
 from gateway.keys.vault import Vault
+from gateway.turns import awaiting_turn
 from ledger.identity.persons import are_separated, survivor
 from ledger.ids import owner_of
 from ledger.state import DecodedState, decoded
@@ -60,7 +61,7 @@ class KnownPatients:
         """Locks the identifiers of `people` during registration, so that a concurrent request for
         the same person waits and then finds the new patient."""
         wanted = {number for each in people for number in self.numbers(each)}
-        async with self._released:
+        async with awaiting_turn(), self._released:
             await self._released.wait_for(lambda: self._claimed.isdisjoint(wanted))
             self._claimed |= wanted
         try:

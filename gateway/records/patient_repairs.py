@@ -24,6 +24,7 @@ from gateway.records.contents import Contents, Sealed, name_of
 from gateway.records.record_index import RecordIndex
 from gateway.records.writing import Destination, Draft, RecordWriter
 from gateway.submitter import NoQuorum, Submitter
+from gateway.turns import Turns
 from ledger import queries
 from ledger.identity.persons import are_separated
 from ledger.ids import emergency_summary, new_record_id, owner_of
@@ -94,7 +95,7 @@ class PatientRepairs:
         self._writer = writer
         self._record_index = record_index
         self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
-        self._separating = asyncio.Lock()
+        self._separating = Turns()
         self._results: OrderedDict[_Request, asyncio.Task[Separation]] = OrderedDict()
 
     async def merge(self, patient: bytes, into: bytes, actor: bytes) -> None:

@@ -42,6 +42,7 @@ from gateway.records.permissions import Permissions, Requester
 from gateway.records.record_index_view import View
 from gateway.records.visibility import Visibility
 from gateway.submitter import Submitter
+from gateway.turns import Turns
 from ledger import queries
 from ledger.access.decision import author_of
 from ledger.identity.persons import same_person
@@ -121,7 +122,7 @@ class RecordIndex:
         )
         self._being_written: set[bytes] = set()
         self._written = asyncio.Condition()
-        self.conditional = asyncio.Lock()
+        self.conditional = Turns()
         """The lock that serializes FHIR conditional creates, to prevent duplicates."""
 
     def _prepare(self) -> None:

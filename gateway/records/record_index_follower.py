@@ -16,6 +16,7 @@ from ledger.actions import Action
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.record import RecordAmend, RecordPut, RecordRetract
 from node.backend import Backend
+from node.condition import CONSUMER_STALLED_S
 
 BATCH_RECORDS: Final = 64
 """Number of records indexed between pauses."""
@@ -25,6 +26,8 @@ SENDERS_MAX: Final = 65_536
 """Size of the cache that maps senders to their organizations."""
 THROTTLE_FACTOR: Final = 20
 """Background indexing pauses between batches, so that it runs 1/`THROTTLE_FACTOR` of the time."""
+THROTTLED_S_MAX: Final = CONSUMER_STALLED_S / 3
+"""How long one block is throttled, so that the pauses do not make the index look stalled."""
 
 Change: TypeAlias = RecordPut | RecordAmend | RecordRetract
 
@@ -58,12 +61,14 @@ class RecordIndexUpdater:
             if self._may_be_indexable(sender, change)
         ]
         loop = asyncio.get_running_loop()
+        until_s = loop.time() + THROTTLED_S_MAX
         for start in range(0, len(records), BATCH_RECORDS):
             part = records[start : start + BATCH_RECORDS]
             started_s = loop.time()
             await self._record_index.index(part, block.height - 1)
             if len(records) > BATCH_RECORDS and block.height > self._awaited():
-                await asyncio.sleep((THROTTLE_FACTOR - 1) * (loop.time() - started_s))
+                pause_s = (THROTTLE_FACTOR - 1) * (loop.time() - started_s)
+                await asyncio.sleep(max(0.0, min(pause_s, until_s - loop.time())))
 
     def _may_be_indexable(self, sender: bytes, change: Change) -> bool:
         """Returns False for a new patient record by another organization, which is not indexed.

@@ -5,7 +5,6 @@ first if a former reader still has it. If the epoch ends before the transaction 
 is encrypted again and resubmitted once.
 """
 
-import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from itertools import islice
@@ -23,6 +22,7 @@ from gateway.keys.rights import current_name, current_names, has_epoch_ended
 from gateway.keys.rotation import KeyRotator
 from gateway.keys.vault import Vault
 from gateway.submitter import COMMIT_S, NoQuorum, Submitter
+from gateway.turns import Turns
 from ledger import queries
 from ledger.access.decision import target_of
 from ledger.ids import EVENT_CATEGORY, OWNER_BYTES, emergency_summary, organization_owner, owner_of
@@ -151,7 +151,7 @@ class RecordWriter:
         self._keyring = keyring
         self._key_rotator = key_rotator
         self._wallets = wallets
-        self._opening = asyncio.Lock()
+        self._opening = Turns()
         self._renewed: dict[Destination, frozenset[str]] = {}
 
     async def key_for(self, owner: bytes, category: bytes | None = None) -> CategoryKey:

@@ -481,12 +481,18 @@ class Mempool:
             ]
         )
 
-    def expire(self, block_time_ms: int) -> list[Entry]:
-        """Removes and returns the entries that have expired by `block_time_ms`."""
+    def expire(self, block_time_ms: int, received_s: float = math.inf) -> list[Entry]:
+        """Removes and returns the entries that have expired by `block_time_ms`, except those that
+        arrived after `received_s`."""
         if self._expires_ms is None or block_time_ms < self._expires_ms:
             return []
         expired = self.remove(
-            [e.id for e in self if e.prepared.transaction.valid_until_ms <= block_time_ms]
+            [
+                e.id
+                for e in self
+                if e.prepared.transaction.valid_until_ms <= block_time_ms
+                and e.received_s <= received_s
+            ]
         )
         self._expires_ms = min((e.prepared.transaction.valid_until_ms for e in self), default=None)
         return expired

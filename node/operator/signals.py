@@ -5,10 +5,21 @@ for nearly all of them would kill the process without a clean shutdown.
 """
 
 import asyncio
+import logging
+import os
 import signal
+import threading
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
+from node.operator.errors import StopTimeout
+
+_LOG: Final = logging.getLogger("medlock.daemon")
+STOP_S: Final = 9.0
+"""How long a clean stop may take. Container runtimes kill a process after ten seconds."""
+LOG_S: Final = 0.5
+"""How long a forced stop waits for its log entry to be written."""
 STOP: Final = tuple(
     getattr(signal, name)
     for name in ("SIGTERM", "SIGINT", "SIGQUIT", "SIGPWR")
@@ -26,8 +37,36 @@ def ignore_reload() -> None:
 
 
 def handle(stop: Callable[[], object], reload: Callable[[], object]) -> None:
-    """Makes the running event loop call `stop` or `reload` on the corresponding signals."""
+    """Makes the running event loop call `stop` or `reload` on the corresponding signals. Call it
+    before any thread is started, because threads inherit the signal mask."""
     loop = asyncio.get_running_loop()
-    for numbers, react in ((STOP, stop), (RELOAD, reload)):
-        for number in numbers:
-            loop.add_signal_handler(number, react)
+    for number in RELOAD:
+        loop.add_signal_handler(number, reload)
+
+    def await_stop() -> None:
+        signal.sigwait(STOP)
+        limit_stop()
+        with suppress(RuntimeError):  # The loop has already ended.
+            loop.call_soon_threadsafe(stop)
+
+    # A thread receives these signals, because the event loop itself may be what hangs.
+    signal.pthread_sigmask(signal.SIG_BLOCK, STOP)
+    threading.Thread(target=await_stop, daemon=True).start()
+
+
+def limit_stop() -> None:
+    """Ends the process if it is still running after `STOP_S`. This is as safe as a power failure:
+    everything that the node has acknowledged is already on disk."""
+
+    def end() -> None:
+        signal.setitimer(signal.ITIMER_REAL, LOG_S)  # Kills the process if the log blocks.
+        _LOG.error(
+            "the node did not stop within %g s and is exiting now; check its disk and database",
+            STOP_S,
+            extra={"code": StopTimeout.code},
+        )
+        os._exit(StopTimeout.exit_code)
+
+    timer = threading.Timer(STOP_S, end)
+    timer.daemon = True
+    timer.start()

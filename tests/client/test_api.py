@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 from hashlib import sha256
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import aiohttp
 import pytest
@@ -13,7 +14,7 @@ from aiohttp import web
 
 from chain.document import to_document
 from chain.keys import SigningKey
-from client import endpoints
+from client import endpoints, files
 from client.api import AHEAD_MS_MAX, Client, connect
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.crypto.category import Recipient
@@ -21,6 +22,7 @@ from client.crypto.sealing import Random
 from client.errors import ApiError, Tampered
 from client.submission import organization_recipient
 from client.transport import RetryPolicy, Transport
+from client.wallets import cosigning
 from client.wallets.wallet import new_wallet
 from ledger.ids import organization_owner
 from tests.client.harness import (
@@ -31,6 +33,7 @@ from tests.client.harness import (
     Node,
     problem,
 )
+from tests.support.waiting import TIMEOUT_S
 
 QUICK = RetryPolicy(deadline_s=8.0, attempt_s=8.0, backoff_base_s=0.0, backoff_s_max=0.0)
 ONCE = RetryPolicy(deadline_s=5.0, attempt_s=5.0, backoff_base_s=60.0, backoff_s_max=60.0)
@@ -478,3 +481,90 @@ async def test_ignores_fields_that_a_newer_node_adds(api: Client, node: Node) ->
     newer = {"members": members, "suspended": [], "validators": [], "quorum": 3}
     node.interruptions.append(lambda request: web.json_response(newer))
     assert await api.members() == await api.members()
+
+
+CALLERS = 50
+
+
+async def download(api: Client, digest: bytes) -> bytes:
+    return b"".join([each async for each in api.attachment_chunks(digest)])
+
+
+async def test_many_callers_share_one_renewal_of_a_forgotten_token(api: Client, node: Node) -> None:
+    digest = await api.put_attachment(b"content")
+    node.tokens.clear()
+    calls = [api.attachment(digest) if n % 2 else download(api, digest) for n in range(CALLERS)]
+    assert set(await asyncio.gather(*calls)) == {b"content"}
+    assert node.requests.count("POST /auth/token") == 2
+
+
+async def test_many_callers_continue_at_another_node_behind_the_same_address(
+    api: Client, node: Node
+) -> None:
+    await api.members()
+    node.tokens.clear()
+    node.token_endpoint = f"{node.base}/auth/token/net/hospital-b"
+    assert len(set(await asyncio.gather(*(api.members() for _ in range(CALLERS))))) == 1
+    assert node.requests.count("POST /auth/token") == 2
+
+
+async def test_many_callers_recover_from_a_restart(
+    api: Client, node: Node, built: BuiltTransaction
+) -> None:
+    digest = await api.put_attachment(b"content")
+    node.tokens.clear()
+    node.interruptions += [hang_up] * CALLERS + [answering(503)] * CALLERS
+    async with asyncio.TaskGroup() as tasks:
+        callers = range(CALLERS // 2)
+        downloads = [tasks.create_task(download(api, digest)) for _ in callers]
+        submissions = [tasks.create_task(api.submit(built.raw, built.attachments)) for _ in callers]
+    assert {each.result() for each in downloads} == {b"content"}
+    assert {each.result().height for each in submissions} == {1}
+    assert node.requests.count("POST /auth/token") == 2
+
+
+async def test_caller_does_not_outwait_its_deadline_behind_another_sign_in(
+    node: Node, identity: tuple[bytes, SigningKey]
+) -> None:
+    async with aiohttp.ClientSession() as session, asyncio.timeout(TIMEOUT_S):
+        transport = Transport(node.base, session, identity, replace(ONCE, deadline_s=0.05))
+        async with transport._signing_in:
+            assert (await failure_of(Client(transport).members())).code == "api.timeout"
+
+
+@pytest.mark.parametrize("sent", [b"", b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf"])
+async def test_download_from_a_node_that_falls_silent_times_out(sent: bytes) -> None:
+    closed = asyncio.Event()
+
+    async def fall_silent(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(sent)
+        await reader.read(-1)
+        writer.close()
+        closed.set()
+
+    async with await asyncio.start_server(fall_silent, "127.0.0.1", 0) as server:
+        base = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        async with (
+            connect(base, None, replace(ONCE, attempt_s=0.5)) as api,
+            asyncio.timeout(TIMEOUT_S),
+        ):
+            assert (await failure_of(download(api, bytes(32)))).code == "api.timeout"
+            await closed.wait()
+
+
+async def test_cosigning_ends_even_if_the_node_keeps_the_session_open(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(cosigning, "STEP_S_MAX", 0.01)
+    monkeypatch.setattr(cosigning.CosigningApi, "read", AsyncMock())
+    remote = cosigning.CosigningApi(AsyncMock(), bytes(16))
+    async with asyncio.timeout(TIMEOUT_S):
+        assert (await failure_of(remote.wait_for(lambda _: None))).code == "api.timeout"
+
+
+def test_wait_for_a_wallet_lock_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(files, "LOCK_S_MAX", 0.01)
+    path = tmp_path / "wallet"
+    with files.locked(path), pytest.raises(TimeoutError, match="another medlock process"):
+        files.locked(path).__enter__()

@@ -209,6 +209,7 @@ GROWING = {
         "Wanted._backing_off": "wanted attachments",
     },
     "node/observations.py": {
+        "Observations._lagging": SETTINGS,
         "Observations._verdicts": "candidate blocks",
         "Observations._recent": "RECENT_ATTACHMENTS_MAX",
     },

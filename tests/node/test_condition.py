@@ -17,6 +17,7 @@ from node.condition import (
     RECENT_S,
     Facts,
     Refused,
+    StuckConsumer,
     Unaccepted,
     common_offset,
     reasons,
@@ -70,6 +71,12 @@ TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
         replace(HEALTHY, attachments_missing=9),
         "attachments.missing",
         "9 committed attachments",
+    ),
+    "database": (replace(HEALTHY, database=("is full", "free it")), "gateway.database", "is full"),
+    "stuck consumer": (
+        replace(HEALTHY, stuck=StuckConsumer("release", 7, 60.0)),
+        "gateway.stalled",
+        "`release` has not advanced past block 7 for 60 s",
     ),
 }
 HARMLESS: Final[dict[str, Facts]] = {

@@ -1,7 +1,11 @@
 """Simulated nodes report a reason for not being ready exactly when it applies."""
 
+from unittest.mock import Mock
+
 from consensus.messages import NewView, Packet, PrePrepare
-from node.condition import STALLED_TIMEOUTS
+from gateway.database import DatabaseProblem
+from gateway.database.sqlite import in_memory
+from node.condition import CONSUMER_STALLED_S, STALLED_TIMEOUTS
 from simulator.runtime.network import Frame
 from simulator.simulation import Simulation
 
@@ -76,3 +80,35 @@ def test_reports_stalled_transactions() -> None:
         simulation.heal()
         simulation.until(lambda: submission.state == "acknowledged")
         simulation.until(lambda: codes(simulation, "a") == [], 5)
+
+
+def test_reports_a_gateway_that_is_stuck_but_not_one_that_is_idle_slow_or_cut_off() -> None:
+    def commit() -> None:
+        submission = simulation.submit("a")
+        simulation.until(lambda: submission.state == "acknowledged")
+
+    with Simulation() as simulation:
+        simulation.start()
+        process = simulation.machines["a"].process
+        assert process is not None
+        heights, database = {"release": 0}, in_memory()
+        process.backend.health.gateway = Mock(heights=lambda: heights, database=database)
+        simulation.advance(CONSUMER_STALLED_S + 2)
+        commit()
+        commit()
+        for height in (0, 1):
+            heights["release"] = height
+            simulation.advance(CONSUMER_STALLED_S - 2)
+            assert codes(simulation, "a") == []
+        simulation.advance(4)
+        assert codes(simulation, "a") == ["gateway.stalled"]
+        assert process.backend.can_commit(), "the gateway needs to commit in order to catch up"
+        simulation.isolate("a", abrupt=True)
+        simulation.advance(2)
+        assert codes(simulation, "a") == ["quorum.out_of_reach"]
+        simulation.heal()
+        simulation.until(lambda: codes(simulation, "a") == [], CONSUMER_STALLED_S / 2)
+        database.problem = DatabaseProblem("database.unreachable")
+        (reason,) = process.backend.consensus()["reasons"]
+        assert reason["code"] == "gateway.database"
+        assert "(database.unreachable)" in reason["cause"]

@@ -8,7 +8,8 @@ import shutil
 import signal
 import subprocess
 import tempfile
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
@@ -75,6 +76,55 @@ class Server:
         self.admin.close()
         self._process.send_signal(signal.SIGQUIT)
         self._process.wait(TIMEOUT_S)
+
+    @contextmanager
+    def frozen(self) -> Iterator[None]:
+        """Suspends the server. Its connections stay open, but it does not respond."""
+        sessions = self.admin.execute("SELECT pid FROM pg_stat_activity").fetchall()
+
+        def send(number: signal.Signals) -> None:
+            for (pid,) in ((self._process.pid,), *sessions):
+                with suppress(ProcessLookupError):
+                    os.kill(pid, number)
+
+        send(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            send(signal.SIGCONT)
+
+    @contextmanager
+    def without_standby(self) -> Iterator[None]:
+        """Makes every commit wait for a standby that does not exist. The waiting commits take
+        effect on exit."""
+        self._require_standby("gone")
+        try:
+            yield
+        finally:
+            self._require_standby("")
+
+    def _require_standby(self, name: str) -> None:
+        import psycopg  # noqa: PLC0415 - see `start`
+
+        def commit_waits() -> bool:
+            with psycopg.connect(self._url, autocommit=True) as session:
+                session.pgconn.send_query(b"SELECT pg_logical_emit_message(true, 'test', '')")
+                asked = "SELECT wait_event FROM pg_stat_activity WHERE pid = %s"
+
+                def outcome() -> str | None:
+                    session.pgconn.consume_input()
+                    if not session.pgconn.is_busy():
+                        return "committed"
+                    (event,) = self.admin.execute(asked, (session.info.backend_pid,)).fetchone()
+                    return "waits" if event == "SyncRep" else None
+
+                waits = until(outcome) == "waits"
+                session.close()
+                return waits
+
+        self.admin.execute(f"ALTER SYSTEM SET synchronous_standby_names = '{name}'")
+        self.admin.execute("SELECT pg_reload_conf()")
+        until(lambda: commit_waits() == bool(name), "the setting to take effect")
 
     def remove(self) -> None:
         self.crash()

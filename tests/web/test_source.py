@@ -16,7 +16,7 @@ from ledger.supply.queries.alerts import SupplyAlertKind
 from ledger.supply.queries.evidence import EVIDENCE
 from node.api.routes.verdict import STEPS
 from node.blocks.stall import SENTENCES
-from node.condition import CODES, Facts, Refused, Unaccepted, reasons
+from node.condition import CODES, Facts, Refused, StuckConsumer, Unaccepted, reasons
 from node.software import WARNING_CODES
 from web.libraries import STATIC, VENDOR, npm
 
@@ -109,9 +109,10 @@ def test_reasons_include_the_values_for_their_placeholders() -> None:
         refused=Refused(7, "", 0),
         unaccepted=Unaccepted(2, 0),
         attachments_missing=5,
+        stuck=StuckConsumer("release", 7, 99),
     )
     found = reasons(facts)
-    assert len(found) == 6
+    assert len(found) == 7
     for each in found:
         text = ENGLISH[f"network.reasons.{each.code}.cause"]
         assert text.format_map(each.values) != text

@@ -31,9 +31,9 @@ _OF_STATUS: Final[dict[int, EpcisException]] = {
 }
 
 
-def respond(error: Exception) -> web.Response:
+def respond(error: Exception, explain: problems.Explain) -> web.Response:
     """Returns the EPCIS problem response for `error`."""
-    response = of(error).response()
+    response = of(error).explained(explain).response()
     response.headers.update(VERSION_HEADERS)
     return response
 

@@ -115,7 +115,7 @@ class Captures:
             raise Busy("epcis.jobs_full", "you have too many unfinished capture jobs")
         self._quota.take((caller,), _size(job))
         try:
-            await self._backend.in_thread(lambda: self._storage.put(job))
+            await self._backend.in_thread(lambda: self._storage.add(job))
         except BaseException:
             self._quota.give_back((job.caller,), _size(job))
             raise

@@ -137,6 +137,17 @@ class JobStore:
         self._database = database
         self._keys = database.keys
 
+    def add(self, job: Job) -> None:
+        """Durably adds a new job. If this fails, a commit that took effect is undone, because
+        nothing would run the job."""
+
+        def remove() -> None:
+            with self._database.writing() as rows:
+                rows.run("DELETE FROM capture_job WHERE id = ?", (job.id,))
+
+        with self._database.writing(undo=remove):
+            self.put(job)
+
     def put(self, job: Job) -> None:
         caller = self._keys.tag(_CONTEXT, job.caller)
         sealed = self._keys.seal(JOB.encode(job), _CONTEXT, job.id, caller)

@@ -1,6 +1,5 @@
 """Named queries, which are stored until they are deleted (EPCIS 2.0 §12.7)."""
 
-import asyncio
 import re
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -18,6 +17,7 @@ from gateway.epcis.service.stored_queries import (
     NamedQuery,
 )
 from gateway.submitter import Submitter
+from gateway.turns import Turns
 from limits.budget import FairBudget
 from limits.usage import Producer, Usage
 
@@ -31,7 +31,7 @@ class Queries:
         self._submitter = submitter
         self._storage = storage
         self._queries: dict[str, NamedQuery] = {}
-        self._changing = asyncio.Lock()
+        self._changing = Turns()
 
     async def load(self) -> None:
         """Loads the stored queries. Must be called before any other method."""
@@ -65,7 +65,7 @@ class Queries:
         async with self._changing:
             self._check_capacity(query)
             await self._submitter.backend.in_thread(
-                lambda: self._storage.put(name.encode(), NAMED_QUERY.encode(query))
+                lambda: self._storage.add(name.encode(), NAMED_QUERY.encode(query))
             )
             self._queries[name] = query
         return query

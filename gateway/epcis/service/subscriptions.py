@@ -39,6 +39,7 @@ from gateway.epcis.service.stored_queries import (
     Subscription,
 )
 from gateway.submitter import Submitter
+from gateway.turns import Turns
 from ledger import queries as ledger_queries
 from limits.budget import FairBudget
 from limits.usage import Producer, Usage
@@ -103,7 +104,7 @@ class Subscriptions:
         self._hosts = hosts
         self._indexer = indexer
         self._subscriptions: dict[bytes, Subscription] = {}
-        self._changing = asyncio.Lock()
+        self._changing = Turns()
         self._delivery_errors: dict[bytes, DeliveryError] = {}
         self._tasks: dict[bytes, asyncio.Task[None]] = {}
         self._queue: asyncio.Queue[bytes] = asyncio.Queue()
@@ -150,7 +151,7 @@ class Subscriptions:
             subscription = self._read(caller, query, document, epc_format)
             self._check_capacity(caller)
             raw = SUBSCRIPTION.encode(subscription)
-            await self._backend.in_thread(lambda: self._storage.put(subscription.id, raw))
+            await self._backend.in_thread(lambda: self._storage.add(subscription.id, raw))
             self._subscriptions[subscription.id] = subscription
         self._queue.put_nowait(subscription.id)
         return subscription

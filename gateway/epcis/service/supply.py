@@ -10,7 +10,6 @@ from client.crypto.category import CategoryKey
 from client.epcis.document import parse_document
 from client.epcis_reading import compare
 from client.event_capture import Visibility
-from gateway.database import DatabaseProblem
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.retry import RETRY_S_MAX
 from gateway.epcis.service.captures import Captures
@@ -28,8 +27,10 @@ from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.records.writing import RecordWriter
 from gateway.submitter import Submitter
+from gateway.turns import Turns
 from ledger.schema.goods import EventEntry
 from limits.usage import Usage
+from node.backend import Busy
 
 QUERIES_NAMESPACE: Final = "queries"
 SUBSCRIPTIONS_NAMESPACE: Final = "subscriptions"
@@ -82,12 +83,12 @@ class Supply:
             EncryptedMap(database, SUBSCRIPTIONS_NAMESPACE),
             hosts=settings.hosts,
         )
-        self._loading = asyncio.Lock()
+        self._loading = Turns()
         self._loaded = False
 
     async def load(self) -> None:
         """Loads the named queries, subscriptions and unfinished jobs on first use, because a node
-        must start even if its database is down. Raises `DatabaseProblem`."""
+        must start even if its database is down. Raises `Busy`."""
         async with self._loading:
             if self._loaded:
                 return
@@ -102,7 +103,7 @@ class Supply:
         while not self._loaded:
             try:
                 await self.load()
-            except DatabaseProblem:
+            except Busy:
                 await asyncio.sleep(RETRY_S_MAX)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self.indexer.run(), name="awaited events")

@@ -34,6 +34,7 @@ from gateway.fhir.model.outcome import (
     from_invalid,
     from_rejected,
     issue_type,
+    outcome,
     problem,
 )
 from gateway.fhir.model.search.problem import SearchProblem
@@ -47,11 +48,14 @@ RETRY_S: Final = 2
 _CONSIDERED_MAX: Final = 16
 
 
-def respond(error: Exception) -> web.Response:
+def respond(error: Exception, explain: problems.Explain) -> web.Response:
     """Returns the OperationOutcome response for `error`."""
     failure = to_problem(error)
+    first, *others = failure.issues
+    text, fix = explain(failure.status, first.reason, first.text, first.fix)
+    document = outcome((replace(first, text=text, fix=fix), *others))
     headers = {**failure.headers, "Content-Type": CONTENT_TYPE}
-    return web.Response(status=failure.status, body=canonical(failure.document()), headers=headers)
+    return web.Response(status=failure.status, body=canonical(document), headers=headers)
 
 
 def to_problem(error: Exception) -> FhirProblem:  # noqa: PLR0911 - one branch per error type

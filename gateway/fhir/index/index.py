@@ -230,8 +230,11 @@ class Index:
 
     def clear(self, rows: Rows, edition: str) -> None:
         """Empties the index and stores `edition`, the version of the rules that will refill it."""
+        # Deleting millions of rows could exceed the time limit of a PostgreSQL statement.
+        empty = "TRUNCATE" if self.database.engine == "postgresql" else "DELETE FROM"
         for table in (*TABLES, "index_edition"):
-            rows.run(f"DELETE FROM {table}")
+            if rows.one(f"SELECT 1 FROM {table} LIMIT 1") is not None:
+                rows.run(f"{empty} {table}")
         rows.run("INSERT INTO index_edition VALUES (?)", (edition,))
 
 

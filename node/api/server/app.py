@@ -94,7 +94,7 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     api.openapi = cache(lambda: msgspec.json.encode(describe()))
     api.docs = cache(lambda: openapi.reference_page(describe()))
     error_handlers = extension.error_handlers if extension is not None else {}
-    handle_errors = problem_middleware(error_handlers)
+    handle_errors = problem_middleware(error_handlers, backend.reasons)
     app = web.Application(middlewares=[delay_anonymous, _handle_preflight, handle_errors])
     app[API] = api
     if extension is not None:

@@ -19,6 +19,7 @@ from cryptography import x509
 from node.api.server.connection_limits import ConnectionLimiter, Slot
 from node.api.server.dispatch import API
 from node.api.server.limits import (
+    CHUNK_S_MAX,
     CONNECTIONS_MAX,
     HEADER_LINE_BYTES_MAX,
     HEADER_LINES_MAX,
@@ -126,6 +127,9 @@ def _listen(host: str, port: int) -> sockets.socket:
     except OSError as error:
         raise listen_error(f"{host}:{port}", error) from None
     socket.setblocking(False)
+    if hasattr(sockets, "TCP_USER_TIMEOUT"):
+        # Connections inherit this option, which drops a client that stops reading a response.
+        socket.setsockopt(sockets.IPPROTO_TCP, sockets.TCP_USER_TIMEOUT, round(1_000 * CHUNK_S_MAX))
     return socket
 
 

@@ -7,7 +7,8 @@ Responses never echo the request, and invalid input never causes a 5xx. An unexp
 import logging
 import secrets
 import traceback
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -18,6 +19,7 @@ from aiohttp.typedefs import Middleware
 from chain.errors import InvalidMessage, Rejected
 from ledger.codes import INVALID, REJECTIONS
 from node.backend import Busy
+from node.condition import CUT_OFF, Reason
 
 LOG: Final = logging.getLogger("medlock.api")
 CONTENT_TYPE: Final = "application/problem+json"
@@ -30,6 +32,17 @@ _STATUS: Final = {
     "transaction.committed": 409,
     "transaction.failed": 500,
 }
+_OWN_FAULTS: Final = ("database.", "local_log.", "storage.", "wallet.")
+"""The prefixes of the codes that always mean a fault of this node."""
+_OWN_FAULT_FIX: Final = (
+    "the request is not at fault: ask this node's operator to run medlock status, and retry later "
+    "or at another node"
+)
+_UNAVAILABLE: Final = frozenset({503, 504})
+_JUDGED: Final = frozenset({400, 401, 403, 404, 409, 422})
+"""The statuses of errors that can depend on the node's state or clock."""
+_MISJUDGING: Final = CUT_OFF | {"clock.differs"}
+"""The reasons that can make a node reject a correct request."""
 
 
 class Problem(Exception):  # noqa: N818 - RFC 9457's word
@@ -67,6 +80,11 @@ class Problem(Exception):  # noqa: N818 - RFC 9457's word
             "fix": self.fix,
             **self.extra,
         }
+
+    def explained(self, explain: "Explain") -> "Problem":
+        """Replaces the detail and fix with those from `explain`, and returns the problem."""
+        self.detail, self.fix = explain(self.status, self.code, self.detail, self.fix)
+        return self
 
     def response(self) -> web.Response:
         return web.Response(
@@ -138,7 +156,7 @@ def of(error: Exception) -> Problem:
                 503,
                 error.code,
                 error.cause,
-                fix=f"submit the same transaction again in {error.retry_after_s} s",
+                fix=f"send the same request again in {error.retry_after_s} s",
                 headers={"Retry-After": str(error.retry_after_s)},
                 extra={"retry_after_s": error.retry_after_s},
             )
@@ -148,12 +166,34 @@ def of(error: Exception) -> Problem:
             return _incident(error)
 
 
-Respond = Callable[[Exception], web.StreamResponse]
+Explain = Callable[[int, str, str, str], tuple[str, str]]
+"""Takes an error's status, code, detail and fix, and returns the detail and fix to send."""
+Respond = Callable[[Exception, Explain], web.StreamResponse]
 
 
-def problem_middleware(handlers: Mapping[str, Respond]) -> Middleware:
+def _explain(
+    reasons: Callable[[], Sequence[Reason]], status: int, code: str, detail: str, fix: str
+) -> tuple[str, str]:
+    """Adds what the node knows about its own faults, so that callers do not look for a mistake in
+    their request. The reasons are not secret: /readyz shows them to everyone."""
+    is_unavailable = status in _UNAVAILABLE
+    if is_unavailable and code.startswith(_OWN_FAULTS):
+        return detail, _OWN_FAULT_FIX
+    if code != "node.not_ready" and (is_unavailable or status in _JUDGED):
+        for reason in reasons():
+            if is_unavailable or reason.code in _MISJUDGING:
+                detail = f"{detail.removesuffix('.')}; this node is not ready: {reason.cause}"
+                return detail, _OWN_FAULT_FIX if status == 503 else fix
+    return detail, fix
+
+
+def problem_middleware(
+    handlers: Mapping[str, Respond], reasons: Callable[[], Sequence[Reason]]
+) -> Middleware:
     """Returns middleware that turns every exception into an RFC 9457 response. `handlers` maps path
-    prefixes to functions that produce another API's error format instead."""
+    prefixes to functions that produce another API's error format instead. `reasons` returns why the
+    node is not ready."""
+    explain = partial(_explain, reasons)
 
     @web.middleware
     async def middleware(
@@ -168,7 +208,7 @@ def problem_middleware(handlers: Mapping[str, Respond]) -> Middleware:
             for path, formatter in handlers.items():
                 if request.path == path or request.path.startswith(f"{path}/"):
                     respond = formatter
-            response = respond(error)
+            response = respond(error, explain)
             if request.writer.output_size:
                 # The response has already started, so the only correct way out is to abort it.
                 raise ConnectionResetError("response aborted") from None
@@ -177,8 +217,8 @@ def problem_middleware(handlers: Mapping[str, Respond]) -> Middleware:
     return middleware
 
 
-def _respond(error: Exception) -> web.StreamResponse:
-    return of(error).response()
+def _respond(error: Exception, explain: Explain) -> web.StreamResponse:
+    return of(error).explained(explain).response()
 
 
 def _of_invalid(error: InvalidMessage) -> Problem:

@@ -12,6 +12,7 @@ from client.endpoints import Endpoint
 from node.api.auth.access import Access
 from node.api.server.calls import JSON, MSGPACK, Call
 from node.api.server.parameters import Parameter
+from node.api.server.problems import Explain
 
 T = TypeVar("T")
 Handler = Callable[[Call], Awaitable[T]]
@@ -148,7 +149,7 @@ class Extension:
     """
 
     routes: Sequence[Route]
-    error_handlers: Mapping[str, Callable[[Exception], web.StreamResponse]]
+    error_handlers: Mapping[str, Callable[[Exception, Explain], web.StreamResponse]]
     attach: Callable[[web.Application], None]
     reindex: Callable[[], Awaitable[Mapping[str, int]]]
 

@@ -175,7 +175,9 @@ def test_survives_a_server_crash_during_a_write(more: list[tuple[str]]) -> None:
                 write()
         finally:
             server().start()
-        assert (values(database).items(), database.problem) == (KEPT, None)
+        assert values(database).items() == KEPT
+        database.probe()
+        assert database.problem is None
 
 
 @pytest.mark.long

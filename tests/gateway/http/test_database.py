@@ -14,7 +14,7 @@ import pytest
 from gateway import follower
 from gateway.database import Database, DatabaseProblem, retry
 from gateway.epcis.service.indexing import EventIndexer
-from gateway.epcis.service.supply import EpcisSettings
+from gateway.epcis.service.supply import QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE, EpcisSettings
 from gateway.keys import key_grants
 from gateway.records import index_status
 from gateway.records.record_index_follower import RecordIndexUpdater
@@ -36,7 +36,7 @@ from tests.gateway.http.harness import (
 from tests.support.databases import leave_unencrypted
 from tests.support.waiting import async_until
 
-RECORDING = EpcisSettings(binding=False)
+RECORDING = EpcisSettings(binding=False, hosts=("127.0.0.1",))
 
 
 @pytest.fixture
@@ -122,6 +122,7 @@ async def test_gateway_starts_without_its_database_and_grants_keys(
             ):
                 assert (reply.status, reply.headers["Retry-After"]) == (503, "5"), reply.body
                 assert b"check that the server is running" in reply.body
+                assert b"the request is not at fault" in reply.body
             for site in (harness.a, harness.b):
                 assert (await site.get(f"/Patient/{record.hex()}")).status == 200
             assert (await harness.a.get(f"/Observation/{record.hex()}")).status == 404
@@ -216,17 +217,21 @@ async def test_node_that_also_lost_its_chain_never_serves_a_partial_index(
             assert (reply.status, b"still indexing" in reply.body) == (503, True), reply.body
 
 
-async def test_intermittent_database_stops_no_task(harness: Harness) -> None:
-    """Fails each distinct call stack that starts a transaction, the first time it occurs."""
-    begin, seen = Database._begin, set()
+@pytest.mark.parametrize("step", ["_begin", "_commit"], ids=["no effect", "took effect"])
+async def test_intermittent_database_stops_no_task(harness: Harness, step: str) -> None:
+    """Fails each distinct call stack that runs a transaction, the first time it occurs: either
+    before the transaction, or after its commit, as if the server's response had timed out."""
+    real, seen = getattr(Database, step), set()
     ours, epcis = harness.a.gateway.database, EpcisClient(harness.a)
 
-    def refuse_once(database: Database, *, writes: bool) -> Any:
+    def refuse_once(database: Database, *arguments: Any, **options: Any) -> Any:
         place = tuple((frame.f_code, line) for frame, line in traceback.walk_stack(None))
         if database is ours and place not in seen:
             seen.add(place)
+            if step == "_commit":
+                arguments[0].commit()
             raise DatabaseProblem("database.unreachable")
-        return begin(database, writes=writes)
+        return real(database, *arguments, **options)
 
     async def retried(ask: Any, *arguments: Any) -> Any:
         async def attempt() -> Any:
@@ -238,10 +243,13 @@ async def test_intermittent_database_stops_no_task(harness: Harness) -> None:
         return reply
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Database, "_begin", refuse_once)
+        patch.setattr(Database, step, refuse_once)
         liz = (await retried(harness.a.post, "/Patient", patient("Liz"))).document["id"]
         await retried(harness.a.post, "/Observation", observation(f"Patient/{liz}"))
         await retried(epcis.post, "/capture", document(event(1)))
+        await retried(epcis.post, "/queries", {"name": "all", "query": {}})
+        hook = {"dest": "http://127.0.0.1:1/", "schedule": {"month": "2", "dayOfMonth": "29"}}
+        await retried(epcis.post, "/queries/all/subscriptions", hook)
         wallet = harness.wallet(bytes.fromhex(liz)[:16])
         consent = await harness.grant(wallet, valid_until_ms=harness.clock.now_ms + 86_400_000)
         await retried(harness.b.get, f"/Patient/{liz}")
@@ -252,6 +260,12 @@ async def test_intermittent_database_stops_no_task(harness: Harness) -> None:
         await async_until(lambda: harness.a.gateway.document()["epcis"]["events"] == 1)
         await recovered(harness)
     assert not harness.a.following.done()
+    await async_until(
+        lambda: asyncio.to_thread(lambda: not harness.a.gateway.supply.jobs.running())
+    )
+    stored = await asyncio.to_thread(all_rows, ours)
+    assert len(stored["capture_job"]) == 1
+    assert sorted(row[1] for row in stored["item"]) == [QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE]
 
 
 def all_rows(database: Database) -> dict[str, list[tuple[Any, ...]]]:

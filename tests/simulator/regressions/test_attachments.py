@@ -10,6 +10,7 @@ from chain.transaction import AttachmentRef
 from consensus.messages import Packet
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
+from node.member import KEPT_S_MIN
 from node.network import replication
 from node.network.source import HINTS_PER_S
 from p2p.mesh import Channel
@@ -27,6 +28,7 @@ from p2p.wire import (
 from simulator.adversary import Adversary
 from simulator.consortium import VALID_MS
 from simulator.runtime.network import Frame
+from simulator.simulation import Simulation
 from storage.attachments import AttachmentStore
 from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
 
@@ -200,3 +202,31 @@ def test_stops_fetching_missing_attachments_when_their_transaction_expires(
             simulation.shift_clock(name, VALID_MS)
         simulation.until_committed(simulation.submit(honest[0], by_node_clock=True), honest)
         simulation.until(lambda: max(wanted()) == 0, 5)
+
+
+def test_transactions_that_nobody_can_propose_expire_without_a_block() -> None:
+    with Simulation() as simulation:
+        adversary = AttachmentWithholder(silence)
+        simulation.corrupt("d", adversary)
+        simulation.start()
+        simulation.advance(2)
+        process = simulation.machines["a"].process
+        assert process is not None
+        mempool = process.node.parts.mempool
+
+        def offer() -> None:
+            raw, _ = simulation.consortium.with_attachment("d", simulation.now_ms, LARGE)
+            adversary.broadcast(TransactionBatch((TransactionItem(raw, ()),)))
+
+        offer()
+        simulation.advance(KEPT_S_MIN + 2)
+        assert len(mempool) == 1
+        offer()
+        simulation.advance(1)
+        simulation.shift_clock("a", 2 * VALID_MS)
+        simulation.advance(2)
+        assert len(mempool) == 1, "a wrong clock must not drop a transaction that just arrived"
+        simulation.shift_clock("a", 0)
+        simulation.skip(1)
+        simulation.advance(2)
+        assert (len(mempool), simulation.height("a")) == (0, 0)

@@ -51,7 +51,10 @@ async def subscribe(client: EpcisClient, _: int) -> Reply:
             capture,
             202,
             (503, "epcis.jobs_full"),
-            "retry in 1 s",
+            (
+                "the request is not at fault: ask this node's operator to run medlock status, and "
+                "retry later or at another node"
+            ),
         ),
         (
             (queries, "QUERIES_MAX", LIMIT),

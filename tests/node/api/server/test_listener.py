@@ -9,6 +9,7 @@ from pathlib import Path
 
 import aiohttp
 import pytest
+from aiohttp import web
 from prometheus_client import CollectorRegistry
 
 from node.api.server import dispatch, listener
@@ -349,3 +350,26 @@ async def test_requires_tls_1_3(solo: Solo, tmp_path: Path) -> None:
     async with open_port(app, files) as runner, aiohttp.ClientSession() as session:
         with pytest.raises(aiohttp.ClientConnectorError):
             await session.get(runner.url + "/healthz", ssl=context)
+
+
+async def test_drops_a_client_that_does_not_read_its_responses(
+    solo: Solo, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(listener, "CHUNK_S_MAX", 0.2)
+    ended = asyncio.Event()
+
+    async def endless(request: web.Request) -> web.StreamResponse:
+        response = web.StreamResponse()
+        await response.prepare(request)
+        try:
+            while True:
+                await response.write(bytes(1 << 16))
+        finally:
+            ended.set()
+
+    app = make_app(solo, development=False, clock=solo.clock)
+    app.router.add_get("/endless", endless)
+    async with open_port(app) as runner, asyncio.timeout(TIMEOUT_S):
+        with socket.create_connection(("127.0.0.1", int(runner.url.rpartition(":")[2]))) as client:
+            client.sendall(b"GET /endless HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            await ended.wait()
