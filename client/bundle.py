@@ -188,7 +188,7 @@ def _common_subject(resources: tuple[Resource, ...]) -> str | None:
 def _entries(document: dict[str, Value]) -> Iterator[Resource]:
     if document.get("type") not in _BUNDLE_TYPES:
         raise InvalidMessage(
-            "bundle.unsupported_type", "type", "expected transaction or collection"
+            "bundle.unsupported_type", "type", "expected a transaction or collection Bundle"
         )
     entries = document.get("entry")
     if not isinstance(entries, list) or not entries:

@@ -126,7 +126,7 @@ def _load(raw: bytes) -> tuple[Value, tuple[str, str] | None]:
             f"invalid JSON at line {error.lineno}, column {error.colno}",
         )
     except RecursionError:
-        return None, ("json.too_deep", f"the JSON is nested more than {DEPTH_MAX} levels deep")
+        return None, ("json.too_deep", f"the JSON is over {DEPTH_MAX} levels deep")
     except _ConstantFound:
         return None, ("json.malformed", "NaN and Infinity are not valid JSON")
 
@@ -147,7 +147,7 @@ _DECODER: Final = json.JSONDecoder(
 
 def _check(value: object, field: str, depth: int) -> None:
     if depth > DEPTH_MAX:
-        raise InvalidMessage("json.too_deep", field, f"nested more than {DEPTH_MAX} levels deep")
+        raise InvalidMessage("json.too_deep", field, f"the JSON is over {DEPTH_MAX} levels deep")
     match value:
         case dict():
             for key, member in value.items():

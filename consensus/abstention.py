@@ -50,9 +50,9 @@ class Abstention:
         """Handles a new latest block, `tip`, and returns whether this replica may vote again.
 
         If the validator set changed, the heights reported by peers are discarded and collected
-        again. This cannot prolong an abstention that should have ended: a quorum of the old set
-        decided the change, so an honest validator had reported a height at most one below it, and
-        the abstention ends above it.
+        again. No progress is lost by that: the old heights could not have ended the abstention
+        before the change, because one came from an honest validator that was at most one block
+        behind it.
         """
         if before.validators != tip.validators:
             self._proven.clear()

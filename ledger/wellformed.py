@@ -128,7 +128,7 @@ def _check_consent(action: ConsentGrant, field: str) -> None:
     check_ordered(action.categories, f"{field}.categories")
     period = action.data_period
     if period is not None and period.end_ms <= period.start_ms:
-        raise InvalidMessage("action.empty_period", f"{field}.data_period", "ends before it starts")
+        raise InvalidMessage("action.empty_period", f"{field}.data_period", "the period is empty")
 
 
 def _check_access(action: AccessLog, field: str) -> None:

@@ -26,7 +26,9 @@ class TableCollector(Collector):
             "Current usage of each size-limited table in memory",
             labels=["table"],
         )
-        limit = GaugeMetricFamily("medlock_table_limit", "Capacity of the table", labels=["table"])
+        limit = GaugeMetricFamily(
+            "medlock_table_limit", "Capacity of each bounded table", labels=["table"]
+        )
         for table in self._tables:
             used.add_metric([table.name], table.used)
             limit.add_metric([table.name], table.limit)

@@ -60,11 +60,11 @@ def _decode_batch(raw: bytes, frames_max: int) -> list[Frame]:
     while position < len(raw):
         start = position + _ENTRY.size
         if start > len(raw):
-            raise InvalidMessage("frame.malformed", "frame.batch", "truncated entry header")
+            raise InvalidMessage("frame.malformed", "frame.batch", "a batched header is truncated")
         kind, length = _ENTRY.unpack_from(raw, position)
         position = start + length
         if position > len(raw):
-            raise InvalidMessage("frame.malformed", "frame.batch", "truncated entry payload")
+            raise InvalidMessage("frame.malformed", "frame.batch", "a batched payload is truncated")
         if kind < FIRST_KIND:
             raise InvalidMessage("frame.malformed", "frame.batch", "a control frame in a batch")
         if len(frames) == frames_max:

@@ -243,7 +243,7 @@ def decode(kind: int, payload: bytes) -> BulkMessage:
         codec = CODECS[Kind(kind)]
     except (ValueError, KeyError):
         raise InvalidMessage(
-            "frame.unknown_kind", "frame.kind", "not allowed on this channel"
+            "frame.unknown_kind", "frame.kind", "wrong frame kind for this channel"
         ) from None
     message: BulkMessage = codec.decode(payload)
     return message

@@ -170,7 +170,7 @@ class Simulation(Cluster):
             process = machine.boot(self.network, self._metrics)
         except (StoreProblem, OSError) as problem:
             machine.failed_to_start = True
-            self._end_process(machine, "stop", f"refuses to start: {problem}")
+            self._end_process(machine, "stop", f"the node refuses to start: {problem}")
             if isinstance(problem, StoreProblem) and machine.is_sound:
                 description = f"the node refuses to start although its data is intact: {problem}"
                 self.report(Violation("stopped", machine.name, machine.height, description))
@@ -297,7 +297,9 @@ class Simulation(Cluster):
             self._outdated(machine, causes[0])
         elif not causes or not all(isinstance(each, OSError | StoreProblem) for each in causes):
             height = process.node.engine.replica.height
-            self.report(Violation("stopped", machine.name, height, f"stopped itself: {reason}"))
+            self.report(
+                Violation("stopped", machine.name, height, f"the node stopped itself: {reason}")
+            )
         self._stopped(machine, reason)
 
     def _stopped(self, machine: Machine, reason: str) -> None:

@@ -273,7 +273,7 @@ class LedgerStore(BlockReader):
         assert header.parent_hash == self._tip.header.hash
         assert certificate.block_hash == header.hash
         assert staged.root == header.state_root, "the state root differs from the header's"
-        assert writes is staged.writes or writes == staged.writes, "different writes were staged"
+        assert writes is staged.writes or writes == staged.writes, "other writes were staged"
         assert staged.base == self._tree.root, "staged for an earlier block"
         if transaction_ids is None:
             transaction_ids = [SIGNED.decode(raw).id for raw in block.transactions]

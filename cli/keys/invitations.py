@@ -60,7 +60,7 @@ async def submit_cosigned(
         _check_fingerprint(card, expected)
         draft = Draft(os.urandom(NONCE_BYTES), action_for(card, (await remote.read()).enrolled))
         await remote.post("draft", draft)
-        print_progress("Waiting for their signature.")
+        print_progress("Waiting for the other person's signature.")
         signature = await remote.wait_for(lambda each: each.signature)
         builder = session.builder()
         builder.add(draft.action)

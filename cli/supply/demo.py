@@ -260,7 +260,7 @@ class _SupplyDemo:
             "The pharmacist scans a pack before dispensing it.",
             *("supply", "verify", goods.barcode(1), "--as", HOSPITAL),
             outcome=lambda result: (
-                "it may be dispensed" if result["dispensable"] else "it may not be dispensed"
+                "dispensing is allowed" if result["dispensable"] else "dispensing is blocked"
             ),
         )
         self._capture(

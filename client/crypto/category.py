@@ -119,7 +119,7 @@ def seal_category_key(
     """
     ordered = sorted(recipients, key=lambda each: each.id)
     if not 1 <= len(ordered) <= RECIPIENTS_MAX:
-        raise InvalidMessage("seals.count", "recipients", f"expected 1 to {RECIPIENTS_MAX}")
+        raise InvalidMessage("seals.count", "recipients", f"expected 1 to {RECIPIENTS_MAX} readers")
     if len({each.id for each in ordered}) != len(ordered):
         raise InvalidMessage("seals.repeated_recipient", "recipients", "duplicate recipient")
     seals, left_out = seal_to_each(

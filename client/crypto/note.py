@@ -75,7 +75,9 @@ def seal_note(
         raise InvalidMessage("note.size", "note", f"a note must have 1 to {NOTE_BYTES_MAX} bytes")
     ordered = sorted(recipients, key=lambda each: each.id)
     if not 1 <= len(ordered) <= RECIPIENTS_MAX:
-        raise InvalidMessage("note.recipients", "recipients", f"expected 1 to {RECIPIENTS_MAX}")
+        raise InvalidMessage(
+            "note.recipients", "recipients", f"expected 1 to {RECIPIENTS_MAX} readers"
+        )
     context, secret = _NoteContext("medlock note", chain_id, patient), random(_KEY_BYTES)
     seals, left_out = seal_to_each(secret, ordered, lambda recipient: _info(context, recipient))
     check_seals(Seals(seals))

@@ -206,7 +206,7 @@ def _read_context(faults: Faults, found: dict[str, Value], at: str, outer: _Cont
     given = found["@context"]
     listed = given if isinstance(given, list) else [given]
     if len(outer.listed) + len(listed) > CONTEXTS_MAX:
-        faults.add("epcis.too_many", f"{at}/@context", f"more than {CONTEXTS_MAX} contexts")
+        faults.add("epcis.too_many", f"{at}/@context", f"@context has over {CONTEXTS_MAX} entries")
         return outer
     prefixes, has_gs1 = dict(outer.prefixes), outer.has_gs1
     for index, context in enumerate(listed):
@@ -221,7 +221,7 @@ def _read_context(faults: Faults, found: dict[str, Value], at: str, outer: _Cont
             case _:
                 faults.add("epcis.context", place, "expected a context URL or an object")
     if len(prefixes) > PREFIXES_MAX:
-        faults.add("epcis.too_many", f"{at}/@context", f"more than {PREFIXES_MAX} prefixes")
+        faults.add("epcis.too_many", f"{at}/@context", f"@context has over {PREFIXES_MAX} prefixes")
     return _Context((*outer.listed, *listed), MappingProxyType(prefixes), has_gs1)
 
 

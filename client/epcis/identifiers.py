@@ -27,7 +27,9 @@ def parse_identifier(text: str, where: str = "") -> Identifier:
     scheme, a compressed link, or a key with an invalid length, check digit or character.
     """
     if len(text) > URI_CHARS_MAX:
-        raise InvalidMessage("identifier.too_long", where, f"more than {URI_CHARS_MAX} characters")
+        raise InvalidMessage(
+            "identifier.too_long", where, f"the identifier exceeds {URI_CHARS_MAX} characters"
+        )
     if _PATH.match(text):
         return parse_path(text, where)
     if not is_uri(text):

@@ -115,7 +115,7 @@ def as_urn(
         )
     reference = (body[:1] if layout.moved else "") + rest[length:]
     if not layout.digits and not reference:
-        raise InvalidMessage("identifier.shape", "", "nothing follows the company prefix")
+        raise InvalidMessage("identifier.shape", "", "the URN ends after the company prefix")
     fields = [prefix, _escape(reference)]
     if identifier.kind is Kind.ITIP:
         fields += [identifier.key[14:16], identifier.key[16:]]
@@ -165,7 +165,7 @@ def _identifier(scheme: str, layout: _Layout, fields: list[str], where: str) -> 
     else:
         key = prefix + reference
     if not layout.digits and not reference:
-        raise InvalidMessage("identifier.shape", where, "nothing follows the company prefix")
+        raise InvalidMessage("identifier.shape", where, "the URN ends after the company prefix")
     if scheme == "itip":
         key += fields[2] + fields[3]
     elements = [(layout.ai, key)]

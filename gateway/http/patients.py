@@ -115,7 +115,7 @@ async def recognize_patient(call: Call) -> web.Response:
 def _log_search(call: Call, body: str) -> None:
     """Logs a patient lookup by a human user, in the same way as a FHIR search."""
     if call.authenticated.kind != "service":
-        _LOG.info("%s asked %s", call.authenticated.principal.hex(), body)
+        _LOG.info("%s asked the gateway %s", call.authenticated.principal.hex(), body)
 
 
 def _identity_conflict(other: AnotherPerson) -> Problem:

@@ -36,8 +36,8 @@ FAULT_POINTS: Final = 50
 PAUSE_S: Final = 0.2
 """The pause before retrying after a peer sent invalid blocks."""
 PEER_TIMEOUT_S: Final = 0.5
-"""The minimum wait before another peer is also asked. It grows with the last response time, because
-on a slow link a second response would only delay the first."""
+"""How long to wait for one peer's blocks before also asking another. The wait grows with the last
+response time, because on a slow link a second response would only delay the first."""
 
 Found = TypeVar("Found")
 Range = tuple[str, list[tuple[Block, Certificate]]]

@@ -163,7 +163,7 @@ def _replay(
     if trusted is not None:
         header = store.header(trusted[0])
         if header is None or header.hash != trusted[1]:
-            raise _invalid_block(trusted[0], "does not match the trusted block at that height")
+            raise _invalid_block(trusted[0], "the block differs from the trusted one")
     last, signers = tip.header, () if tip.certificate is None else tip.certificate.signers
     replaced = None if checkpoint is None else checkpoint.has_replaced(last.height)
     return VerifiedChain(

@@ -257,7 +257,9 @@ class NodeConfig:
             True,
         ),
     ] = 0
-    workers: Annotated[int, Setting("workers", _integer(1, 64), "crypto and disk threads")] = 2
+    workers: Annotated[
+        int, Setting("workers", _integer(1, 64), "threads for cryptography and disk I/O")
+    ] = 2
     time_zone: Annotated[
         str | None,
         Setting("time_zone", _time_zone, "zone for FHIR dates without one (default: the system's)"),

@@ -84,7 +84,9 @@ class PrefixChains(Invariant):
         before = self._tips.get(machine.name)
         if before is not None and machine.honest and not machine.data_lost and height < before[0]:
             self.fail(
-                machine.name, before[0], f"restarted at height {height}, {before[0]} was durable"
+                machine.name,
+                before[0],
+                f"the node restarted at height {height}, but {before[0]} was on disk",
             )
         self._tips[machine.name] = (height, block_hash)
 
@@ -161,7 +163,9 @@ class NoEquivocation(Invariant):
         if first != message:
             kind = type(message).__name__
             self.fail(
-                machine.name, message.height, f"sent two different {kind}s in view {message.view}"
+                machine.name,
+                message.height,
+                f"the node sent two different {kind}s in view {message.view}",
             )
         at = (machine.name, message.height)
         requested = self._requested_views.get(at, 0)
@@ -366,7 +370,7 @@ class OwnVotes(Invariant):
     def committed(self, machine: Machine, committed: Committed) -> None:
         name, certificate = machine.name, committed.certificate
         if name in self._unnoticed:
-            self.fail(name, self._unnoticed[name], "did not detect that its vote record is stale")
+            self.fail(name, self._unnoticed[name], "the node missed that its vote record is stale")
         record, process = machine.stored_record, machine.process
         if not machine.has_stale_votes or process is None:
             return
@@ -483,7 +487,9 @@ class AttachmentsStored(Invariant):
         for transaction in map(_transaction, block.transactions if block is not None else ()):
             for ref in transaction.attachments:
                 if machine.index.pairs.get(keyspace.ATTACHMENT + ref.hash) is None:
-                    description = f"voted for a block without its attachment {_short(ref.hash)}"
+                    description = (
+                        f"the node voted for a block without its attachment {_short(ref.hash)}"
+                    )
                     self.fail(machine.name, record.height, description)
 
     def committed(self, machine: Machine, committed: Committed) -> None:

@@ -209,7 +209,7 @@ class Report:
             ("receipts checked", f"{self.acknowledged:,}"),
             ("seeds by network size", _counts(self.sizes)),
             ("faults injected", f"{self.faults.total():,}: {_counts(self.faults)}"),
-            ("seeds by view seen", _counts(self.views)),
+            ("seeds by consensus view reached", _counts(self.views)),
             (
                 "coverage goals reached",
                 f"{reached} of {len(COVERAGE_GOALS)}: {_counts(self.goals)}",

@@ -98,7 +98,7 @@ class WithinSoftwareVersion(Invariant):
         history = self.simulation.parameters
         is_early = history.version_at(height + 1) == history.version_at(1)
         if machine.honest and is_early and is_converted(machine):
-            self.fail(machine.name, height, "converted its store before the activation")
+            self.fail(machine.name, height, "the store was converted before the activation")
 
     def _check(self, machine: Machine, height: int, action: str) -> None:
         version = self.simulation.parameters.version_at(height)

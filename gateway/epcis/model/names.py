@@ -72,7 +72,7 @@ def expanded(text: str, prefixes: Prefixes) -> str:
 
 
 def shortened(text: str, prefixes: Prefixes) -> tuple[str, str | None]:
-    """Returns `text` compacted with the longest matching prefix, and that prefix or None."""
+    """Shortens an IRI to `prefix:name` if possible. Returns the result and the prefix, or None."""
     fitting = [each for each in prefixes if text.startswith(prefixes[each])]
     prefix = max(fitting, key=lambda each: len(prefixes[each]), default=None)
     if prefix is None:

@@ -204,7 +204,7 @@ def from_url(pairs: Sequence[tuple[str, str]], query_context: QueryContext) -> Q
     (`query[n]`) as its field, so that untrusted names and values are never echoed."""
     if len(pairs) > PARAMETERS_MAX:
         raise parameter_problem(
-            "epcis.too_many_parameters", f"more than {PARAMETERS_MAX} parameters", "query"
+            "epcis.too_many_parameters", f"over {PARAMETERS_MAX} query parameters", "query"
         )
     _check_once([name for name, _ in pairs])
     parser = _QueryParser(query_context)
@@ -219,7 +219,7 @@ def from_document(
     """Parses a query from a JSON object of parameters (the EPCIS Query Language)."""
     if len(document) > PARAMETERS_MAX:
         raise parameter_problem(
-            "epcis.too_many_parameters", f"more than {PARAMETERS_MAX} parameters", where
+            "epcis.too_many_parameters", f"over {PARAMETERS_MAX} query parameters", where
         )
     context = document.get("@context")
     prefixes = {**query_context.prefixes, **names.prefixes_of(context)}

@@ -118,7 +118,7 @@ class Keys:
         self._hash = keyed
 
     def place(self, record: bytes, updated_ms: int) -> int:
-        """Returns the row id for a record version, from its time and a hash. It may be taken."""
+        """Returns the preferred row id for a record version. Another record may already have it."""
         return first_id(updated_ms) | self._hash("place", record) >> (63 - TIME_SHIFT)
 
     def type(self, resource_type: str) -> int:

@@ -168,11 +168,13 @@ def read_bundle(value: Resource) -> BundleRequest:
     kind = value.get("type")
     if kind not in get_args(Kind):
         raise problem(
-            400, "bundle.unsupported_type", "expected transaction or batch", "Bundle.type"
+            400, "bundle.unsupported_type", "expected a transaction or batch Bundle", "Bundle.type"
         )
     entries = value.get("entry", [])
     if isinstance(entries, list) and len(entries) > ENTRIES_MAX:
-        raise problem(413, "bundle.too_many", f"the limit is {ENTRIES_MAX} entries", "Bundle.entry")
+        raise problem(
+            413, "bundle.too_many", f"the limit is {ENTRIES_MAX} Bundle entries", "Bundle.entry"
+        )
     envelope_issues = list(validate_envelope(value))
     if envelope_issues or not isinstance(entries, list):
         raise FhirProblem(400, *envelope_issues)

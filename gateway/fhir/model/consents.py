@@ -179,11 +179,13 @@ def to_draft(resource: Resource, organization: str, zone: tzinfo = UTC) -> Draft
     provision = reader.provision()
     patient = reader.patient()
     if "actor" in reader.terms and reader.grantee() != organization_owner(organization):
-        reader.add_issue("Consent.provision.actor", "an organization may only request for itself")
+        reader.add_issue(
+            "Consent.provision.actor", "an organization may ask only for its own access"
+        )
     if provision.effect != "permit":
         reader.add_issue("Consent.provision.type", "a request must be of type permit")
     if not provision.purposes:
-        reader.add_issue("Consent.provision.purpose", "a request needs at least one purpose")
+        reader.add_issue("Consent.provision.purpose", "a consent request needs a purpose")
     if provision.data_period is not None:
         reader.add_issue("Consent.provision.dataPeriod", "a request cannot have a data period")
     if provision.valid_from_ms is not None:

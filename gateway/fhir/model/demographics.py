@@ -139,7 +139,7 @@ def _is_number_of_patient(kind: Value) -> bool:
 
 
 def _is_valid(identifier: dict[str, Value], today: str) -> bool:
-    """Returns False for old and expired numbers, and for temporary ones, which get reused."""
+    """Returns whether a patient number is usable: not old, expired or temporary (and so reused)."""
     if identifier.get("use") in {"old", "temp"}:
         return False
     period = identifier.get("period")

@@ -185,7 +185,9 @@ class _Walk:
             self._report("structure", "fhir.wrong_json_type", "expected an object", path)
             return
         if depth > DEPTH_MAX:
-            self._report("too-long", "fhir.too_deep", f"nested more than {DEPTH_MAX} levels", path)
+            self._report(
+                "too-long", "fhir.too_deep", f"the resource is over {DEPTH_MAX} levels deep", path
+            )
             return
         if not value:
             self._report("structure", "fhir.empty", "empty objects are not allowed", path)
@@ -406,7 +408,12 @@ class _Walk:
         self._elements += 1
         if self._elements > ELEMENTS_MAX:
             self.issues.append(
-                Issue("too-long", "fhir.too_large", f"the limit is {ELEMENTS_MAX} values", (path,))
+                Issue(
+                    "too-long",
+                    "fhir.too_large",
+                    f"the limit is {ELEMENTS_MAX} values per resource",
+                    (path,),
+                )
             )
             raise _LimitReached
 

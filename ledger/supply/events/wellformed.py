@@ -32,7 +32,7 @@ _NESTING: Final = ("aggregation", "association")
 def check_product(action: ProductRegister, field: str) -> None:
     """Raises `InvalidMessage` if a product's minimum temperature is above its maximum."""
     if action.range_mc is not None and action.range_mc[0] > action.range_mc[1]:
-        raise InvalidMessage("action.empty_period", f"{field}.range_mc", "ends before it starts")
+        raise InvalidMessage("action.empty_period", f"{field}.range_mc", "the range is reversed")
 
 
 def check_capture(action: SupplyCapture, field: str) -> None:
@@ -41,15 +41,21 @@ def check_capture(action: SupplyCapture, field: str) -> None:
     names = _check_groups(action.items, f"{field}.items")
     names += _check_groups(action.outputs, f"{field}.outputs")
     if names > NAMES_MAX:
-        raise InvalidMessage("capture.too_many_items", f"{field}.items", f"over {NAMES_MAX} items")
+        raise InvalidMessage(
+            "capture.too_many_items", f"{field}.items", f"the event has over {NAMES_MAX} items"
+        )
     if action.parent is not None:
         _check_item(action.parent, f"{field}.parent")
     _check_quantities(action.quantities, f"{field}.quantities")
     _check_quantities(action.output_quantities, f"{field}.output_quantities")
     if list(action.devices) != sorted(set(action.devices)):
-        raise InvalidMessage("action.not_in_order", f"{field}.devices", "unsorted or repeated")
+        raise InvalidMessage(
+            "action.not_in_order", f"{field}.devices", "the list is not sorted and unique"
+        )
     if list(action.conditions) != sorted(set(action.conditions)):
-        raise InvalidMessage("action.not_in_order", f"{field}.conditions", "unsorted or repeated")
+        raise InvalidMessage(
+            "action.not_in_order", f"{field}.conditions", "the list is not sorted and unique"
+        )
     for index, reading in enumerate(action.readings):
         if reading.to_ms < reading.from_ms or reading.max_mc < reading.min_mc:
             raise InvalidMessage(
@@ -83,21 +89,29 @@ def _check_kind(action: SupplyCapture, field: str) -> None:
             "every event except a transformation needs an action, and a transformation has none",
         )
     if not transforms and (action.outputs or action.output_quantities):
-        raise InvalidMessage("capture.unfit_field", f"{field}.outputs", "only for transformations")
+        raise InvalidMessage(
+            "capture.unfit_field", f"{field}.outputs", "only transformations have this field"
+        )
     if not transforms and action.transformation is not None:
         raise InvalidMessage(
-            "capture.unfit_field", f"{field}.transformation", "only for transformations"
+            "capture.unfit_field", f"{field}.transformation", "only transformations have this field"
         )
     if action.parent is not None and action.kind in {"object", "transformation"}:
-        raise InvalidMessage("capture.unfit_field", f"{field}.parent", "not allowed for this type")
+        raise InvalidMessage(
+            "capture.unfit_field", f"{field}.parent", "this event type has no parent"
+        )
     nests = action.kind in _NESTING and action.action != "OBSERVE"
     if action.parent is None and nests and action.binding:
         raise InvalidMessage("capture.no_parent", f"{field}.parent", "a container is required")
     if action.devices and action.kind != "association":
-        raise InvalidMessage("capture.unfit_field", f"{field}.devices", "only for associations")
+        raise InvalidMessage(
+            "capture.unfit_field", f"{field}.devices", "only associations have devices"
+        )
     if action.declaration == action.event:
         raise InvalidMessage(
-            "capture.unclear_declaration", f"{field}.declaration", "must differ from the event id"
+            "capture.unclear_declaration",
+            f"{field}.declaration",
+            "the id must differ from the event id",
         )
 
 
@@ -118,7 +132,9 @@ def _check_groups(groups: ItemGroups, field: str) -> int:
 def _check_group(group: ItemGroup, field: str) -> None:
     names = group.names
     if list(names) != sorted(set(names)):
-        raise InvalidMessage("action.not_in_order", f"{field}.names", "unsorted or repeated")
+        raise InvalidMessage(
+            "action.not_in_order", f"{field}.names", "the list is not sorted and unique"
+        )
     if not group.stem:
         return
     if any("/" in name for name in names):

@@ -204,7 +204,9 @@ def _check_audience(audience: Any, audiences: Collection[str]) -> None:
 def _principal(claims: dict[str, Any]) -> bytes:
     issuer = claims.get("iss")
     if not isinstance(issuer, str) or issuer != claims.get("sub"):
-        raise oauth_error("subject", "iss and sub differ", "set both to the principal's ID in hex")
+        raise oauth_error(
+            "subject", "the JWT's iss and sub differ", "set both to the principal's ID in hex"
+        )
     try:
         principal = bytes.fromhex(issuer)
     except ValueError:
@@ -227,7 +229,7 @@ def _times(claims: dict[str, Any], now_s: float) -> float:
     """Validates the time claims and returns the time of issue."""
     expires_s = _time(claims, "exp")
     if expires_s is None:
-        raise oauth_error("times", "exp is missing", "set exp to at most five minutes from now")
+        raise oauth_error("times", "the JWT has no exp", "set exp to at most five minutes from now")
     if expires_s <= now_s - CLOCK_LEEWAY_S:
         raise oauth_error(
             "expired",
@@ -240,7 +242,7 @@ def _times(claims: dict[str, Any], now_s: float) -> float:
         )
     issued_s = _time(claims, "iat")
     if issued_s is None:
-        raise oauth_error("times", "iat is missing", "set iat to the time of signing")
+        raise oauth_error("times", "the JWT has no iat", "set iat to the time of signing")
     for name, time_s in (("iat", issued_s), ("nbf", _time(claims, "nbf"))):
         if time_s is not None and time_s > now_s + CLOCK_LEEWAY_S:
             raise oauth_error("times", f"{name} is in the future", "check the client's clock")

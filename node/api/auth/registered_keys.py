@@ -68,7 +68,9 @@ def read_key_set(raw: bytes) -> tuple[RegisteredKey, ...]:
     Members that do not describe the key itself (`x5c`, `x5u`, …) are ignored (RFC 7517 §4).
     """
     if len(raw) > KEY_SET_BYTES_MAX:
-        raise InvalidMessage("jwks.too_large", "", f"the limit is {KEY_SET_BYTES_MAX} bytes")
+        raise InvalidMessage(
+            "jwks.too_large", "", f"the key file exceeds {KEY_SET_BYTES_MAX} bytes"
+        )
     try:
         document = _object(msgspec.json.decode(raw), "")
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -252,7 +254,9 @@ def _p384(jwk: dict[str, Any], field: str) -> EllipticCurvePublicKey:
     try:
         return EllipticCurvePublicNumbers(x, y, SECP384R1()).public_key()
     except ValueError:
-        raise InvalidMessage("jwks.point", f"{field}.x", "not a point on the curve") from None
+        raise InvalidMessage(
+            "jwks.point", f"{field}.x", "the key is not a point on P-384"
+        ) from None
 
 
 def _coordinate(jwk: dict[str, Any], name: str, field: str) -> int:

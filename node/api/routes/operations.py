@@ -120,7 +120,7 @@ async def get_readiness(call: Call) -> ReadinessStatements:
     try:
         return ReadinessStatements(call.backend.readiness())
     except NotReady as error:
-        fix = "run medlock why-stalled to see what is missing"
+        fix = "run medlock why-stalled to see which votes are missing"
         raise Problem(503, "node.not_ready", error.cause, fix=fix, headers=_RETRY_SOON) from None
 
 

@@ -46,8 +46,8 @@ def _json_or_receipt(schema: Any, description: str) -> ResponseSpec:
     "POST /v1/transactions",
     SUBMITTERS,
     (
-        *responds_with(AcceptedTransaction, "Accepted by this node", 202),
-        _json_or_receipt(CommittedTransaction, "Committed, with its receipt"),
+        *responds_with(AcceptedTransaction, "The transaction was accepted", 202),
+        _json_or_receipt(CommittedTransaction, "The transaction was committed"),
     ),
     choice(
         "wait",

@@ -1,4 +1,4 @@
-"""Parsed search criteria. A filter's values are alternatives; all criteria must match."""
+"""The parsed criteria of a FHIR search. All criteria must match, each by any of its values."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
