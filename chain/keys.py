@@ -5,6 +5,7 @@ RFC 8032), so a signature cannot be replayed on another chain or as another kind
 """
 
 from enum import Enum
+from hashlib import sha256
 from typing import Final
 
 from nacl import bindings
@@ -63,6 +64,11 @@ class EncryptionKey(Record, frozen=True):
 
     suite: Unsigned
     public: bytes
+
+    @property
+    def hash(self) -> bytes:
+        """The SHA-256 hash of the public key, which can be over a kilobyte long."""
+        return sha256(self.public).digest()
 
 
 def payload(genesis_hash: bytes, domain: Domain, canonical: bytes) -> bytes:

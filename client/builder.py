@@ -287,13 +287,14 @@ class TransactionBuilder:
     def _add_key_action(self, action: KeyRelease | KeyReseal, predecessor: str | None) -> None:
         self._actions.append(action if predecessor is None else KeyInherited(predecessor, action))
 
-    def hand_over(self, proposal: bytes, current: EncryptionKey, successor: EncryptionKey) -> None:
-        """Hands over a departing organization's encryption keys, by sealing them to the successor
-        that `proposal` names."""
+    def hand_over(self, proposal: bytes, successor: EncryptionKey) -> None:
+        """Hands over a departing organization's encryption keys, by sealing them to the key of the
+        `successor` that the approved `proposal` names."""
         keys, member = self.sender.organization_keys, self.sender.organization
         assert member is not None, "only a member's wallet has organization keys"
         sealed = self._attach(seal_handover(keys, self.network.chain_id, member, successor))
-        self._actions.append(HandoverOffer(proposal, current, sealed))
+        hashes = tuple(each.public.hash for each in keys)
+        self._actions.append(HandoverOffer(proposal, hashes, sealed))
 
     def appoint_proxy(
         self, proxy: GenesisPrincipal, proxy_key: SigningKey, scope: ProxyScope, *, new: bool

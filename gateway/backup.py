@@ -10,6 +10,7 @@ import msgspec
 
 from gateway.database import Database, DatabaseProblem
 from gateway.database.encrypted_map import EncryptedMap
+from gateway.database.keys import Keys
 from gateway.epcis.service.supply import QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE
 from gateway.records.staff_names import STAFF_NAMESPACE
 from node.operator.errors import MalformedFile
@@ -28,11 +29,12 @@ def back_up(database: Database) -> tuple[bytes, dict[str, int]]:
     return _MAGIC + sealed, {namespace: len(each) for namespace, each in items.items()}
 
 
-def restore_from(database: Database, backup: bytes) -> dict[str, int]:
+def restore_from(database: Database, backup: bytes, keys: Keys | None = None) -> dict[str, int]:
     """Atomically adds the backup's entries that the database lacks, and returns how many it added
-    to each namespace. Raises `OperatorError` (E018) if the backup cannot be decrypted."""
+    to each namespace. `keys` decrypt the backup, and default to those of the database. Raises
+    `OperatorError` (E018) if the backup cannot be decrypted."""
     try:
-        plain = database.keys.open(backup.removeprefix(_MAGIC), _MAGIC)
+        plain = (keys or database.keys).open(backup.removeprefix(_MAGIC), _MAGIC)
     except DatabaseProblem:
         raise MalformedFile(
             "the file is corrupt, or is not a backup made by this gateway and software version",

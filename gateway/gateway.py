@@ -114,7 +114,7 @@ class Gateway:
         self.staff_names = StaffNames(folder.parent / STAFF_FILE, signed_in)
         self.staff_sessions: StaffSessions | None = None
         if settings.oidc is not None:
-            id_key = vault.derive(STAFF_IDS_KEY)
+            id_key = vault.derive_for_ids(STAFF_IDS_KEY)
             self.staff_sessions = StaffSessions(settings.oidc, submitter, self.staff_names, id_key)
         self.service_keys = ServiceKeys(submitter, update_service_wallet)
         self.inheritance = Inheritance(submitter)

@@ -11,7 +11,7 @@ from ledger.actions import Action
 from ledger.governance.succession import acting_for, check_not_former
 from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import OWNER_BYTES, organization_owner
-from ledger.request import Request
+from ledger.request import Request, is_blocked
 from ledger.schema.care import ErasureAttest
 from ledger.schema.identity import (
     ORGANIZATION,
@@ -117,6 +117,9 @@ def check_may_sign(
     request: Request, actions: Sequence[Action], approvals: Sequence[Approval]
 ) -> None:
     """Rejects a transaction signed or co-signed for a suspended organization or a former member."""
+    # Signatures are checked against the state before the block, which may contain a restore.
+    if is_blocked(request.state, request.principal):
+        raise Rejected("principal.blocked", "sender")
     if _acts_for_suspended(request.state, request.principal):
         check_not_former(request.state, request.principal.organization, "sender")
         if not all(isinstance(action, ALLOWED_WHILE_SUSPENDED) for action in actions):

@@ -312,7 +312,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "hold.unknown": Explanation("No legal hold has this id.", "Check the id."),
         "key.in_use": Explanation(
-            "This principal or organization already uses the new key.", "Generate a new key."
+            "This principal or organization uses the new key or has used it before.",
+            "Generate a new key.",
         ),
         "key.just_replaced": Explanation(
             (
@@ -430,11 +431,16 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "patient.unknown": Explanation(
             "No registered patient has this id.", "Check the id, or register the patient first."
         ),
+        "principal.blocked": Explanation(
+            "The sender was blocked when the members restored its organization.",
+            "Ask one of the new administrators to run medlock principal rotate-key --card.",
+        ),
         "principal.exists": Explanation(
             "A principal with this id already exists.", "Generate a new random id."
         ),
         "principal.id_reserved": Explanation(
-            "This id is reserved as the owner id of an organization.", "Generate a new random id."
+            "This id is reserved for an organization or for a restore card.",
+            "Generate a new random id.",
         ),
         "principal.not_administrator": Explanation(
             "Only an administrator can enroll principals, and only in their own organization.",
@@ -514,6 +520,13 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "record.version_out_of_order": Explanation(
             "A new version must be the current version plus one.",
             "Fetch the current version, review the changes, and submit again.",
+        ),
+        "recovery.void": Explanation(
+            (
+                "The hospital was restored after this key recovery was opened, so a thief may "
+                "have opened it."
+            ),
+            "Ask the hospital to check the patient's identity and open a new recovery.",
         ),
         "scope.erased": Explanation(
             (
@@ -617,6 +630,10 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The member card has an invalid signature, so it was modified after signing.",
             "Ask the organization for its card.json again, and compare the fingerprint with them.",
         ),
+        "card.not_for_restore": Explanation(
+            "The member card was not created for a restore, or was created for another network.",
+            "Ask the member to run medlock init --restore with this network's genesis file.",
+        ),
         "card.not_signed": Explanation(
             "The member card does not have a signature for each of its signing keys.",
             "Use the card.json that medlock init created for the organization.",
@@ -703,8 +720,11 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Send the raw public key of that suite.",
         ),
         "organization.unclear_succession": Explanation(
-            "A proposal to remove a member must either name a successor or describe what is lost.",
-            "Provide exactly one of the two.",
+            (
+                "A proposal to remove a member must describe a loss if, and only if, it names no "
+                "successor or declares keys lost. Lost keys require a successor."
+            ),
+            "Provide a successor, a loss, or both together with the lost keys.",
         ),
         "readiness.wrong_signature": Explanation(
             (

@@ -13,6 +13,8 @@ TIME_BYTES: Final = 8
 EVENT_CATEGORY: Final = b"events"
 """The prefix of the category ids used to encrypt EPCIS event documents."""
 _ORGANIZATION: Final = b"organization"
+RESTORED_SUFFIX: Final = b"restored"
+"""The last bytes of the principal ids that are reserved for restore cards."""
 _DEVICE: Final = b"measuring device"
 _EMERGENCY_SUMMARY: Final = b"emergency summary"
 
@@ -21,6 +23,15 @@ _EMERGENCY_SUMMARY: Final = b"emergency summary"
 def organization_owner(member: str) -> bytes:
     """Returns an organization's owner id: the 16 bytes that represent it in state keys and ids."""
     return sha256(_ORGANIZATION + member.encode("ascii")).digest()[:OWNER_BYTES]
+
+
+def restored_principal(genesis_hash: bytes, signing_key: bytes) -> bytes:
+    """Returns the id of a principal on a restore card, which binds the card to one network.
+
+    No one can enroll or register such an id, so a thief cannot stop a restore by taking it first.
+    """
+    digest = sha256(genesis_hash + signing_key).digest()
+    return digest[: OWNER_BYTES - len(RESTORED_SUFFIX)] + RESTORED_SUFFIX
 
 
 def new_record_id(owner: bytes, random: bytes) -> bytes:

@@ -120,8 +120,9 @@ def staff_of(state: StateReader, member: str, limit: int, after: bytes = b"") ->
 
 def sender_keys(state: StateReader, sender: bytes, at_ms: int) -> tuple[bytes, ...]:
     """Returns the sender's valid signing keys at block time `at_ms`. An unknown sender has none."""
-    entry = decoded(state).read(PRINCIPAL.key(sender), PRINCIPAL)
-    return () if entry is None else valid_keys(entry, at_ms)
+    view = decoded(state)
+    entry = view.read(PRINCIPAL.key(sender), PRINCIPAL)
+    return () if entry is None else valid_keys(view, entry, at_ms)
 
 
 def category(

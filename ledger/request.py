@@ -7,8 +7,8 @@ from chain.errors import Rejected
 from chain.genesis import Parameters
 from chain.transaction import Approval
 from ledger.ids import organization_owner
-from ledger.schema.identity import PRINCIPAL, PrincipalEntry
-from ledger.state import Overlay
+from ledger.schema.identity import PRINCIPAL, RESTORE, STAFF_KINDS, PrincipalEntry
+from ledger.state import EntryReader, Overlay
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,12 +89,26 @@ class Request:
             entry = PRINCIPAL.get(self.state, approval.principal)
             if entry is None:
                 raise Rejected("approval.unknown_principal", f"{field}.principal")
-            if approval.public_key not in valid_keys(entry, self.block.timestamp_ms):
+            if approval.public_key not in valid_keys(self.state, entry, self.block.timestamp_ms):
                 raise Rejected("approval.key_not_valid", f"{field}.public_key")
 
 
-def valid_keys(entry: PrincipalEntry, at_ms: int) -> tuple[bytes, ...]:
+def generation_of(state: EntryReader, member: str) -> int:
+    """Returns the number of times that the organization has been restored by vote."""
+    restore = RESTORE.get(state, member)
+    return 0 if restore is None else restore.generation
+
+
+def is_blocked(state: EntryReader, entry: PrincipalEntry) -> bool:
+    """Returns True for staff whose keys date from before their organization's latest restore."""
+    is_staff = entry.kind in STAFF_KINDS
+    return is_staff and entry.generation != generation_of(state, entry.organization)
+
+
+def valid_keys(state: EntryReader, entry: PrincipalEntry, at_ms: int) -> tuple[bytes, ...]:
     """Returns the principal's signing keys that are valid at block time `at_ms`."""
+    if is_blocked(state, entry):
+        return ()
     return tuple(
         key.public_key
         for key in entry.signing_keys

@@ -16,6 +16,7 @@ from ledger.schema.consortium import (
     NodeAnnounce,
     OrganizationAdmit,
     OrganizationRelease,
+    OrganizationRestore,
     ParametersChange,
     ProposalOpen,
 )
@@ -75,7 +76,7 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912 - o
             _check_quality(action, field)
         case NodeAnnounce():
             check_node(action.node, f"{field}.node")
-        case ProposalOpen(subject=OrganizationAdmit(card=card)):
+        case ProposalOpen(subject=OrganizationAdmit(card=card) | OrganizationRestore(card=card)):
             check_card_content(card, f"{field}.subject.card")
         case ProposalOpen(subject=OrganizationRelease() as subject):
             _check_departure(subject, f"{field}.subject.loss")
@@ -115,12 +116,11 @@ def check_ordered(values: Sequence[Ordered], field: str) -> None:
 
 def _check_departure(subject: OrganizationRelease, field: str) -> None:
     check_text(subject.loss, field)
-    if (subject.successor is None) != bool(subject.loss):
-        raise InvalidMessage(
-            "organization.unclear_succession",
-            field,
-            "name a successor or describe what is lost, but not both",
-        )
+    # A loss has exactly one cause: there is no successor, or the successor gets only some keys.
+    causes = (subject.successor is None) + bool(subject.lost_keys)
+    if causes != bool(subject.loss):
+        cause = "name a successor or describe what is lost; give both only together with lost keys"
+        raise InvalidMessage("organization.unclear_succession", field, cause)
 
 
 def _check_consent(action: ConsentGrant, field: str) -> None:

@@ -1,12 +1,14 @@
-"""`medlock consortium organization`: admits, suspends and removes members, and rotates keys."""
+"""`medlock consortium organization`: manages members and their keys."""
 
+import re
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import click
 
-from chain.card import card_fingerprint
+from chain.card import Card, card_fingerprint
 from chain.document import to_document
+from chain.keys import EncryptionKey
 from cli.arguments import EXISTING_FILE, Fingerprint, directory_instead, hex_id, require
 from cli.consortium.proposal import propose
 from cli.keys.key_replacement import OVERLAP_S_MAX, replace_organization_key
@@ -15,21 +17,23 @@ from cli.output import column_table, json_option, lines, print_document, print_p
 from cli.session import Invocation, Session, administrator_command, member_command
 from client import endpoints
 from client.models.consortium import Consortium
+from ledger.governance.departures import missing_keys
 from ledger.schema.consortium import (
     OrganizationAdmit,
     OrganizationReinstate,
     OrganizationRelease,
+    OrganizationRestore,
     OrganizationSuspend,
 )
-from ledger.schema.identity import OrganizationEntry
-from ledger.schema.succession import FormerMemberEntry
+from ledger.schema.identity import ORGANIZATION_KEY, OrganizationEntry
+from ledger.schema.succession import FormerMemberEntry, KeyRange
 from node.operator.directory import Directory, read_card
 from node.operator.errors import InvalidArgument, InvalidMemberCard
 
 
 @click.group()
 def organization() -> None:
-    """List, admit, suspend or remove members; rotate your key."""
+    """Admit, suspend, restore or remove members; rotate your key."""
 
 
 @organization.command("list")
@@ -58,7 +62,8 @@ async def list_command(session: Session) -> None:
 def _departure(left: FormerMemberEntry) -> str:
     if left.successor is None:
         return f"{left.organization} has left without a successor. Lost: {left.loss}"
-    return f"{left.organization} has left; its successor is {left.successor}"
+    lost = left.loss and f". Lost: {left.loss}"
+    return f"{left.organization} has left; its successor is {left.successor}{lost}"
 
 
 @organization.command("card")
@@ -80,14 +85,17 @@ def card_command(path: Path | None, directory: Path | None) -> None:
     )
 
 
-@organization.command()
-@click.argument("path", metavar="CARD", type=EXISTING_FILE)
-@click.option(
+_fingerprint_option: Final = click.option(
     "--fingerprint",
     "expected",
     type=Fingerprint(),
     help="Reject the card unless it has this fingerprint, as confirmed by the organization.",
 )
+
+
+@organization.command()
+@click.argument("path", metavar="CARD", type=EXISTING_FILE)
+@_fingerprint_option
 @administrator_command
 def admit(invocation: Invocation, path: Path, expected: str | None) -> None:
     """Propose to admit the organization described by CARD.
@@ -95,6 +103,26 @@ def admit(invocation: Invocation, path: Path, expected: str | None) -> None:
     Requires an administrator of any member. The new member's node starts as an observer; use
     `medlock consortium validator admit` to make it a validator.
     """
+    card = _confirmed_card(path, expected)
+    invocation.run(lambda session: propose(session, OrganizationAdmit(card)))
+
+
+@organization.command()
+@click.argument("name", metavar="ORG")
+@click.argument("path", metavar="CARD", type=EXISTING_FILE)
+@_fingerprint_option
+@administrator_command
+def restore(invocation: Invocation, name: str, path: Path, expected: str | None) -> None:
+    """Propose to give the suspended member ORG the new keys in CARD.
+
+    Requires an administrator of another member. ORG creates the card with `medlock init --restore`.
+    All of its current staff and services are blocked, and its suspension ends.
+    """
+    card = _confirmed_card(path, expected)
+    invocation.run(lambda session: propose(session, OrganizationRestore(name, card)))
+
+
+def _confirmed_card(path: Path, expected: str | None) -> Card:
     card = read_card(path)
     found = card_fingerprint(card)
     if expected not in {None, found}:
@@ -104,7 +132,7 @@ def admit(invocation: Invocation, path: Path, expected: str | None) -> None:
             fix="ask the organization for its card.json again",
         )
     print_progress(f"{card.id} ({card.name}, {card.role}) has the fingerprint {found}")
-    invocation.run(lambda session: propose(session, OrganizationAdmit(card)))
+    return card
 
 
 @organization.command()
@@ -130,20 +158,37 @@ async def reinstate(session: Session, name: str) -> None:
     metavar="ORG",
     help="The member that takes over the removed member's patients and keys.",
 )
-@click.option("--loss", metavar="TEXT", help="If there is no successor, what will be lost.")
+@click.option("--loss", metavar="TEXT", help="What will be lost without a successor or a key.")
+@click.option(
+    "--lost-key",
+    "lost",
+    metavar="NUMBER[-NUMBER]",
+    multiple=True,
+    callback=lambda _context, _option, given: tuple(map(_parse_key_range, given)),
+    help="A key or range of keys that ORG cannot hand over to its successor. Repeatable.",
+)
 @require(
-    lambda given: (given["successor"] is None) == bool(given["loss"]),
-    "a removal needs exactly one of --successor and --loss",
+    lambda given: (given["successor"] is None) + bool(given["lost"]) == bool(given["loss"]),
+    "a removal needs --successor, --loss, or both together with --lost-key",
     "pass --successor ORG, or describe what will be lost with --loss TEXT",
 )
 @administrator_command
-async def remove(session: Session, name: str, successor: str | None, loss: str | None) -> None:
+async def remove(
+    session: Session, name: str, successor: str | None, loss: str | None, lost: tuple[KeyRange, ...]
+) -> None:
     """Propose to remove ORG from the consortium permanently.
 
     Requires an administrator of any member. ORG must not be a validator. Its stock stays recorded
     under its name.
     """
-    await propose(session, OrganizationRelease(name, successor, loss or ""))
+    await propose(session, OrganizationRelease(name, successor, loss or "", lost))
+
+
+def _parse_key_range(text: str) -> KeyRange:
+    found = re.fullmatch(r"([0-9]{1,9})(?:-([0-9]{1,9}))?", text)
+    if found is None:
+        raise InvalidArgument(f"invalid --lost-key: {text!r}", fix="pass a number, or FIRST-LAST")
+    return KeyRange(int(found[1]), int(found[2] or found[1]))
 
 
 @organization.command("hand-over")
@@ -151,33 +196,63 @@ async def remove(session: Session, name: str, successor: str | None, loss: str |
 @click.option("--to", "successor", metavar="ORG", required=True, help="The successor.")
 @member_command
 async def hand_over(session: Session, proposal: bytes, successor: str) -> None:
-    """Seal your organization's keys to the successor named in PROPOSAL.
+    """Seal your organization's keys to the successor named in the approved PROPOSAL.
 
-    Requires the service wallet. This cannot be undone: even if the proposal fails, the successor
-    can decrypt everything that was sealed to your organization.
+    Requires the service wallet. This cannot be undone: the successor can decrypt everything that
+    was sealed to your organization, and your membership ends when its gateway accepts the keys.
     """
     member = session.wallet.organization
-    subject = (await session.api.get(endpoints.PROPOSAL, proposal)).entry.subject
-    if member is None or subject != OrganizationRelease(member, successor, ""):
+    entry = (await session.api.get(endpoints.PROPOSAL, proposal)).entry
+    subject, check = entry.subject, f"medlock consortium proposal show {proposal.hex()}"
+    if not isinstance(subject, OrganizationRelease) or (
+        (subject.organization, subject.successor) != (member, successor)
+    ):
         raise InvalidArgument(
             f"this is not a proposal to remove your organization with {successor} as its successor",
-            fix=f"check the proposal with medlock consortium proposal show {proposal.hex()}",
+            fix=f"check the proposal with {check}",
+        )
+    keys = {each.id: each.encryption_key for each in await session.api.members()}
+    await _check_has_keys(session, subject, keys[subject.organization])
+    # The ledger checks this too, but only after the sealed keys have left this machine.
+    if entry.status != "approved":
+        raise InvalidArgument(
+            f"the proposal is {entry.status}, so no keys were handed over",
+            why="keys cannot be taken back, so the members must approve the removal first",
+            fix=f"wait until {check} reports the status approved",
         )
     await session.organization(successor)
-    keys = {each.id: each.encryption_key for each in await session.api.members()}
-    if all(each.public != keys[member] for each in session.wallet.organization_keys):
-        raise InvalidArgument(
-            "this wallet does not have the organization's current encryption key",
-            fix="use the service wallet: pass the node's directory with --dir and omit --as",
-        )
     builder = session.builder()
-    builder.hand_over(proposal, keys[member], keys[successor])
+    builder.hand_over(proposal, keys[successor])
     made = await session.submit(builder, proposal=proposal, successor=successor)
     print_document(
         made,
-        f"keys sealed to {successor} at height {made['height']}; the proposal can be decided once "
-        "its gateway has accepted them",
+        f"keys sealed to {successor} at height {made['height']}; the removal takes effect when its "
+        "gateway accepts them",
     )
+
+
+async def _check_has_keys(
+    session: Session, subject: OrganizationRelease, current: EncryptionKey
+) -> None:
+    """Raises `InvalidArgument` unless the wallet has every key that is not declared lost."""
+
+    async def number_of(key: EncryptionKey) -> int:
+        state_key = ORGANIZATION_KEY.key(subject.organization, key.hash)
+        entry = await session.api.value(state_key, ORGANIZATION_KEY)
+        return 0 if entry is None else entry.number
+
+    count = await number_of(current)
+    held = [await number_of(each.public) for each in session.wallet.organization_keys]
+    if missing := missing_keys(count, held, subject.lost_keys):
+        options = " ".join(f"--lost-key {each.first}-{each.last}" for each in missing)
+        raise InvalidArgument(
+            f"this wallet lacks some of the {count} encryption keys that the organization has had",
+            why="the successor could not grant access to the records that those keys decrypt",
+            fix=(
+                "use the service wallet or a backup of it; if the keys are lost, have the removal "
+                f"proposed again with {options} --loss TEXT"
+            ),
+        )
 
 
 @organization.command("rotate-key")

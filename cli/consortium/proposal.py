@@ -27,6 +27,7 @@ from client.models.node import ReadinessStatements
 from ledger.schema.consortium import (
     OrganizationAdmit,
     OrganizationRelease,
+    OrganizationRestore,
     ParametersChange,
     ProposalRecount,
     RulesActivate,
@@ -76,7 +77,7 @@ async def show(session: Session, proposal: bytes) -> None:
     found = await session.api.get(endpoints.PROPOSAL, proposal)
     head = entry_document(found, voters=found.voters, needed=found.needed)
     votes = [to_document(each) for each in found.votes]
-    if found.entry.status == "open":
+    if found.entry.status in {"open", "approved"}:
         _warn_of_consequences(found.entry.subject)
     cast = column_table(
         votes, "no votes yet", organization="organization", vote="side", at="voted_ms"
@@ -199,7 +200,12 @@ async def propose(session: Session, subject: Subject) -> None:
 
 
 def _warn_of_consequences(subject: Subject) -> None:
-    """Warns about the irreversible consequences of removing a member."""
+    """Warns about the irreversible consequences of restoring or removing a member."""
+    if isinstance(subject, OrganizationRestore):
+        print_progress(
+            f"The creator of this card will control {subject.organization}. Before you vote, call "
+            "someone you know there and compare the card's fingerprint."
+        )
     if not isinstance(subject, OrganizationRelease):
         return
     member, successor = subject.organization, subject.successor
@@ -215,8 +221,8 @@ def _warn_of_consequences(subject: Subject) -> None:
     else:
         print_progress(
             f"{successor} takes over the patients of {member} and receives its encryption keys, "
-            "which decrypt everything that was ever sealed to it. Before the deciding vote, "
-            f"{successor} must vote in favor, and the operator of {member} must run medlock "
+            "which decrypt everything that was ever sealed to it. The removal needs the vote of "
+            f"{successor}. Once it is approved, the operator of {member} must run medlock "
             f"consortium organization hand-over PROPOSAL --to {successor}."
         )
 
@@ -235,7 +241,7 @@ def _shown(subject: Subject) -> dict[str, Any]:
     """Returns a proposal's subject for display, with a fingerprint in place of public keys."""
     document: dict[str, Any] = to_document(subject)
     match subject:
-        case OrganizationAdmit(card=card):
+        case OrganizationAdmit(card=card) | OrganizationRestore(card=card):
             return {
                 "type": document["type"],
                 "organization": card.id,

@@ -5,7 +5,7 @@ import json
 import os
 from http import HTTPStatus
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import click
 
@@ -27,8 +27,7 @@ from cli.output import print_document, print_list, print_progress
 from cli.session import Invocation, Session, administrator_command, member_command
 from client import endpoints
 from client.errors import ApiError
-from ledger.identity.principals import STAFF_KINDS
-from ledger.schema.identity import KeyRotate
+from ledger.schema.identity import STAFF_KINDS, KeyRotate
 from node.operator.errors import InvalidArgument, MalformedFile, NotAuthorized
 
 CARD_BYTES_MAX: Final = 65_536
@@ -100,9 +99,15 @@ async def list_command(session: Session) -> None:
         sorted(found, key=lambda each: (each["kind"], each["name"] or "")),
         principal="id",
         kind="kind",
-        signs_in_with=lambda each: "OpenID Connect" if each["leased"] else "wallet",
+        signs_in_with=_sign_in_method,
         name="name",
     )
+
+
+def _sign_in_method(staff: dict[str, Any]) -> str:
+    if staff["blocked"]:
+        return "nothing (blocked)"
+    return "OpenID Connect" if staff["leased"] else "wallet"
 
 
 @principal.command("rotate-key")

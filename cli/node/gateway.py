@@ -8,7 +8,7 @@ from typing import get_args
 
 import click
 
-from cli.arguments import FILE, node_directory, require
+from cli.arguments import EXISTING_FILE, FILE, node_directory, require
 from cli.connection import ConnectionOptions, connection_options, resolve
 from cli.keys.key_replacement import required_gateway_service
 from cli.output import json_option, print_document
@@ -17,7 +17,10 @@ from client.files import read_bounded, write_atomically
 from gateway.backup import BACKUP_BYTES_MAX, back_up, restore_from
 from gateway.database import Database, DatabaseProblem
 from gateway.database.engines import open_database
-from gateway.keys.vault import GATEWAY_FOLDER, open_vault_key
+from gateway.database.keys import SECRET_BYTES, Keys
+from gateway.gateway import LOCAL_LOG_KEY
+from gateway.keys.vault import GATEWAY_FOLDER, PURPOSE_PREFIX, open_vault_key, save_vault_key
+from gateway.records.local_log import LOG_FILE, MARK_FILE, LocalLog
 from ledger.schema.identity import LeaseDelegate, LeasedKind
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
@@ -93,13 +96,60 @@ def restore(file: Path, path: Path) -> None:
     print_document(counts)
 
 
-@contextmanager
-def _database(directory: Directory, config: NodeConfig) -> Iterator[Database]:
+@gateway.command("rotate-key")
+@click.argument("file", type=EXISTING_FILE)
+@click.option(
+    "--ids",
+    is_flag=True,
+    help=(
+        "Also replace the secret behind derived IDs. OpenID Connect users become new principals, "
+        "and client-assigned FHIR IDs are no longer recognized."
+    ),
+)
+@node_directory
+@json_option
+def rotate_key(file: Path, path: Path, *, ids: bool) -> None:
+    """Replace the key that encrypts the gateway's database.
+
+    First run `gateway backup FILE`, stop the node and delete the database. This command restores
+    FILE into a new database, and the gateway rebuilds the rest from the chain when it starts.
+    """
+    directory, content = Directory(path), read_bounded(file, BACKUP_BYTES_MAX)
+    config, folder = directory.load_config({}, os.environ).config, path / GATEWAY_FOLDER
+    with directory.lock(""):
+        old = _vault_key(directory, config)
+        new = os.urandom(SECRET_BYTES) + (os.urandom(SECRET_BYTES) if ids else old[SECRET_BYTES:])
+        with closing(LocalLog(folder, Keys(old).derive(PURPOSE_PREFIX + LOCAL_LOG_KEY))) as log:
+            if log.problem is not None or log.usage().used:
+                raise InvalidArgument(
+                    "the local access log is damaged or has accesses that are not on the chain yet",
+                    fix="run the node until medlock status shows no deferred accesses",
+                )
+        with _database(directory, config, new) as database:
+            counts = restore_from(database, content, Keys(old))
+        # The old key authenticates the empty log, so the gateway must start a new one.
+        for name in (LOG_FILE, MARK_FILE):
+            (folder / name).unlink()
+        save_vault_key(directory.keys_path, new, directory.passphrase(config), os.urandom)
+    print_document(counts)
+
+
+def _vault_key(directory: Directory, config: NodeConfig) -> bytes:
     passphrase = directory.passphrase(config)
-    key = open_vault_key(directory.keys_path, passphrase, os.urandom, create=False)
+    return open_vault_key(directory.keys_path, passphrase, os.urandom, create=False)
+
+
+@contextmanager
+def _database(
+    directory: Directory, config: NodeConfig, new_key: bytes | None = None
+) -> Iterator[Database]:
+    key = new_key or _vault_key(directory, config)
     url = None if config.gateway_database is None else config.gateway_database.whole
     try:
         with closing(open_database(directory.path / GATEWAY_FOLDER, key, url)) as database:
             yield database
     except DatabaseProblem as problem:
-        raise FileUnusable(problem.description, why=problem.code, fix=problem.fix) from None
+        fix = problem.fix
+        if new_key is not None and problem.code == "database.wrong_key":
+            fix = "delete the database first, as for a rebuild"
+        raise FileUnusable(problem.description, why=problem.code, fix=fix) from None

@@ -19,6 +19,7 @@ from cli.arguments import (
     check_address,
     check_peer_address,
     node_directory,
+    require,
 )
 from cli.output import json_option, print_document, print_progress
 from client.files import write_atomically
@@ -28,8 +29,10 @@ from node.operator.directory import Directory, read_genesis
 from node.operator.errors import GenesisMismatch, InvalidArgument, InvalidGenesis
 from node.operator.keys import (
     PASSPHRASE,
+    Organization,
     add_node,
     find_passphrase,
+    for_restore,
     new_node_keys,
     new_organization,
     save_organization,
@@ -87,6 +90,24 @@ from storage.votes import VoteStore
     is_flag=True,
     help="Create a node for a member that was admitted by vote and is not in the genesis file.",
 )
+@click.option(
+    "--restore",
+    is_flag=True,
+    help="Create new keys and a restore card for a member that is locked out of its own keys.",
+)
+@click.option(
+    "--previous-dir",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="With --restore, the member's old directory, whose keys decrypt its earlier records.",
+)
+@require(
+    lambda given: (
+        bool(given["role"] and given["genesis_path"])
+        if given["restore"]
+        else given["previous_dir"] is None
+    ),
+    "--restore requires --role and --genesis, and --previous-dir requires --restore",
+)
 @json_option
 def init(  # noqa: PLR0913 - one parameter per option
     *,
@@ -102,6 +123,8 @@ def init(  # noqa: PLR0913 - one parameter per option
     genesis_path: Path | None,
     expected: str | None,
     admitted: bool,
+    restore: bool,
+    previous_dir: Path | None,
 ) -> None:
     """Also writes the configuration and an empty vote record.
 
@@ -109,6 +132,7 @@ def init(  # noqa: PLR0913 - one parameter per option
     To found a consortium:       --org ORG --role ROLE
     To ask to join one:          --org ORG --role ROLE --genesis FILE
     To add a node for a member:  --org ORG --genesis FILE
+    To restore a member:         --org ORG --role ROLE --genesis FILE --restore
 
     A member keeps its wallets; --dir may then be the directory that `init --no-node` created.
     """
@@ -129,7 +153,11 @@ def init(  # noqa: PLR0913 - one parameter per option
             raise InvalidArgument(
                 "--role creates a new organization and cannot be used with --admitted"
             )
-        advice = setup.create_member(name or org, role, passphrase_file, with_node=not no_node)
+        created = new_organization(org, name or org, role, os.urandom, with_node=not no_node)
+        if restore:
+            advice = setup.restore_member(created, passphrase_file, previous_dir)
+        else:
+            advice = setup.create_member(created, passphrase_file)
     elif setup.genesis is None or name or no_node:
         raise InvalidArgument("Missing option '--role'.")
     else:
@@ -149,23 +177,17 @@ class _Setup:
     address: str
     settings: dict[str, object]
 
-    def create_member(
-        self, name: str, role: Role, passphrase_file: Path | None, *, with_node: bool
-    ) -> str:
-        """Creates an organization's wallets, card and keys. Returns advice for the operator."""
+    def create_member(self, organization: Organization, passphrase_file: Path | None) -> str:
+        """Saves an organization's wallets, card and keys. Returns advice for the operator."""
         directory = self.directory
         if self._is_founder():
             raise InvalidArgument(
                 f"the genesis file already has a member named {self.org}",
                 why="--role creates a new organization with new keys",
-                fix="omit --role to add a node for that member, or choose another --org",
+                fix="omit --role to add a node for that member, pass --restore if it has lost its "
+                "keys, or choose another --org",
             )
-        passphrase = self._passphrase(passphrase_file)
-        directory.create()
-        organization = new_organization(self.org, name, role, os.urandom, with_node=with_node)
-        save_organization(directory.keys_path, organization, passphrase, os.urandom)
-        save_card(directory.card_path, organization.card((self.address,)))
-        self._complete(passphrase_file)
+        self._save(organization, passphrase_file)
         if self.genesis is None:
             return (
                 f"Next: send {directory.card_path} to the member who creates the genesis file, "
@@ -176,7 +198,27 @@ class _Setup:
         return (
             f"Next: send {directory.card_path} to a member, who runs medlock consortium "
             "organization admit. Confirm both fingerprints with them by "
-            f"phone.{waiting if with_node else ''}"
+            f"phone.{waiting if organization.node else ''}"
+        )
+
+    def restore_member(
+        self, organization: Organization, passphrase_file: Path | None, previous_dir: Path | None
+    ) -> str:
+        """Saves a member's new wallets, restore card and keys. Returns advice for the operator."""
+        assert self.genesis is not None, "a restore has no genesis file"
+        previous = None
+        if previous_dir is not None:
+            old = Directory(previous_dir)
+            previous = old.load_wallet(old.load_config({}, {}).config)
+            if previous.organization != self.org:
+                raise InvalidArgument(f"--previous-dir is not a directory of {self.org}")
+        restored = for_restore(organization, self.genesis.hash, previous, os.urandom)
+        self._save(restored, passphrase_file)
+        warning = "" if previous else "Without --previous-dir, earlier records stay unreadable. "
+        return (
+            f"{warning}Next: send {self.directory.card_path} to another member, who runs medlock "
+            f"consortium organization restore {self.org} CARD. Confirm the card's fingerprint with "
+            "every voter by phone. Start the node after the vote."
         )
 
     def create_node(self, passphrase_file: Path | None, *, admitted: bool) -> str:
@@ -219,6 +261,13 @@ class _Setup:
         if self.genesis is not None:
             document["genesis_fingerprint"] = fingerprint(self.genesis.hash)
         return document
+
+    def _save(self, organization: Organization, passphrase_file: Path | None) -> None:
+        directory, passphrase = self.directory, self._passphrase(passphrase_file)
+        directory.create()
+        save_organization(directory.keys_path, organization, passphrase, os.urandom)
+        save_card(directory.card_path, organization.card((self.address,)))
+        self._complete(passphrase_file)
 
     def _is_founder(self) -> bool:
         founders = () if self.genesis is None else self.genesis.members

@@ -1,4 +1,4 @@
-"""`medlock node`: announces a node, finds its peers, and rotates its consensus key."""
+"""`medlock node`: announces a node, finds its peers, and replaces its keys."""
 
 import asyncio
 import contextlib
@@ -11,6 +11,7 @@ import click
 
 from chain.document import to_document
 from chain.genesis import NodeEntry
+from chain.keys import SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from cli.arguments import EXISTING_FILE, check_peer_address, node_directory, passphrase_option
 from cli.connection import (
@@ -33,8 +34,8 @@ from client import endpoints
 from client.api import Client
 from client.builder import Network
 from client.errors import ApiError
+from client.files import write_atomically
 from client.genesis_file import MemberList, write_document
-from client.models.consortium import Consortium
 from ledger.codes import REJECTIONS
 from ledger.governance.rates import KEY_CHANGES
 from ledger.queries import organization, validators
@@ -49,8 +50,17 @@ from node.operator.errors import (
     InvalidGenesis,
     OperatorError,
 )
-from node.operator.keys import NodeKeys, add_consensus_key, node_entry
+from node.operator.keys import (
+    PASSPHRASE,
+    NodeKeys,
+    add_consensus_key,
+    change_passphrase,
+    find_passphrase,
+    node_entry,
+    update_node_keys,
+)
 from node.validator_sets import check_store
+from p2p.tls import Identity
 from storage.integrity import open_store
 
 node = click.Group("node", [reload, evidence])
@@ -120,6 +130,47 @@ def rotate_key(path: Path) -> None:
         {"org": keys.member, "consensus_key": key, "made": made},
         f"{what}\nnext: medlock run --dir {path}, then medlock node announce --dir {path}",
     )
+
+
+@node.command("rotate-certificate")
+@node_directory
+@json_option
+def rotate_certificate(path: Path) -> None:
+    """Generate a new transport key and certificate for a node.
+
+    Keep the node running, announce it, and only then restart it. Peers reject the new certificate
+    until it is on the chain, and the old one from then on.
+    """
+    directory = Directory(path)
+    config = directory.load_config({}, os.environ).config
+    keys = replace(directory.load_keys(config), transport=Identity(SigningKey(os.urandom(32))))
+    update_node_keys(directory.keys_path, keys, directory.passphrase(config), os.urandom)
+    print_document(
+        {"org": keys.member, "transport_key": keys.transport.key.public.hex()},
+        f"created a new certificate\nnext: medlock node announce --dir {path} --api URL with "
+        "another member's node, then restart this node",
+    )
+
+
+@node.command("change-passphrase")
+@click.argument("file", type=EXISTING_FILE)
+@node_directory
+@json_option
+def change_passphrase_command(file: Path, path: Path) -> None:
+    """Encrypt the keys of a stopped node with the passphrase in FILE.
+
+    Copies of the key files still open with the old passphrase. If the command is interrupted, run
+    it again.
+    """
+    directory = Directory(path)
+    config, keys_path = directory.load_config({}, os.environ).config, directory.keys_path
+    new, configured = find_passphrase(keys_path, file), config.keys_passphrase_file
+    with directory.lock(""):
+        changed = change_passphrase(keys_path, directory.passphrase(config), new, os.urandom)
+        if configured is None:
+            write_atomically(keys_path / PASSPHRASE, new + b"\n")
+    advice = "" if configured is None else f"\nnext: put the new passphrase in {configured}"
+    print_document({"files": changed}, f"changed the passphrase of {', '.join(changed)}{advice}")
 
 
 def _key_on_chain(directory: Directory, member: str) -> bytes | None:
@@ -224,18 +275,19 @@ class _Announcer:
             }
             if member.node == entry:
                 return {**made, "announced": False}
-            if (
-                made["validator"]
-                and member.node
-                and member.node.consensus_key != entry.consensus_key
-            ):
+            same_key = member.node is not None and member.node.consensus_key == entry.consensus_key
+            rotates = made["validator"] and not same_key
+            if rotates:
                 await _check_key_change(api, keys.member)
-            action = NodeAnnounce(entry, await self._readiness(session, consortium, keys))
+            action = NodeAnnounce(entry, await self._readiness(session, keys, rotates=rotates))
             return await session.submit(action, **made, announced=True)
 
     def _entry(self, keys: NodeKeys, member: OrganizationEntry) -> NodeEntry:
         known, given = member.node, self.directory.address()
-        is_this_node = known and known.transport_certificate == keys.transport.certificate_der
+        is_this_node = known and (
+            known.transport_certificate == keys.transport.certificate_der
+            or known.consensus_key == keys.consensus[-1].public
+        )
         if self.addresses:
             addresses = self.addresses
         elif given is not None and not is_this_node:
@@ -249,15 +301,16 @@ class _Announcer:
         return node_entry(keys, addresses)
 
     async def _readiness(
-        self, session: Session, consortium: Consortium, keys: NodeKeys
+        self, session: Session, keys: NodeKeys, *, rotates: bool
     ) -> SignedReadiness:
         """Returns the readiness statement for the node's newest consensus key.
 
-        A validator's statement is fetched from its running node, to prove that it has loaded the
-        key and caught up. An observer is not connected yet, so this method signs its statement.
+        If a validator `rotates` its key, the statement comes from its running node, which proves
+        that it has loaded the key and caught up. Other nodes may not be connected yet, so this
+        method signs for them.
         """
         key = keys.consensus[-1]
-        if keys.member not in consortium.validators:
+        if not rotates:
             at_ms = await ledger_ms(session.api)
             statement = Readiness(keys.member, key.public, 0, at_ms, max(RULE_SETS))
             return sign_readiness(statement, key, session.network.genesis_hash)

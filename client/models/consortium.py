@@ -76,8 +76,8 @@ class RemainingGoods(Record, frozen=True):
 class CountedProposal(Record, frozen=True, rename={"entry": "proposal"}):
     """A proposal with its votes. `voters` is the number of members eligible to vote, and `needed`
     the number of votes required to pass. An open proposal omits the votes of members that were
-    suspended after voting. `fingerprint` identifies the member card if the proposal admits an
-    organization. `goods` is present if the proposal removes a member."""
+    suspended after voting. `fingerprint` identifies the member card of an admission or a
+    restore. `goods` is present if the proposal removes a member."""
 
     id: ProposalId
     entry: ProposalEntry
@@ -99,8 +99,10 @@ class PrincipalDetails(Record, frozen=True):
 
 class StaffMember(Record, frozen=True):
     """A person, device or service of an organization. `leased` is true if they get temporary keys
-    by signing in through the organization's identity provider."""
+    by signing in through the organization's identity provider. `blocked` is true if they have not
+    received new keys since the organization was restored."""
 
     id: PrincipalId
     kind: PrincipalKind
     leased: bool
+    blocked: bool

@@ -101,6 +101,13 @@ def unlock(kind: Kind, raw: bytes, passphrase: bytes) -> bytes:
         ) from None
 
 
+def relock(raw: bytes, old: bytes, new: bytes, limits: KdfLimits, random: Random) -> bytes:
+    """Returns a file of any kind, encrypted with the passphrase `new` instead of `old`. Raises
+    `WalletError` like `unlock`."""
+    kind = _opened(raw)[1].magic
+    return lock(kind, unlock(kind, raw, old), new, limits, random)
+
+
 def limits_of(raw: bytes) -> KdfLimits:
     """Returns the Argon2id cost settings in a file's header. Raises `WalletError` if malformed."""
     _, header = _opened(raw)

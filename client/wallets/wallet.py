@@ -34,8 +34,9 @@ from client.wallets.encrypted_file import (
     unlock,
 )
 from ledger.ids import EVENT_CATEGORY, organization_owner
+from ledger.schema.succession import HANDOVER_KEYS_MAX
 
-PRIVATE_KEYS_MAX: Final = 64
+PRIVATE_KEYS_MAX: Final = HANDOVER_KEYS_MAX
 CATEGORY_KEYS_MAX: Final = 262_144
 
 _KIND: Final = "medlock-wallet"

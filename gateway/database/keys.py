@@ -9,20 +9,28 @@ from nacl.exceptions import CryptoError
 
 from gateway.database.errors import DatabaseProblem
 
+SECRET_BYTES: Final = 32
 _NONCE_BYTES: Final = bindings.crypto_aead_xchacha20poly1305_ietf_NPUBBYTES
 
 
 class Keys:
-    """Hashes and encrypts database values with keys derived from the gateway's 32-byte secret."""
+    """Hashes and encrypts database values with keys derived from the vault key.
+
+    Its first `SECRET_BYTES` protect the database, and its last `SECRET_BYTES` determine IDs.
+    """
 
     def __init__(self, secret: bytes) -> None:
-        self._secret = secret
+        self._secret, self._id_secret = secret[:SECRET_BYTES], secret[-SECRET_BYTES:]
         self._hash = blake2b(key=self.derive(b"hash"), digest_size=16)
         self._sealing = self.derive(b"seal")
 
     def derive(self, purpose: bytes) -> bytes:
         """Returns the 32-byte key for `purpose`, a label of at most 16 bytes."""
         return blake2b(key=self._secret, person=purpose, digest_size=32).digest()
+
+    def derive_for_ids(self, purpose: bytes) -> bytes:
+        """Like `derive`, but from the ID secret."""
+        return blake2b(key=self._id_secret, person=purpose, digest_size=32).digest()
 
     def tag(self, *parts: bytes | str) -> bytes:
         """Returns a 16-byte keyed hash of `parts`. ("ab", "c") and ("a", "bc") hash differently."""

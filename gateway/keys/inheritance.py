@@ -47,7 +47,7 @@ class Inheritance:
         return {organization_owner(each): each for each in found}
 
     def keyring(self) -> tuple[tuple[bytes, PrivateKey], ...]:
-        """Returns the inherited private keys as (owner ID, key). Raises `Busy` or `Tampered`."""
+        """Returns the inherited private keys as (owner ID, key). Raises `Busy`."""
         found = self.authors(self._submitter.backend.store.state)
         return tuple((owner, key) for owner, each in found.items() for key in self._keys_of(each))
 
@@ -71,7 +71,7 @@ class Inheritance:
         return any(isinstance(each.action, HandoverOffer) for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Accepts each key handover to this organization that has the sender's registered key."""
+        """Accepts each key handover to this organization that has the keys that it lists."""
         for each in block.actions:
             offer = each.action
             if not isinstance(offer, HandoverOffer):
@@ -96,18 +96,18 @@ class Inheritance:
         assert latest is not None, "handover offers are replaced but never deleted"
         member = proposal.subject.organization
         is_ours = proposal.subject.successor == self._submitter.member
-        if not is_ours or latest.accepted or latest.sealed != offer.sealed:
+        if not is_ours or proposal.status != "approved" or latest.sealed != offer.sealed:
             return None
         ours = self._submitter.wallet.organization_keys
         try:
             keys = open_handover(self._read(offer.sealed), self._chain_id, member, ours)
         except (AttachmentErased, InvalidMessage, Tampered):
-            keys = ()
-        if any(each.public == offer.encryption_key for each in keys):
+            keys = None
+        if keys is not None and {each.public.hash for each in keys} >= set(offer.keys):
             return member
         _LOG.error(
-            "rejected the key handover from %s: it cannot be decrypted or lacks the key "
-            "registered on the ledger; ask that member to run medlock consortium "
+            "rejected the key handover from %s: it cannot be decrypted or lacks a key "
+            "that it lists; ask that member to run medlock consortium "
             "organization hand-over again",
             member,
         )
@@ -122,7 +122,13 @@ class Inheritance:
         assert left.successor is not None, "a predecessor has a successor"
         assert left.handover is not None, "the successor accepted a handover"
         successors = self._keys_of(left.successor)
-        return open_handover(self._read(left.handover), self._chain_id, member, successors)
+        try:
+            return open_handover(self._read(left.handover), self._chain_id, member, successors)
+        except Tampered:
+            # The handover opened when it was accepted, so its successor has since lost that key.
+            # The keys of other predecessors must remain usable.
+            _LOG.error("the keys of %s are sealed to a key that its successor has lost", member)
+            return ()
 
     def _read(self, digest: bytes) -> bytes:
         try:

@@ -32,7 +32,7 @@ from ledger.identity.patients import FIRST_EPOCH
 from ledger.schema.consent import AccessedContent
 from ledger.schema.identity import KeyRotate
 from ledger.schema.record import RELEASE, CategoryOpen
-from ledger.schema.recovery import PatientActivate, RecoveryComplete, WaitingEntry
+from ledger.schema.recovery import PatientActivate, RecoveryCancel, RecoveryComplete, WaitingEntry
 from ledger.state import decoded
 from node.backend import Busy
 
@@ -215,10 +215,19 @@ async def complete_due_recoveries(submitter: Submitter) -> None:
 
     for each in await submitter.backend.in_thread(find_due):
         try:
-            committed = await submitter.commit_actions(
-                RecoveryComplete(each.patient, each.signing_key)
-            )
+            await _finish_recovery(submitter, each)
         except (Rejected, InvalidMessage, NoQuorum, Busy) as unavailable:
             _LOG.debug("cannot complete a key recovery yet: %s", unavailable.code)
-        else:
-            _LOG.info("completed a key recovery at height %d", committed.height)
+
+
+async def _finish_recovery(submitter: Submitter, due: WaitingEntry) -> None:
+    try:
+        committed = await submitter.commit_actions(RecoveryComplete(due.patient, due.signing_key))
+    except Rejected as rejection:
+        if rejection.code != "recovery.void":
+            raise
+        # A void recovery would otherwise stay due forever, and hold up the ones behind it.
+        await submitter.commit_actions(RecoveryCancel(due.patient))
+        _LOG.warning("withdrew a key recovery that was opened before its hospital was restored")
+    else:
+        _LOG.info("completed a key recovery at height %d", committed.height)

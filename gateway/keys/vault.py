@@ -20,6 +20,7 @@ from client.wallets.encrypted_file import limits_of, lock, unlock
 from gateway.database import Database, Rows, Schema
 from gateway.database.cursors import Cursors
 from gateway.database.engines import open_database
+from gateway.database.keys import SECRET_BYTES
 from gateway.fhir.model.demographics import Demographics
 from ledger.ids import EVENT_CATEGORY, emergency_summary, owner_of
 from ledger.schema.fields import Version
@@ -47,7 +48,10 @@ SCHEMA: Final = Schema(
 _NUMBER: Final = 0
 _SIMILARITY: Final = 1
 VAULT_KEY: Final = "gateway.key"
-KEY_BYTES: Final = 32
+KEY_BYTES: Final = 2 * SECRET_BYTES
+"""The vault key consists of the database secret and the ID secret (`gateway.database.keys`)."""
+PURPOSE_PREFIX: Final = b"for "
+"""Separates the subkeys of `Vault.derive` from the ones that the database uses itself."""
 _FILE_BYTES_MAX: Final = 4_096
 _WALLET_BYTES_MAX: Final = 64 << 20
 
@@ -260,7 +264,11 @@ class Vault(Cursors):
 
     def derive(self, purpose: bytes) -> bytes:
         """Derives a 32-byte subkey for `purpose` (at most 12 bytes). Does not block."""
-        return self._keys.derive(b"for " + purpose)
+        return self._keys.derive(PURPOSE_PREFIX + purpose)
+
+    def derive_for_ids(self, purpose: bytes) -> bytes:
+        """Like `derive`, for IDs on the chain, which must survive `medlock gateway rotate-key`."""
+        return self._keys.derive_for_ids(PURPOSE_PREFIX + purpose)
 
     def close(self) -> None:
         self.database.close()
@@ -308,7 +316,9 @@ def open_vault_key(keys_path: Path, passphrase: bytes, random: Random, *, create
                     "keys and the index from the chain"
                 ),
             )
-        return _create_vault_key(path, passphrase, random)
+        key = random(KEY_BYTES)
+        save_vault_key(keys_path, key, passphrase, random)
+        return key
     if path.stat().st_mode & 0o077:
         raise InsecurePermissions(f"{path} is accessible to other users", fix=f"chmod 600 {path}")
     try:
@@ -322,14 +332,13 @@ def open_vault_key(keys_path: Path, passphrase: bytes, random: Random, *, create
     return key
 
 
-def _create_vault_key(path: Path, passphrase: bytes, random: Random) -> bytes:
-    wallet = path.with_name(SERVICE_WALLET)
+def save_vault_key(keys_path: Path, key: bytes, passphrase: bytes, random: Random) -> None:
+    """Atomically writes the vault key file. Raises `OperatorError`."""
+    path, wallet = keys_path / VAULT_KEY, keys_path / SERVICE_WALLET
     try:
         limits = limits_of(read_bounded(wallet, _WALLET_BYTES_MAX))
-        key = random(KEY_BYTES)
         write_atomically(path, lock("medlock-gateway", key, passphrase, limits, random))
     except OSError as error:
         raise KeysUnavailable(f"{path}: {error.strerror}") from None
     except WalletError as error:
         raise KeysUnavailable(f"{wallet}: {error.cause}") from None
-    return key

@@ -152,7 +152,7 @@ class PatientRepairs:
         return Separation(other, division.moved, division.unclear)
 
     def _new_id(self, other: bytes, record: bytes) -> bytes:
-        secret = self._vault.derive(IDS_KEY)
+        secret = self._vault.derive_for_ids(IDS_KEY)
         return new_record_id(other, hmac.digest(secret, other + record, "sha256")[:16])
 
     def _records(self, patient: bytes, chosen: Collection[bytes]) -> list[_Record]:

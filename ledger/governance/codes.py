@@ -8,37 +8,44 @@ from ledger.explanation import Explanation
 
 GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
-        "handover.missing": Explanation(
+        "handover.incomplete": Explanation(
+            "The handover lacks a current or earlier encryption key of the departing member.",
             (
-                "The departing member has not sealed its current keys to the successor, or has "
-                "replaced this offer."
-            ),
-            (
-                "Ask its operator to run medlock consortium organization hand-over, then vote "
-                "again. If that is not possible, open a proposal with --loss."
+                "Run medlock consortium organization hand-over with a wallet that has all keys. "
+                "If a key is lost, propose the removal again with --lost-key and --loss."
             ),
         ),
-        "handover.not_accepted": Explanation(
-            "The successor has not confirmed that it can decrypt the departing member's keys.",
+        "handover.missing": Explanation(
+            "The departing member has not offered these sealed keys, or has replaced the offer.",
             (
-                "The successor's gateway confirms this automatically, or logs why it cannot. "
-                "Vote again after it has."
+                "Accept its latest offer, or ask its operator to run medlock consortium "
+                "organization hand-over."
             ),
+        ),
+        "handover.not_approved": Explanation(
+            (
+                "Keys can be handed over only after the members have approved a removal with a "
+                "successor, and before that removal is enacted."
+            ),
+            "Wait until medlock consortium proposal show reports the status approved.",
         ),
         "handover.not_party": Explanation(
             (
-                "Only an administrator or service of the departing member can offer its keys, "
-                "and only one of the successor can accept them."
+                "Only an administrator or service of the departing member can offer its keys, and "
+                "only one of the successor can accept them."
             ),
-            "Check the sender, and that the proposal names a successor.",
+            "Send the transaction with the service wallet of that member.",
         ),
-        "handover.other_key": Explanation(
-            "The offered encryption key is not the departing member's current key on the ledger.",
-            "Repeat the handover from the wallet that has the current key.",
+        "handover.unknown_key": Explanation(
+            "The proposal declares a key lost that the member never had.",
+            (
+                "Number the keys from 1, in the order in which the member registered them. "
+                "medlock consortium organization hand-over lists the missing ones."
+            ),
         ),
         "node.certificate_taken": Explanation(
-            "Another member's node already uses this certificate.",
-            "Announce the certificate that medlock init created for this node.",
+            "Another node already uses this certificate.",
+            "Use a new certificate from medlock init or medlock node rotate-certificate.",
         ),
         "node.changes_reserved": Explanation(
             (
@@ -48,7 +55,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Have the validator removed by vote, announce the new key, and have it admitted again.",
         ),
         "node.key_taken": Explanation(
-            "Another member's node already uses this consensus key.",
+            "Another node already uses this consensus key.",
             "Generate a new key for this node.",
         ),
         "node.not_administrator": Explanation(
@@ -204,6 +211,21 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The proposed activation time is more than 90 days away.",
             "Propose an earlier time, or wait before you propose this one.",
         ),
+        "restore.not_suspended": Explanation(
+            "Only a suspended member can be restored.",
+            "Suspend it first, with medlock consortium organization suspend.",
+        ),
+        "restore.other_member": Explanation(
+            (
+                "The restore card belongs to a different member than the one that the proposal "
+                "names."
+            ),
+            "Ask the member for a card from medlock init --restore, with its own id as --org.",
+        ),
+        "restore.other_role": Explanation(
+            "The role on the restore card differs from the member's role, which cannot change.",
+            "Ask the member for a new card, with its current role as --role.",
+        ),
         "rules.not_next": Explanation(
             "Rules versions must be activated in sequence.",
             (
@@ -223,8 +245,11 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
         ),
         "successor.not_agreed": Explanation(
-            "This vote would decide the proposal, but the successor has not voted for it.",
-            "Wait for the successor's vote, and vote again if yours is still needed.",
+            "The successor has not voted for the proposal, or a suspension has voided its vote.",
+            (
+                "Wait for the successor's vote, and vote again if yours is still needed. If the "
+                "proposal is already approved, open a new one."
+            ),
         ),
         "successor.other": Explanation(
             "Only a former member's successor can grant its keys.",

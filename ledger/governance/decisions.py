@@ -20,6 +20,7 @@ from ledger.schema.consortium import (
     OrganizationAdmit,
     OrganizationReinstate,
     OrganizationRelease,
+    OrganizationRestore,
     OrganizationSuspend,
     ParametersChange,
     ProposalEntry,
@@ -35,11 +36,12 @@ from ledger.state import EntryReader
 
 OVERTAKEN_BY: Final[Mapping[type[Record], tuple[type[Record], ...]]] = {
     OrganizationAdmit: (),
-    OrganizationRelease: (OrganizationReinstate, ValidatorAdmit),
+    OrganizationRelease: (OrganizationReinstate, OrganizationRestore, ValidatorAdmit),
     OrganizationSuspend: (OrganizationRelease,),
-    OrganizationReinstate: (OrganizationRelease,),
+    OrganizationReinstate: (OrganizationRelease, OrganizationRestore),
+    OrganizationRestore: (OrganizationRelease, OrganizationReinstate),
     ValidatorAdmit: (OrganizationSuspend, OrganizationRelease),
-    ValidatorRemove: (),
+    ValidatorRemove: (OrganizationRestore,),
     ParametersChange: (),
     RulesActivate: (RulesCancel,),
     RulesCancel: (RulesActivate,),

@@ -1,22 +1,24 @@
 """Rules for removing a member and handing its keys to a successor (invariant 20 of docs/ledger.md).
 This module must not depend on vote counting."""
 
+from collections.abc import Iterable
 from typing import Final
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.authority import is_organization_suspended, organization_of, treats_patients
-from ledger.governance.decisions import require_proposal
+from ledger.governance.decisions import is_void, require_proposal
+from ledger.governance.membership import is_validator
 from ledger.governance.succession import acting_for, check_not_former
 from ledger.identity import recoveries
-from ledger.identity.rekeying import end_all_epochs
+from ledger.identity.rekeying import count_keys, end_all_epochs
 from ledger.ids import organization_owner
 from ledger.queries import highest_parameters_in
 from ledger.records import categories
 from ledger.request import Request
-from ledger.schema.consortium import OrganizationRelease
-from ledger.schema.identity import ORGANIZATION, SUSPENSION, VALIDATOR_SET, SuspensionEntry
+from ledger.schema.consortium import VOTE, OrganizationRelease, ProposalEntry
+from ledger.schema.identity import ORGANIZATION, ORGANIZATION_KEY, SUSPENSION, SuspensionEntry
 from ledger.schema.record import KeyRelease
 from ledger.schema.succession import (
     FORMER_MEMBER,
@@ -26,23 +28,25 @@ from ledger.schema.succession import (
     HandoverEntry,
     HandoverOffer,
     KeyInherited,
+    KeyRange,
 )
-from ledger.state import EntryReader, Overlay
+from ledger.state import EntryReader
 
 HANDOVER_KINDS: Final = ("administrator", "service")
 
 
-def check_departure(state: Overlay, subject: OrganizationRelease, field: str) -> None:
-    """Rejects a member's removal if it is a validator or its successor is unfit.
+def check_departure(state: EntryReader, subject: OrganizationRelease, field: str) -> None:
+    """Rejects a member's removal if it is a validator, or its successor or lost keys are invalid.
 
     Stock and shipments do not prevent a removal, because a member that can no longer sign could
     never get rid of them.
     """
     member, here = subject.organization, f"{field}.organization"
-    current = VALIDATOR_SET.get(state)
-    assert current is not None, "genesis writes validators"
-    if any(each.member == member for each in current.validators):
+    if is_validator(state, member):
         raise Rejected("organization.has_seat", here)
+    for index, lost in enumerate(subject.lost_keys):
+        if not 1 <= lost.first <= lost.last <= count_keys(state, organization_of(state, member)):
+            raise Rejected("handover.unknown_key", f"{field}.lost_keys[{index}]")
     if subject.successor is not None:
         _check_successor(state, member, subject.successor, f"{field}.successor")
 
@@ -63,14 +67,8 @@ def depart(request: Request, proposal: bytes, subject: OrganizationRelease) -> N
     """Makes the organization a former member. Its entry is kept, because history refers to it."""
     state, member, now_ms = request.state, subject.organization, request.block.timestamp_ms
     owner, entry = organization_owner(member), organization_of(state, member)
-    sealed = None
-    if subject.successor is not None:
-        handover = HANDOVER.get(state, proposal)
-        if handover is None or handover.encryption_key != entry.encryption_key:
-            raise Rejected("handover.missing", "proposal")
-        if not handover.accepted:
-            raise Rejected("handover.not_accepted", "proposal")
-        sealed = handover.sealed
+    handover = HANDOVER.get(state, proposal)
+    sealed = None if handover is None else handover.sealed
     left = FormerMemberEntry(member, now_ms, subject.successor, sealed, subject.loss)
     FORMER_MEMBER.put(state, owner, entry=left)
     ORGANIZATION.put(state, member, entry=replace(entry, node=None))
@@ -81,36 +79,76 @@ def depart(request: Request, proposal: bytes, subject: OrganizationRelease) -> N
     end_all_epochs(request, member, highest_parameters_in(state).validity_ms_max)
 
 
+def check_successor_agrees(state: EntryReader, proposal: bytes, successor: str) -> None:
+    """Requires the successor's vote, so that no member inherits obligations against its will."""
+    # A vote against would already have declined the proposal.
+    cast = VOTE.get(state, proposal, organization_owner(successor))
+    if cast is None or is_void(state, cast):
+        raise Rejected("successor.not_agreed", "proposal")
+
+
 def offer(request: Request, action: HandoverOffer) -> None:
-    """Records a departing member's key handover, replacing an earlier offer even if accepted."""
-    subject = _succession(request, action.proposal)
+    """Records a departing member's key handover, replacing an earlier offer."""
+    _, subject = _approved_removal(request, action.proposal)
     if not _signs_for(request, subject.organization):
         raise Rejected("handover.not_party", "proposal")
-    if action.encryption_key != organization_of(request.state, subject.organization).encryption_key:
-        raise Rejected("handover.other_key", "encryption_key")
-    entry = HandoverEntry(action.encryption_key, action.sealed, accepted=False)
-    HANDOVER.put(request.state, action.proposal, entry=entry)
+    _check_complete(request.state, subject, action.keys, "keys")
+    HANDOVER.put(request.state, action.proposal, entry=HandoverEntry(action.keys, action.sealed))
 
 
-def accept(request: Request, action: HandoverAccept) -> None:
-    """Records that the successor can decrypt the keys that a departing member handed over. The
-    rules cannot check this themselves, because they cannot read attachments."""
-    if not _signs_for(request, _succession(request, action.proposal).successor):
+def check_acceptance(request: Request, action: HandoverAccept) -> ProposalEntry:
+    """Returns the proposal that a successor's acceptance applies, or raises `Rejected`.
+
+    The rules cannot read attachments, so they rely on the successor to have opened the handover.
+    """
+    entry, subject = _approved_removal(request, action.proposal)
+    if not _signs_for(request, subject.successor):
         raise Rejected("handover.not_party", "proposal")
-    entry = HANDOVER.get(request.state, action.proposal)
-    if entry is None or entry.sealed != action.sealed:
+    handover = HANDOVER.get(request.state, action.proposal)
+    if handover is None or handover.sealed != action.sealed:
         raise Rejected("handover.missing", "sealed")
-    HANDOVER.put(request.state, action.proposal, entry=replace(entry, accepted=True))
+    # The member may have replaced its key since the offer.
+    _check_complete(request.state, subject, handover.keys, "sealed")
+    return entry
 
 
-def _succession(request: Request, proposal: bytes) -> OrganizationRelease:
-    """Returns the member removal in `proposal`, which must be open and name a successor."""
+def missing_keys(count: int, held: Iterable[int], lost: Iterable[KeyRange]) -> list[KeyRange]:
+    """Returns the key numbers from 1 to `count` that are neither `held` nor declared `lost`."""
+    covered = [(each, each) for each in held] + [(each.first, each.last) for each in lost]
+    missing, expected = [], 1
+    for first, last in sorted([*covered, (count + 1, count + 1)]):
+        if first > expected:
+            missing.append(KeyRange(expected, first - 1))
+        expected = max(expected, last + 1)
+    return missing
+
+
+def _check_complete(
+    state: EntryReader, subject: OrganizationRelease, hashes: Iterable[bytes], field: str
+) -> None:
+    member = subject.organization
+    # A wallet can also have keys that were generated but never registered.
+    found = (ORGANIZATION_KEY.get(state, member, each) for each in hashes)
+    held = [each.number for each in found if each is not None]
+    if missing_keys(count_keys(state, organization_of(state, member)), held, subject.lost_keys):
+        raise Rejected("handover.incomplete", field)
+
+
+def _approved_removal(
+    request: Request, proposal: bytes
+) -> tuple[ProposalEntry, OrganizationRelease]:
+    """Returns a removal that is waiting for its handover, if its successor can still take over."""
     entry = require_proposal(request, proposal)
-    if not entry.is_open(request.block.timestamp_ms):
+    subject = entry.subject
+    if entry.status != "approved":
+        raise Rejected("handover.not_approved", "proposal")
+    if request.block.timestamp_ms >= entry.expires_ms:
         raise Rejected("proposal.ended", "proposal")
-    if not isinstance(entry.subject, OrganizationRelease) or entry.subject.successor is None:
-        raise Rejected("handover.not_party", "proposal")
-    return entry.subject
+    assert isinstance(subject, OrganizationRelease), "an approved proposal is not a removal"
+    assert subject.successor is not None, "an approved removal has no successor"
+    check_departure(request.state, subject, "proposal")
+    check_successor_agrees(request.state, proposal, subject.successor)
+    return entry, subject
 
 
 def _signs_for(request: Request, member: str | None) -> bool:

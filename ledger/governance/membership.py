@@ -177,9 +177,9 @@ def _is_caught_up(statement: Readiness, block: BlockContext) -> bool:
     return block.height - READY_HEIGHTS_MAX <= statement.height <= block.height
 
 
-def check_node_unique(state: EntryScanner, member: str, node: NodeEntry, field: str) -> None:
-    """Rejects a key or certificate that another member's node uses. This covers the validator set
-    too, since validators vote with their nodes' keys."""
+def check_node_unique(state: EntryScanner, member: str | None, node: NodeEntry, field: str) -> None:
+    """Rejects a key or certificate that is in use by a node other than that of `member`. This
+    covers the validator set too, since validators vote with their nodes' keys."""
     for _, other in state.scan(ORGANIZATION.prefix, ORGANIZATION):
         if other.id == member or other.node is None:
             continue
@@ -187,6 +187,11 @@ def check_node_unique(state: EntryScanner, member: str, node: NodeEntry, field: 
             raise Rejected("node.key_taken", f"{field}.consensus_key")
         if other.node.transport_certificate == node.transport_certificate:
             raise Rejected("node.certificate_taken", f"{field}.transport_certificate")
+
+
+def is_validator(state: EntryReader, member: str) -> bool:
+    """Returns True if the member is in the validator set for the next height."""
+    return member in _validators(state)
 
 
 def _validators(state: EntryReader) -> ValidatorSet:

@@ -1,18 +1,31 @@
-"""Adds members to the state. Genesis and admission by vote write the same entries."""
+"""Adds and restores members. Genesis and admission by vote write the same entries."""
+
+from msgspec.structs import replace
 
 from chain.errors import Rejected
 from chain.genesis import MEMBERS_MAX, Member
-from ledger.governance.membership import check_node_unique
-from ledger.identity.principals import STAFF_KINDS, check_new
+from ledger.authority import is_organization_suspended, organization_of
+from ledger.governance.membership import check_node_unique, check_removable, is_validator, remove
+from ledger.governance.rates import RATES
+from ledger.identity.principals import check_new
+from ledger.identity.rekeying import check_key_unused, install_key
 from ledger.ids import organization_owner
+from ledger.queries import highest_parameters_in
+from ledger.request import Request, generation_of
+from ledger.schema.consortium import RECENT_ACTIONS, OrganizationRestore, ValidatorRemove
 from ledger.schema.identity import (
     ORGANIZATION,
+    ORGANIZATION_KEY,
     OWNER,
     PRINCIPAL,
+    RESTORE,
     STAFF,
+    STAFF_KINDS,
     OrganizationEntry,
+    OrganizationKeyEntry,
     OwnerEntry,
     PrincipalEntry,
+    RestoreEntry,
     StaffEntry,
     ValidKey,
 )
@@ -51,9 +64,56 @@ def add_member(state: Overlay, member: Member) -> None:
     )
     ORGANIZATION.put(state, member.id, entry=entry)
     OWNER.put(state, owner, entry=OwnerEntry(member.id))
+    ORGANIZATION_KEY.put(
+        state, member.id, member.encryption_key.hash, entry=OrganizationKeyEntry(1)
+    )
+    _add_principals(state, member, 0)
+
+
+def check_restorable(request: Request, subject: OrganizationRestore, field: str) -> None:
+    """Requires a suspended member, and a card for that member with new keys and principals."""
+    state, member, card, here = request.state, subject.organization, subject.card, f"{field}.card"
+    entry = organization_of(state, member)
+    if card.id != member:
+        raise Rejected("restore.other_member", f"{here}.id")
+    if card.role != entry.role:
+        raise Rejected("restore.other_role", f"{here}.role")
+    if not is_organization_suspended(state, member):
+        raise Rejected("restore.not_suspended", f"{field}.organization")
+    if is_validator(state, member):
+        check_removable(request, member, field)
+    check_key_unused(state, member, card.encryption_key, f"{here}.encryption_key")
+    for index, principal in enumerate(card.principals):
+        if PRINCIPAL.get(state, principal.id) is not None:
+            raise Rejected("principal.exists", f"{here}.principals[{index}].id")
+    if card.node is not None:
+        check_node_unique(state, None, card.node, f"{here}.node")
+
+
+def restore(request: Request, subject: OrganizationRestore) -> None:
+    """Replaces a member's staff, encryption key and node with those on the card.
+
+    A thief can enroll any number of principals, so they are not blocked one by one. They all belong
+    to an earlier generation instead.
+    """
+    state, member, card = request.state, subject.organization, subject.card
+    generation = generation_of(state, member) + 1
+    RESTORE.put(state, member, entry=RestoreEntry(generation, request.block.timestamp_ms))
+    _add_principals(state, card, generation)
+    for rate in RATES:
+        RECENT_ACTIONS.put(state, rate.name, member, entry=None)
+    ORGANIZATION.put(state, member, entry=replace(organization_of(state, member), node=card.node))
+    # Transactions sealed to the old key before this block can still be committed until they expire.
+    install_key(request, member, card.encryption_key, highest_parameters_in(state).validity_ms_max)
+    if is_validator(state, member):
+        # If the others need the thief's node for a quorum, it can already halt the chain.
+        remove(request, ValidatorRemove(member, forced=True), ready=0)
+
+
+def _add_principals(state: Overlay, member: Member, generation: int) -> None:
     for each in member.principals:
         keys = (ValidKey(each.signing_key, None),)
-        principal = PrincipalEntry(member.id, each.kind, keys, each.encryption_key)
+        principal = PrincipalEntry(member.id, each.kind, keys, each.encryption_key, generation)
         PRINCIPAL.put(state, each.id, entry=principal)
         if each.kind in STAFF_KINDS:
-            STAFF.put(state, owner, each.id, entry=StaffEntry(each.kind))
+            STAFF.put(state, organization_owner(member.id), each.id, entry=StaffEntry(each.kind))

@@ -26,6 +26,7 @@ from ledger.schema.consortium import (
     OrganizationAdmit,
     OrganizationReinstate,
     OrganizationRelease,
+    OrganizationRestore,
     OrganizationSuspend,
     ParametersChange,
     ProposalEntry,
@@ -43,7 +44,7 @@ from ledger.schema.consortium import (
 from ledger.schema.fields import ProposalStatus
 from ledger.schema.identity import ORGANIZATION, OWNER, SUSPENSION, SuspensionEntry
 from ledger.schema.policies import voting_rules
-from ledger.schema.succession import ADMISSION, FORMER_MEMBER, AdmissionEntry
+from ledger.schema.succession import ADMISSION, FORMER_MEMBER, AdmissionEntry, HandoverAccept
 from ledger.schema.table import Table
 from ledger.state import Overlay
 
@@ -115,14 +116,28 @@ def recount(request: Request, action: ProposalRecount) -> None:
     _decide(request, action.proposal, entry, "enacted", ready)
 
 
+def accept_handover(request: Request, action: HandoverAccept) -> None:
+    """Applies an approved removal once the successor has confirmed that it has the keys."""
+    _decide(request, action.proposal, departures.check_acceptance(request, action), "enacted", 0)
+
+
 def _decide(
     request: Request, proposal: bytes, entry: ProposalEntry, status: ProposalStatus, ready: int
 ) -> None:
-    """Ends a proposal with `status`, and applies it if it has passed."""
-    if status == "enacted":
+    """Ends a proposal with `status`, and applies it if it has passed.
+
+    A vote only approves a removal with a successor. Keys cannot be taken back, so they are handed
+    over after the vote, and the removal waits for them.
+    """
+    now_ms, successor = request.block.timestamp_ms, _successor(entry.subject)
+    if status == "enacted" and entry.status == "open" and successor is not None:
+        departures.check_successor_agrees(request.state, proposal, successor)
+        expires_ms = now_ms + voting_rules(request.state).proposal_ms
+        status, entry = "approved", replace(entry, expires_ms=expires_ms)
+    elif status == "enacted":
         _apply(request, proposal, entry.subject, ready)
         decisions.record_decision(request, entry.subject)
-    decided = replace(entry, status=status, decided_ms=request.block.timestamp_ms)
+    decided = replace(entry, status=status, decided_ms=now_ms)
     PROPOSAL.put(request.state, proposal, entry=decided)
 
 
@@ -157,17 +172,6 @@ def _successor(subject: Subject) -> str | None:
     return subject.successor if isinstance(subject, OrganizationRelease) else None
 
 
-def _check_successor_agrees(request: Request, proposal: bytes, subject: Subject) -> None:
-    """Requires the successor's vote, so that no member inherits obligations against its will."""
-    successor = _successor(subject)
-    if successor is None:
-        return
-    # A vote against would already have declined the proposal.
-    cast = VOTE.get(request.state, proposal, organization_owner(successor))
-    if cast is None or decisions.is_void(request.state, cast):
-        raise Rejected("successor.not_agreed", "proposal")
-
-
 def _ids(state: Overlay, table: Table[Any, bytes]) -> list[bytes]:
     return [key[len(table.prefix) :] for key, _ in state.scan(table.prefix, table)]
 
@@ -181,7 +185,7 @@ def _require_administrator(request: Request) -> str:
     return request.organization
 
 
-def _check_subject(request: Request, subject: Subject, field: str) -> None:
+def _check_subject(request: Request, subject: Subject, field: str) -> None:  # noqa: C901 - one match
     """Rejects a proposed change that cannot be applied to the current state or has no effect."""
     state, member = request.state, concerned(subject)
     if member is not None and not isinstance(subject, OrganizationAdmit):
@@ -194,6 +198,8 @@ def _check_subject(request: Request, subject: Subject, field: str) -> None:
         case OrganizationSuspend() | OrganizationReinstate():
             is_suspended = is_organization_suspended(state, subject.organization)
             _check_changes(is_suspended == isinstance(subject, OrganizationReinstate), field)
+        case OrganizationRestore():
+            organizations.check_restorable(request, subject, field)
         case ValidatorAdmit():
             membership.check_admissible(request, subject.organization, field)
         case ValidatorRemove():
@@ -220,19 +226,21 @@ def _check_changes(changes: bool, field: str) -> None:  # noqa: FBT001 - the who
         raise Rejected("proposal.no_change", field)
 
 
-def _apply(request: Request, proposal: bytes, subject: Subject, ready: int) -> None:
+def _apply(request: Request, proposal: bytes, subject: Subject, ready: int) -> None:  # noqa: C901 - one match
     match subject:
         case OrganizationAdmit():
             organizations.add_member(request.state, subject.card)
             admitted = AdmissionEntry(request.block.timestamp_ms)
             ADMISSION.put(request.state, organization_owner(subject.card.id), entry=admitted)
         case OrganizationRelease():
-            _check_successor_agrees(request, proposal, subject)
             departures.depart(request, proposal, subject)
         case OrganizationSuspend():
             since = SuspensionEntry(request.block.timestamp_ms)
             _set_suspension(request, subject.organization, since)
         case OrganizationReinstate():
+            _set_suspension(request, subject.organization, None)
+        case OrganizationRestore():
+            organizations.restore(request, subject)
             _set_suspension(request, subject.organization, None)
         case ValidatorAdmit():
             membership.admit(request, subject, ready)

@@ -37,3 +37,5 @@ KEY_CHANGES: Final = Rate("consensus-key", 4)
 """Each change of a validator's key adds a step to every later receipt and state proof."""
 PROPOSALS: Final = Rate("proposal", 100)
 """Each proposal needs the attention of every member's administrators, and stays in their list."""
+RATES: Final = (KEY_CHANGES, PROPOSALS)
+"""All limits, which a restore resets because a thief may have used them up."""

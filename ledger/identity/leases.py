@@ -11,7 +11,7 @@ from typing import Final
 from chain.errors import Rejected
 from ledger.authority import organization_of
 from ledger.identity.principals import add_staff, check_not_leased
-from ledger.request import Request
+from ledger.request import Request, valid_keys
 from ledger.schema.identity import (
     DELEGATION,
     PRINCIPAL,
@@ -46,23 +46,20 @@ def lease(request: Request, action: KeyLease) -> None:
         raise Rejected("lease.not_delegated", "kind")
     now_ms = request.block.timestamp_ms
     leased = ValidKey(action.signing_key, min(action.valid_until_ms, now_ms + LEASE_MS_MAX))
-    member = request.principal.organization
+    member, generation = request.principal.organization, request.principal.generation
     # These users have no lasting encryption key, so their organization decrypts for them.
     encryption_key = organization_of(request.state, member).encryption_key
     before = PRINCIPAL.get(request.state, action.principal)
     if before is None:
-        entry = PrincipalEntry(member, action.kind, (leased,), encryption_key)
+        entry = PrincipalEntry(member, action.kind, (leased,), encryption_key, generation)
         add_staff(request.state, action.principal, entry)
         return
     if not may_lease(before, member, action.kind):
         raise Rejected("principal.exists", "principal")
-    others = [
-        each
-        for each in before.signing_keys
-        if each.public_key != leased.public_key and (each.valid_until_ms or 0) > now_ms
-    ]
+    kept = set(valid_keys(request.state, before, now_ms)) - {leased.public_key}
+    others = [each for each in before.signing_keys if each.public_key in kept]
     keys = (*others, leased)[-SIGNING_KEYS_MAX:]
-    entry = PrincipalEntry(member, action.kind, keys, encryption_key)
+    entry = PrincipalEntry(member, action.kind, keys, encryption_key, generation)
     PRINCIPAL.put(request.state, action.principal, entry=entry)
 
 

@@ -1,17 +1,18 @@
 """Rules for enrolling principals and replacing their keys."""
 
-from typing import Final
+from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.identity import key_changes
-from ledger.ids import organization_owner
-from ledger.request import Request, valid_keys
+from ledger.ids import RESTORED_SUFFIX, organization_owner
+from ledger.request import Request, is_blocked, valid_keys
 from ledger.schema.identity import (
     DELEGATION,
     OWNER,
     PRINCIPAL,
     SIGNING_KEYS_MAX,
     STAFF,
+    STAFF_KINDS,
     KeyRotate,
     PrincipalEnroll,
     PrincipalEntry,
@@ -19,9 +20,6 @@ from ledger.schema.identity import (
     ValidKey,
 )
 from ledger.state import Overlay
-
-STAFF_KINDS: Final = ("administrator", "clinician", "device", "service", "auditor")
-"""The kinds of principal that act for their organization."""
 
 
 def enroll(request: Request, action: PrincipalEnroll) -> None:
@@ -35,6 +33,7 @@ def enroll(request: Request, action: PrincipalEnroll) -> None:
         action.kind,
         (ValidKey(action.signing_key, None),),
         action.encryption_key,
+        request.principal.generation,
     )
     add_staff(request.state, action.principal, entry)
 
@@ -58,7 +57,7 @@ def check_new(state: Overlay, principal: bytes, field: str) -> None:
     """Rejects an id for a new principal if a principal or an organization already uses it."""
     if PRINCIPAL.get(state, principal) is not None:
         raise Rejected("principal.exists", field)
-    if OWNER.get(state, principal) is not None:
+    if OWNER.get(state, principal) is not None or principal.endswith(RESTORED_SUFFIX):
         raise Rejected("principal.id_reserved", field)
 
 
@@ -74,15 +73,16 @@ def rotate(request: Request, action: KeyRotate) -> None:
         raise Rejected("key.leased", "principal")
     if action.overlap_ms > request.parameters.key_overlap_ms_max:
         raise Rejected("key.overlap_too_long", "overlap_ms")
-    signing_keys = entry.signing_keys
+    renewed = replace(entry, encryption_key=action.encryption_key or entry.encryption_key)
     if action.signing_key is not None:
         if action.principal == request.sender:
             request.require_proof(action.principal, action.signing_key, "signing_key")
-        signing_keys = _rotated_keys(
-            signing_keys, action.signing_key, request.block.timestamp_ms, action.overlap_ms
+        # A new signing key unblocks the principal, and an overlap would revive the stolen one too.
+        overlap_ms = 0 if is_blocked(request.state, entry) else action.overlap_ms
+        keys = _rotated_keys(
+            entry.signing_keys, action.signing_key, request.block.timestamp_ms, overlap_ms
         )
-    encryption_key = action.encryption_key or entry.encryption_key
-    renewed = PrincipalEntry(entry.organization, entry.kind, signing_keys, encryption_key)
+        renewed = replace(renewed, signing_keys=keys, generation=request.principal.generation)
     PRINCIPAL.put(request.state, action.principal, entry=renewed)
     if entry.kind not in STAFF_KINDS and action.encryption_key is not None:
         key_changes.record_change(request, action.principal, entry.kind)
@@ -94,8 +94,8 @@ def _check_not_just_replaced(request: Request) -> None:
     before = request.state.read_before(PRINCIPAL.key(request.sender), PRINCIPAL)
     assert before is not None, "admissible"
     now_ms = request.block.timestamp_ms
-    remaining = valid_keys(request.principal, now_ms)
-    if any(key not in remaining for key in valid_keys(before, now_ms)):
+    remaining = valid_keys(request.state, request.principal, now_ms)
+    if any(key not in remaining for key in valid_keys(request.state, before, now_ms)):
         raise Rejected("key.just_replaced", "principal")
 
 

@@ -21,7 +21,7 @@ from ledger.records.categories import RELEASER_KINDS
 from ledger.records.scopes import check_open
 from ledger.request import Request
 from ledger.schema.consent import APPOINTMENT
-from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
+from ledger.schema.identity import PRINCIPAL, RESTORE, PrincipalEntry, ValidKey
 from ledger.schema.record import CATEGORY, RELEASE, ReleaseEntry
 from ledger.schema.recovery import (
     GIVEN_KEYS,
@@ -144,6 +144,9 @@ def complete(request: Request, action: RecoveryComplete) -> None:
     """Completes a key recovery. The new keys take effect and the old ones expire immediately."""
     entry = _waiting(request, action.patient)
     _check_same(entry, action.signing_key)
+    restore = RESTORE.get(request.state, entry.organization)
+    if restore is not None and entry.opened_ms <= restore.restored_ms:
+        raise Rejected("recovery.void", "patient")
     if request.sender != action.patient:
         if not _acts_for(request.state, request.principal, entry.organization):
             raise Rejected("recovery.not_hospital", "patient")

@@ -10,10 +10,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
+from chain.keys import EncryptionKey
 from ledger.request import Request
 from ledger.schema.identity import (
     ORGANIZATION,
+    ORGANIZATION_KEY,
     REKEYINGS,
+    OrganizationEntry,
+    OrganizationKeyEntry,
     OrganizationRekey,
     Rekeying,
     RekeyingsEntry,
@@ -45,14 +49,32 @@ def rekey(request: Request, action: OrganizationRekey) -> None:
     if action.overlap_ms > request.parameters.key_overlap_ms_max:
         raise Rejected("key.overlap_too_long", "overlap_ms")
     member, now_ms = request.principal.organization, request.block.timestamp_ms
-    entry = ORGANIZATION.get(request.state, member)
-    assert entry is not None, "a principal's organization is missing from the state"
-    if action.encryption_key == entry.encryption_key:
-        raise Rejected("key.in_use", "encryption_key")
+    check_key_unused(request.state, member, action.encryption_key, "encryption_key")
     check_interval(rekeyings(request.state).of(member), now_ms)
-    end_all_epochs(request, member, action.overlap_ms)
-    changed = replace(entry, encryption_key=action.encryption_key)
-    ORGANIZATION.put(request.state, member, entry=changed)
+    install_key(request, member, action.encryption_key, action.overlap_ms)
+
+
+def check_key_unused(state: EntryReader, member: str, key: EncryptionKey, field: str) -> None:
+    """Rejects an encryption key that the member has had before, because it may have been stolen."""
+    if ORGANIZATION_KEY.get(state, member, key.hash) is not None:
+        raise Rejected("key.in_use", field)
+
+
+def count_keys(state: EntryReader, organization: OrganizationEntry) -> int:
+    """Returns the number of encryption keys that a member has had, including the current one."""
+    current = ORGANIZATION_KEY.get(state, organization.id, organization.encryption_key.hash)
+    assert current is not None, "the organization's current key has no number"
+    return current.number
+
+
+def install_key(request: Request, member: str, key: EncryptionKey, overlap_ms: int) -> None:
+    """Makes `key` the member's encryption key, and ends the epochs that its old key can decrypt."""
+    state, entry = request.state, ORGANIZATION.get(request.state, member)
+    assert entry is not None, "the organization is missing from the state"
+    numbered = OrganizationKeyEntry(count_keys(state, entry) + 1)
+    ORGANIZATION_KEY.put(state, member, key.hash, entry=numbered)
+    ORGANIZATION.put(state, member, entry=replace(entry, encryption_key=key))
+    end_all_epochs(request, member, overlap_ms)
 
 
 def end_all_epochs(request: Request, member: str, overlap_ms: int) -> None:

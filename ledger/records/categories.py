@@ -9,11 +9,11 @@ from ledger.access.accesses import basis_permits
 from ledger.access.decision import Actor, Target, target_of
 from ledger.identity import key_changes
 from ledger.identity.patients import FIRST_EPOCH, check_owner
-from ledger.identity.principals import STAFF_KINDS
 from ledger.ids import organization_owner, owner_of
 from ledger.records.scopes import check_open, note_opening
 from ledger.request import Request
 from ledger.schema.consent import ACCESS, AccessedContent, AccessEntry
+from ledger.schema.identity import STAFF_KINDS
 from ledger.schema.record import (
     CATEGORY,
     EPOCH,

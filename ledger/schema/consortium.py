@@ -25,7 +25,7 @@ from chain.types import (
 from chain.validators import VALIDATORS_MAX
 from ledger.schema.fields import ProposalId, ProposalStatus, Side
 from ledger.schema.policies import DAY_MS
-from ledger.schema.succession import Loss
+from ledger.schema.succession import HANDOVER_KEYS_MAX, KeyRange, Loss
 from ledger.schema.table import SINGLETON, Table, binary, terminated, text
 
 ACTIVATION_MS: Final = 7 * DAY_MS
@@ -40,12 +40,16 @@ class OrganizationAdmit(Record, frozen=True, tag="organization.admit"):
 
 
 class OrganizationRelease(Record, frozen=True, tag="organization.release"):
-    """Removes a member permanently. Either a `successor` takes over its patients and keys, or
-    `loss` describes what the consortium loses because there is no successor."""
+    """Removes a member permanently. A `successor` takes over its patients and keys.
+
+    `loss` describes what the consortium loses if there is no successor, or if the member can no
+    longer hand over the encryption keys with the numbers in `lost_keys`.
+    """
 
     organization: MemberId
     successor: MemberId | None
     loss: Loss
+    lost_keys: Annotated[tuple[KeyRange, ...], Meta(max_length=HANDOVER_KEYS_MAX)] = ()
 
 
 class OrganizationSuspend(Record, frozen=True, tag="organization.suspend"):
@@ -58,6 +62,18 @@ class OrganizationReinstate(Record, frozen=True, tag="organization.reinstate"):
     """Lifts the organization's suspension."""
 
     organization: MemberId
+
+
+class OrganizationRestore(Record, frozen=True, tag="organization.restore"):
+    """Returns a suspended member to its owners after its administrators' keys were lost or stolen.
+
+    Blocks all of its staff, devices and services, voids the key recoveries that they opened, and
+    installs the principals, encryption key and node of `card`. The node starts as an observer. The
+    suspension ends, and the member keeps its name, patients and records.
+    """
+
+    organization: MemberId
+    card: Card
 
 
 class ValidatorAdmit(Record, frozen=True, tag="validator.admit"):
@@ -117,6 +133,7 @@ Subject: TypeAlias = (
     | OrganizationRelease
     | OrganizationSuspend
     | OrganizationReinstate
+    | OrganizationRestore
     | ValidatorAdmit
     | ValidatorRemove
     | ParametersChange
@@ -195,6 +212,9 @@ ConsortiumAction: TypeAlias = ProposalOpen | ProposalVote | ProposalRecount | No
 
 class ProposalEntry(Record, frozen=True):
     """A proposal. It accepts votes while it is `open` and block time < `expires_ms`.
+
+    A removal with a successor is `approved` by the deciding vote, which sets a new `expires_ms` for
+    the handover. It is `enacted` when the successor accepts the keys.
 
     `prior_decisions` is the number of related decisions at the time it was opened. The proposal is
     overtaken as soon as there is one more.

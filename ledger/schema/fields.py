@@ -60,7 +60,7 @@ Answer = Literal["accept", "decline", "ask"]
 Outcome = Literal["justified", "unjustified"]
 Side = Literal["for", "against"]
 """A member's vote on a proposal."""
-ProposalStatus = Literal["open", "enacted", "declined", "overtaken"]
+ProposalStatus = Literal["open", "approved", "enacted", "declined", "overtaken"]
 
 Categories = Annotated[tuple[CategoryId, ...], Meta(max_length=CATEGORIES_MAX)]
 """A sorted list of distinct categories. Empty means all categories, unless stated otherwise."""

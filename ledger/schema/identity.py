@@ -1,6 +1,6 @@
 """Organizations and principals, their keys and suspensions."""
 
-from typing import Annotated, Final, Literal, TypeAlias
+from typing import Annotated, Final, Literal, TypeAlias, get_args
 
 from msgspec import Meta
 
@@ -16,12 +16,14 @@ from chain.types import (
     PrincipalKind,
     PublicKey,
     Role,
+    Unsigned,
 )
 from chain.validators import Validators
-from ledger.schema.table import SINGLETON, Table, binary, text
+from ledger.schema.table import SINGLETON, Table, binary, terminated, text
 
 StaffKind = Literal["administrator", "clinician", "device", "service", "auditor"]
 """The kinds of principal that an administrator enrolls."""
+STAFF_KINDS: Final = get_args(StaffKind)
 
 LeasedKind = Literal["administrator", "auditor", "clinician"]
 """The kinds of staff who can sign in through their organization's identity provider."""
@@ -134,6 +136,19 @@ class OwnerEntry(Record, frozen=True):
     organization: MemberId
 
 
+class OrganizationKeyEntry(Record, frozen=True):
+    """A current or earlier encryption key of an organization. Its first key has the number 1."""
+
+    number: Unsigned
+
+
+class RestoreEntry(Record, frozen=True):
+    """How many times an organization was restored by vote (its `generation`), and when last."""
+
+    generation: Unsigned
+    restored_ms: Milliseconds
+
+
 class ValidKey(Record, frozen=True):
     """A signing key, valid while block time < `valid_until_ms`, or indefinitely if that is None."""
 
@@ -146,12 +161,14 @@ class PrincipalEntry(Record, frozen=True):
     a patient has no keys until their own device has generated them.
 
     `signing_keys` is ordered oldest first. The last key does not expire unless all are leased.
+    A staff member's keys are valid only while `generation` is that of their organization.
     """
 
     organization: MemberId
     kind: PrincipalKind
     signing_keys: Annotated[tuple[ValidKey, ...], Meta(max_length=SIGNING_KEYS_MAX)]
     encryption_key: EncryptionKey | None
+    generation: Unsigned = 0
 
     @property
     def leased(self) -> bool:
@@ -213,6 +230,12 @@ ORGANIZATION: Final = Table("organization/", OrganizationEntry, text("member"))
 """Current and former members."""
 OWNER: Final = Table("organization-owner/", OwnerEntry, binary("organization"))
 """Maps each organization's owner id (its 16-byte id in state keys) to its member id."""
+ORGANIZATION_KEY: Final = Table(
+    "organization-key/", OrganizationKeyEntry, terminated("member") + binary("key hash")
+)
+"""Every encryption key that each organization has had."""
+RESTORE: Final = Table("restore/", RestoreEntry, text("member"))
+"""Organizations that were given new administrators by vote."""
 REKEYINGS: Final = Table("rekeyings", RekeyingsEntry, SINGLETON)
 """The times at which members replaced their encryption keys or left."""
 PRINCIPAL: Final = Table("principal/", PrincipalEntry, binary("principal"))

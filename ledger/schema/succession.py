@@ -5,8 +5,7 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import Meta
 
 from chain.codec import Record
-from chain.keys import EncryptionKey
-from chain.types import Hash, MemberId, Milliseconds
+from chain.types import Hash, MemberId, Milliseconds, Unsigned
 from ledger.schema.fields import ProposalId
 from ledger.schema.record import KeyRelease
 from ledger.schema.recovery import KeyReseal
@@ -14,24 +13,36 @@ from ledger.schema.table import Table, binary
 
 LOSS_MAX: Final = 1_000
 Loss = Annotated[str, Meta(max_length=LOSS_MAX)]
-"""A description of what is lost when a member leaves without a successor. Otherwise empty."""
+"""A description of what is lost when a member leaves without a successor or without handing over
+all of its keys. Otherwise empty."""
+HANDOVER_KEYS_MAX: Final = 64
+"""The most keys in a handover, which is also the most that a wallet can store."""
+KeyHashes = Annotated[tuple[Hash, ...], Meta(max_length=HANDOVER_KEYS_MAX)]
+
+
+class KeyRange(Record, frozen=True):
+    """An organization's encryption keys from number `first` to number `last`, inclusive."""
+
+    first: Unsigned
+    last: Unsigned
 
 
 class HandoverOffer(Record, frozen=True, tag="handover.offer"):
     """Seals a departing member's private encryption keys to its successor, in attachment `sealed`.
 
-    `encryption_key` is the public half of the newest key.
+    `keys` lists the hashes of their public keys. It must include every key that the member has had,
+    except those that the proposal declares lost.
 
-    Sender: an administrator or service of the member that `proposal` would remove.
+    Sender: an administrator or service of the member that the approved `proposal` removes.
     """
 
     proposal: ProposalId
-    encryption_key: EncryptionKey
+    keys: KeyHashes
     sealed: Hash
 
 
 class HandoverAccept(Record, frozen=True, tag="handover.accept"):
-    """Confirms that the attachment `sealed` can be decrypted and contains the offered key.
+    """Confirms that the attachment `sealed` contains the offered keys, and applies the removal.
 
     Sender: an administrator or service of the successor.
     """
@@ -60,16 +71,15 @@ class AdmissionEntry(Record, frozen=True):
 
 
 class HandoverEntry(Record, frozen=True):
-    """A departing member's sealed keys, and whether its successor has accepted them."""
+    """A departing member's latest `handover.offer`."""
 
-    encryption_key: EncryptionKey
+    keys: KeyHashes
     sealed: Hash
-    accepted: bool
 
 
 class FormerMemberEntry(Record, frozen=True):
-    """An organization that was removed by vote. It has either a `successor`, to which its keys are
-    sealed in the attachment `handover`, or a description of the `loss`."""
+    """An organization that was removed by vote. If it has a `successor`, its keys are sealed to
+    that member in the attachment `handover`. `loss` is the description from the proposal."""
 
     organization: MemberId
     left_ms: Milliseconds

@@ -7,11 +7,12 @@ are the only protection.
 """
 
 import base64
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, Final
 
-from msgspec import Meta
+from msgspec import Meta, structs
 from nacl import pwhash, secret
 from nacl.exceptions import CryptoError
 from nacl.exceptions import RuntimeError as SodiumRuntimeError
@@ -26,9 +27,11 @@ from client.crypto.sealing import Random, new_private_key
 from client.errors import WalletError
 from client.files import read_bounded, write_atomically
 from client.redacted import Redacted
-from client.wallets.encrypted_file import MODERATE, KdfLimits
+from client.wallets.encrypted_file import FILE_BYTES_MAX, MODERATE, KdfLimits, relock
+from client.wallets.key_replacement import activate_organization_key, with_pending_organization_key
 from client.wallets.passphrase import PASSPHRASE_BYTES_MAX
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
+from ledger.ids import restored_principal
 from node.operator.errors import InsecurePermissions, KeysUnavailable, NotANodeDirectory
 from p2p.tls import Identity
 
@@ -42,6 +45,7 @@ RANDOM_PASSPHRASE: Final = KdfLimits(operations=1, memory_bytes=8_192)
 CONSENSUS_KEYS_MAX: Final = 2
 """A node stores at most two consensus keys: the current one and, during a rotation, the next."""
 _KEYS_BYTES_MAX: Final = 1 << 16
+_KEY_SUFFIXES: Final = (".key", ".keys", ".wallet")
 _AEAD_DOMAIN: Final = b"medlock node keys"
 
 
@@ -106,6 +110,25 @@ def new_organization(
     administrator = new_wallet("administrator", member, random)
     node = new_node_keys(member, random) if with_node else None
     return Organization(member, name, role, service, administrator, node)
+
+
+def for_restore(
+    organization: Organization, genesis_hash: bytes, previous: Wallet | None, random: Random
+) -> Organization:
+    """Returns a new organization with the principal IDs that a restore card needs.
+
+    Its service keeps the organization keys of the `previous` service wallet, which decrypt earlier
+    records. Raises `WalletError` if they leave no room for the new key.
+    """
+    service, administrator = (
+        structs.replace(it, principal=restored_principal(genesis_hash, it.signing_key.public))
+        for it in (organization.service, organization.administrator)
+    )
+    if previous is not None:
+        service = structs.replace(service, organization_keys=previous.organization_keys)
+        service = with_pending_organization_key(service, random)
+        service = activate_organization_key(service, service.organization_keys[-1].public)
+    return replace(organization, service=service, administrator=administrator)
 
 
 def node_entry(keys: NodeKeys, addresses: tuple[str, ...]) -> NodeEntry:
@@ -206,10 +229,40 @@ def add_consensus_key(
     if len(keys.consensus) == CONSENSUS_KEYS_MAX and keys.consensus[-1].public != in_use:
         return keys
     rotated = replace(keys, consensus=(keys.consensus[-1], SigningKey(random(32))))
+    update_node_keys(keys_path, rotated, passphrase, random)
+    return rotated
+
+
+def update_node_keys(keys_path: Path, keys: NodeKeys, passphrase: bytes, random: Random) -> None:
+    """Atomically replaces the node's key file, keeping its key derivation limits."""
     file = _FILE.decode(_read_private(keys_path / NODE_KEYS))
     limits = KdfLimits(file.operations, file.memory_bytes)
-    save_node_keys(keys_path, rotated, passphrase, random, limits)
-    return rotated
+    save_node_keys(keys_path, keys, passphrase, random, limits)
+
+
+def change_passphrase(keys_path: Path, old: bytes, new: bytes, random: Random) -> list[str]:
+    """Encrypts all key files in `keys_path` with the passphrase `new`, and returns their names.
+
+    A file that already has the new passphrase is accepted, so an interrupted change can be
+    repeated. Raises `OperatorError`, before changing anything, if a file opens with neither.
+    """
+
+    def encrypt_again(path: Path, passphrase: bytes) -> bytes:
+        if path.name == NODE_KEYS:
+            return _encrypt(_decrypt(path, _read_private(path), passphrase), new, MODERATE, random)
+        return relock(read_bounded(path, FILE_BYTES_MAX), passphrase, new, MODERATE, random)
+
+    changed = {}
+    for path in sorted(each for each in keys_path.iterdir() if each.suffix in _KEY_SUFFIXES):
+        for passphrase in (old, new):
+            with suppress(KeysUnavailable, WalletError):
+                changed[path] = encrypt_again(path, passphrase)
+                break
+        else:
+            raise KeysUnavailable(f"{path} opens with neither the old nor the new passphrase")
+    for path, content in changed.items():
+        write_atomically(path, content)
+    return [path.name for path in changed]
 
 
 def load_service_wallet(keys_path: Path, passphrase: bytes) -> Wallet:

@@ -42,6 +42,7 @@ BY_ADMINISTRATORS = {
         "consortium organization admit",
         "consortium organization reinstate",
         "consortium organization remove",
+        "consortium organization restore",
         "consortium organization suspend",
     ),
     *(
@@ -95,6 +96,7 @@ VALUES = {
 ARGUMENTS = {
     "gateway allow-sign-in": ["clinician"],
     "consortium organization admit": ["node/card.json"],
+    "consortium organization restore": ["hospital-b", "node/card.json"],
     "consortium organization remove": ["hospital-b", "--loss", "nothing"],
     "consortium parameters propose": ["term_blocks=5"],
     "consortium rules activate": ["1"],

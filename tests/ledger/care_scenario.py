@@ -246,9 +246,12 @@ def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
             harness.prepared(
                 "admin-a", departure("gone", "hospital-b", "hospital-a"), vote("gone")
             ),
-            harness.prepared("gateway-b", HandoverOffer(person("gone"), rekeyed, digest("keys"))),
-            harness.prepared("gateway-a", HandoverAccept(person("gone"), digest("keys"))),
             harness.prepared("admin-r", vote("gone")),
+            harness.prepared(
+                "gateway-b",
+                HandoverOffer(person("gone"), (ENCRYPTION.hash, rekeyed.hash), digest("keys")),
+            ),
+            harness.prepared("gateway-a", HandoverAccept(person("gone"), digest("keys"))),
             harness.prepared("gateway-a", KeyInherited("hospital-b", resealed)),
         ],
     ]

@@ -4,8 +4,8 @@ from collections.abc import Iterable
 
 from chain.block import OK, Result
 from chain.card import Card, sign_card
-from chain.genesis import NodeEntry
-from chain.keys import SigningKey
+from chain.genesis import Member, NodeEntry
+from chain.keys import EncryptionKey, SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import transport_certificate
 from chain.types import Role
@@ -16,6 +16,7 @@ from ledger.schema.consortium import (
     OrganizationAdmit,
     OrganizationReinstate,
     OrganizationRelease,
+    OrganizationRestore,
     OrganizationSuspend,
     ParametersChange,
     ParameterValue,
@@ -75,6 +76,23 @@ def card_of(name: str, role: Role = "clinic") -> Card:
     """Returns a non-genesis organization's card. Its administrator is named "<name> admin"."""
     staff = principal(f"{name} admin", "administrator"), principal(f"{name} service", "service")
     return sign_card(member(name, role, *staff), keys_of(name))
+
+
+def restore_card(name: str, role: Role, suffix: str = "") -> Card:
+    """Returns a member's restore card. Its administrator is named "restored <name> admin"."""
+    admin, service, votes, connects = names = [
+        f"restored {name} {use}{suffix}" for use in ("admin", "service", "votes", "connects")
+    ]
+    staff = principal(admin, "administrator"), principal(service, "service")
+    node = NodeEntry(key(votes).public, transport_certificate(key(connects)), (f"{name}:7000",))
+    content = Member(
+        name, name.title(), role, EncryptionKey(1, digest(admin)[:-1] + b"r"), staff, node
+    )
+    return sign_card(content, map(key, names))
+
+
+def restoration(name: str, member: str, card: Card) -> ProposalOpen:
+    return ProposalOpen(person(name), OrganizationRestore(member, card))
 
 
 def joining(name: str, card: Card) -> ProposalOpen:
@@ -180,15 +198,17 @@ def agree(harness: Harness, proposal: ProposalOpen, concerned: str) -> None:
     assert harness.submit(voters[0], proposal) == OK
     subject = proposal.subject
     if isinstance(subject, OrganizationRelease) and subject.successor is not None:
-        hand_over(harness, proposal.proposal, concerned, subject.successor)
         voters.sort(key=lambda each: each != administrator_of(harness, subject.successor))
     codes = [harness.submit(each, ProposalVote(proposal.proposal, "for")).code for each in voters]
     assert set(codes) <= {"ok", "proposal.ended"}, codes
+    if isinstance(subject, OrganizationRelease) and subject.successor is not None:
+        hand_over(harness, proposal.proposal, concerned, subject.successor)
 
 
 def hand_over(harness: Harness, proposal: bytes, member: str, successor: str) -> None:
     sealed = digest(f"keys of {member}")
-    offer, accept = HandoverOffer(proposal, ENCRYPTION, sealed), HandoverAccept(proposal, sealed)
+    offer = HandoverOffer(proposal, (ENCRYPTION.hash,), sealed)
+    accept = HandoverAccept(proposal, sealed)
     assert harness.submit(administrator_of(harness, member), offer) == OK
     assert harness.submit(administrator_of(harness, successor), accept) == OK
 

@@ -21,7 +21,7 @@ from ledger import queries
 from ledger.actions import ACTION, Action
 from ledger.execute import BlockContext, Execution, execute
 from ledger.genesis import genesis_writes
-from ledger.ids import new_record_id, organization_owner
+from ledger.ids import new_record_id, organization_owner, restored_principal
 from ledger.prepare import Prepared, prepare
 from ledger.rules import attachments_of
 from ledger.schema.identity import PARAMETERS, SUSPENSION, PatientRegister, SuspensionEntry
@@ -58,7 +58,9 @@ class DictState:
 
 
 def person(name: str) -> bytes:
-    """Derives a principal id from a name."""
+    """Derives a principal id from a name. A name like "restored x" is for a restore card."""
+    if name.startswith("restored "):
+        return restored_principal(genesis().hash, key(name).public)
     return sha256(name.encode()).digest()[:16]
 
 

@@ -40,7 +40,7 @@ from tests.ledger.harness import (
     registration,
 )
 
-FIRST_STATE = "c4b9c04f4ba297c23df80bcd2750b665d4e8ae86945a0db811d3a37f6f71f9a7"
+FIRST_STATE = "3fba19af89c570bea63cf27747d85ee7f5238add9431602cb0a58ff3e1446c2e"
 
 
 def test_scenario_covers_all_care_actions_and_both_outcomes() -> None:

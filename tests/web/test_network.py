@@ -10,9 +10,11 @@ from playwright.sync_api import Locator, Page, expect
 
 from chain.card import card_fingerprint
 from client.genesis_file import save_card
+from node.operator.keys import for_restore, new_organization
 from testnet.network import partition
 from testnet.state import load_testnet
 from tests.ledger.governance_harness import card_of
+from tests.support.randomness import random_bytes
 from tests.support.waiting import until
 from tests.web.checks import check
 from tests.web.harness import ROOT, Consortium, Devices, wait
@@ -191,6 +193,25 @@ def test_proposals_describe_their_effect(
     check(page)
     vote(joining)
     expect(joining).to_contain_text("Hospital A: In favor")
+
+
+def test_proposal_to_restore_a_member_shows_its_name_and_the_fingerprint(
+    devices: Devices, consortium: Consortium, tmp_path: Path
+) -> None:
+    new = new_organization("pharmacy", "Any name", "pharmacy", random_bytes, with_node=False)
+    card = for_restore(new, consortium.network.genesis_hash, None, random_bytes).card(())
+    save_card(tmp_path / "card.json", card)
+    organization = (ADMINISTRATOR, "consortium", "organization")
+    voters = ("hospital-a", "hospital-b", "manufacturer", "regulator")
+    consortium.do(*organization, "suspend", "pharmacy")
+    others_agree(consortium, *voters)
+    consortium.do(*organization, "restore", "pharmacy", str(tmp_path / "card.json"))
+    page = devices.open(ADMINISTRATOR, "network/votes")
+    restore = page.get_by_role("article").filter(has_text="Give Pharmacy new administrators")
+    expect(restore).to_contain_text("The creator of the new keys would control pharmacy.")
+    expect(restore).to_contain_text(card_fingerprint(card))
+    check(page)
+    others_agree(consortium, *voters)
 
 
 def test_proposal_to_remove_a_member_shows_the_loss(

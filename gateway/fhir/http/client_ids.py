@@ -58,7 +58,7 @@ def new_record(gateway: Gateway, owner: bytes, resource_type: str, own_id: str) 
 
 def _suffix(gateway: Gateway, resource_type: str, own_id: str) -> bytes:
     name = f"{resource_type}/{own_id}".encode()
-    return hmac.digest(gateway.vault.derive(b"own ids"), name, "sha256")[:SUFFIX_BYTES]
+    return hmac.digest(gateway.vault.derive_for_ids(b"own ids"), name, "sha256")[:SUFFIX_BYTES]
 
 
 def _is_current(gateway: Gateway, record: bytes) -> bool:

@@ -14,7 +14,7 @@ from ledger.ids import OWNER_BYTES
 from ledger.schema.consent import APPOINTMENT
 from ledger.schema.fields import Permission
 from ledger.schema.goods import EVENT, EVENT_NUMBER
-from ledger.schema.identity import ORGANIZATION, PRINCIPAL, REKEYINGS
+from ledger.schema.identity import ORGANIZATION, ORGANIZATION_KEY, PRINCIPAL, REKEYINGS
 from ledger.schema.record import EPOCH, SCOPE
 from ledger.state import decoded
 from node.api.auth.access import Scope
@@ -27,6 +27,7 @@ _COMMON: Final = (
     EVENT.prefix,
     EVENT_NUMBER.prefix,
     ORGANIZATION.prefix,
+    ORGANIZATION_KEY.prefix,
     PRINCIPAL.prefix,
     REKEYINGS.key(),
 )

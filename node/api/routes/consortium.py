@@ -21,7 +21,8 @@ from ledger.governance import queries as governance_queries
 from ledger.governance.succession import acting_for
 from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import organization_owner
-from ledger.schema.consortium import OrganizationAdmit, OrganizationRelease
+from ledger.request import is_blocked
+from ledger.schema.consortium import OrganizationAdmit, OrganizationRelease, OrganizationRestore
 from ledger.state import StateReader, decoded
 from ledger.supply.queries import items
 from node.api.auth.access import ANY_TOKEN, COMMON_DATA, Scope, scoped
@@ -68,10 +69,11 @@ async def list_staff(call: Call) -> Page[StaffMember]:
     found = await read_state(call, lambda state: queries.organization(state, member))
     or_404(found, "organization", "path.member")
 
-    def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[bytes, str, bool]]:
+    def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[bytes, str, bool, bool]]:
         ids = queries.staff_of(state, member, limit, after)
-        found = [(each, queries.principal(state, each)) for each in ids]
-        return [(each, entry.kind, entry.leased) for each, entry in found if entry is not None]
+        view = decoded(state)
+        found = [(each, queries.principal(view, each)) for each in ids]
+        return [(each, it.kind, it.leased, is_blocked(view, it)) for each, it in found if it]
 
     return await read_page(call, rows, StaffMember)
 
@@ -111,8 +113,9 @@ async def get_proposal(call: Call) -> CountedProposal:
         entry = or_404(governance_queries.proposal(state, proposal), "proposal", "path.id")
         count = governance_queries.count_on(state, proposal, entry)
         votes, subject = governance_queries.votes_on(state, proposal), entry.subject
-        card = card_fingerprint(subject.card) if isinstance(subject, OrganizationAdmit) else None
-        goods = None
+        card, goods = None, None
+        if isinstance(subject, OrganizationAdmit | OrganizationRestore):
+            card = card_fingerprint(subject.card)
         if isinstance(subject, OrganizationRelease):
             goods = _remaining_goods(state, subject.organization)
         return CountedProposal(proposal, entry, votes, count.voters, count.needed, card, goods)

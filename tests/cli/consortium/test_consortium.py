@@ -12,11 +12,12 @@ from typing import Any
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
+from msgspec.structs import replace
 
 from chain.block import OK
 from chain.card import card_fingerprint
 from chain.document import to_document
-from chain.genesis import NodeEntry
+from chain.genesis import Genesis, NodeEntry
 from chain.keys import SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import transport_certificate
@@ -25,11 +26,15 @@ from cli.output import format_time
 from cli.records.bundle_submission import VALIDITY_MS, now_ms
 from client.api import connect
 from client.builder import TransactionBuilder
-from client.genesis_file import save_card
+from client.genesis_file import save_card, save_genesis
 from client.wire import DISCOVERY_PATH, TOKEN_PATH
+from ledger.actions import Action
 from ledger.schema.consortium import NodeAnnounce
+from ledger.schema.identity import OrganizationRekey
+from node.operator.directory import read_card
 from node.operator.errors import TransactionRejected
 from tests.cli.member_commands import (
+    STAFF,
     MemberCommands,
     StaffedConsortium,
     save_wallets,
@@ -38,6 +43,7 @@ from tests.cli.member_commands import (
 )
 from tests.cli.terminal import Terminal
 from tests.ledger.governance_harness import card_of
+from tests.ledger.harness import ENCRYPTION
 from tests.support import next_version
 from tests.support.randomness import random_bytes
 
@@ -77,9 +83,12 @@ class GovernanceCommands(MemberCommands):
     def announce(self) -> None:
         """Announces hospital B's node, as `medlock node announce` would."""
         node = NodeEntry(B_KEY.public, transport_certificate(B_KEY), ("127.0.0.1:2",))
-        wallet = self.staffed_consortium.wallets["hospital-b-administrator"]
+        self.submit("hospital-b-administrator", NodeAnnounce(node, self.readiness()))
+
+    def submit(self, sender: str, action: Action) -> None:
+        wallet = self.staffed_consortium.wallets[sender]
         builder = TransactionBuilder(self.staffed_consortium.network, wallet, random_bytes)
-        builder.add(NodeAnnounce(node, self.readiness()))
+        builder.add(action)
         built = builder.sign(now_ms() + VALIDITY_MS)
 
         async def submit() -> None:
@@ -412,3 +421,53 @@ async def test_announce_says_when_the_next_key_change_is_possible(cli: Governanc
         with pytest.raises(TransactionRejected, match="too_many_key_changes") as caught:
             await _check_key_change(api, "hospital-a")
         assert format_time(await api.time_ms() + 30 * 86_400_000) in caught.value.why
+
+
+def test_restore_needs_a_card_for_that_member_and_network(cli: GovernanceCommands) -> None:
+    def card(name: str, genesis: Genesis) -> Path:
+        path, file = cli.path / name, cli.path / f"{name}.json"
+        save_genesis(file, genesis)
+        cli.ok(
+            *("init", "--org", "hospital-b", "--role", "hospital", "--dir", path),
+            *("--genesis", file, "--restore"),
+        )
+        return path / "card.json"
+
+    restore, ours = ("consortium", "organization", "restore"), cli.staffed_consortium.genesis
+    right, foreign = card("right", ours), card("foreign", replace(ours, chain_id="other"))
+    suspension = cli.proposed("consortium", "organization", "suspend", "hospital-b")
+    for voter in ("hospital-a", "regulator"):
+        cli.vote(suspension, voter)
+    for member, file, code in (
+        ("hospital-a", right, "restore.other_member"),
+        ("hospital-b", foreign, "card.not_for_restore"),
+    ):
+        error = cli.fails(*restore, member, file, "--as", "regulator-administrator")
+        assert code in error["cause"]
+        assert "medlock init --restore" in error["fix"]
+    proposal = cli.proposed(*restore, "hospital-b", right)
+    shown = cli.output("consortium", "proposal", "show", proposal, "--as", "regulator")
+    assert card_fingerprint(read_card(right)) in shown
+    for voter in ("hospital-a", "regulator"):
+        cli.vote(proposal, voter)
+    assert "auth.not_verified" in cli.fails("principal", "list", "--as", "hospital-b")["cause"]
+    listed = cli.ok("principal", "list", "--dir", right.parent, "--api", cli.address)
+    blocked = [each["blocked"] for each in listed["staff"]]
+    assert (blocked.count(False), blocked.count(True)) == (2, len(STAFF))
+
+
+def test_hand_over_names_missing_keys_and_waits_for_the_vote(cli: GovernanceCommands) -> None:
+    def hand_over(proposal: str) -> tuple[str, ...]:
+        command = ("consortium", "organization", "hand-over", proposal)
+        return (*command, "--to", "hospital-a", "--as", "hospital-b")
+
+    remove = ("consortium", "organization", "remove", "hospital-b", "--successor", "hospital-a")
+    cli.submit("hospital-b-administrator", OrganizationRekey(ENCRYPTION, 0))
+    assert "--lost-key 2-2 --loss" in cli.fails(*hand_over(cli.proposed(*remove)))["fix"]
+    for wrong in (("--lost-key", "2"), ("--loss", "x"), ("--lost-key", "2-", "--loss", "x")):
+        assert cli.fails(*remove, *wrong, "--as", "regulator-administrator")["code"] == "E070"
+    proposal = cli.proposed(*remove, "--lost-key", "2", "--loss", "its newest records")
+    assert "the proposal is open" in cli.fails(*hand_over(proposal))["cause"]
+    assert cli.vote(proposal, "hospital-a")["status"] == "open"
+    assert cli.vote(proposal, "regulator")["status"] == "approved"
+    assert cli.ok(*hand_over(proposal))["successor"] == "hospital-a"

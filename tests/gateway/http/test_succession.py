@@ -13,19 +13,23 @@ from msgspec.structs import replace as changed
 
 from chain.card import sign_card
 from chain.genesis import Member, NodeEntry
-from chain.keys import SigningKey
+from chain.keys import SigningKey, Suite
 from chain.transport import transport_certificate
 from client.builder import Provision
 from client.crypto.category import CategoryName, open_category_key
+from client.crypto.handover import seal_handover
+from client.crypto.sealing import new_private_key
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, recipient
 from gateway.epcis.service.supply import DEFAULTS
 from ledger import queries
 from ledger.access import patient_queries
+from ledger.governance import queries as governance_queries
 from ledger.ids import organization_owner
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from ledger.schema.consortium import OrganizationAdmit, OrganizationRelease, ProposalVote, Subject
 from ledger.schema.goods import EVENT
-from ledger.schema.succession import HANDOVER
+from ledger.schema.identity import OrganizationRekey
+from ledger.schema.succession import HandoverOffer, KeyRange
 from ledger.state import decoded
 from tests.gateway.epcis.epcis_client import EpcisClient, event, event_id
 from tests.gateway.harness import Hospitals
@@ -66,13 +70,24 @@ async def votes(harness: Harness, proposal: bytes, *members: str) -> None:
 async def hand_over(harness: Harness, proposal: bytes, wallet: Wallet, successor: str) -> None:
     keys = {each.id: each.encryption_key for each in queries.members(harness.solo.store.state)}
     builder = harness.builder(wallet)
-    builder.hand_over(proposal, keys[str(wallet.organization)], keys[successor])
+    builder.hand_over(proposal, keys[successor])
     await harness.finish(builder)
 
 
-def is_accepted(harness: Harness, proposal: bytes) -> bool:
-    entry = HANDOVER.get(decoded(harness.solo.store.state), proposal)
-    return entry is not None and entry.accepted
+def status(harness: Harness, proposal: bytes) -> str:
+    entry = governance_queries.proposal(harness.solo.store.state, proposal)
+    assert entry is not None
+    return entry.status
+
+
+async def rekeyed(harness: Harness, member: str) -> Wallet:
+    """Replaces a member's key, and returns a service wallet that has only the new one."""
+    staff, new = (
+        harness.hospitals.staff[member],
+        new_private_key(Suite.X25519, harness.hospitals.random),
+    )
+    await harness.submit(staff["administrator"], OrganizationRekey(new.public, 0))
+    return changed(staff["service"], organization_keys=(new,))
 
 
 async def b_leaves(harness: Harness, successor: Hospital | None, *more_voters: str) -> None:
@@ -80,10 +95,11 @@ async def b_leaves(harness: Harness, successor: Hospital | None, *more_voters: s
     await harness.b.stop()
     heir = None if successor is None else successor.member
     proposal = await proposed(harness, OrganizationRelease(B, heir, "" if heir else "its records"))
+    await votes(harness, proposal, *more_voters, A, "wholesaler")
     if successor is not None:
         await hand_over(harness, proposal, harness.b.staff["service"], successor.member)
         await settled(successor)
-    await votes(harness, proposal, *more_voters, A, "wholesaler")
+    assert status(harness, proposal) == "enacted"
 
 
 @asynccontextmanager
@@ -149,9 +165,9 @@ async def test_successor_of_a_successor_also_has_the_keys(harness: Harness, tmp_
     async with admitted(harness, tmp_path) as clinic:
         await b_leaves(harness, clinic, NEW)
         proposal = await proposed(harness, OrganizationRelease(NEW, A, ""))
-        await hand_over(harness, proposal, clinic.staff["service"], A)
-        await settled(harness.a)
     await votes(harness, proposal, A, "wholesaler")
+    await hand_over(harness, proposal, clinic.staff["service"], A)
+    await settled(harness.a)
     await permit(harness, liz, A)
     assert (await harness.a.get(path)).status == 200
 
@@ -185,24 +201,45 @@ async def test_successors_privacy_officer_reads_the_reason_for_an_open_emergency
     assert (await harness.a.get(url, who="auditor")).document == {"text": "unconscious"}
 
 
-async def test_rejects_a_handover_without_the_current_key(
+async def test_successor_accepts_only_a_handover_that_has_every_listed_key(
     harness: Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
-    proposal, service = (
-        await proposed(harness, OrganizationRelease(B, A, "")),
-        harness.b.staff["service"],
-    )
-    useless = changed(service, organization_keys=service.encryption_keys)
-    for wallet, successor in ((useless, A), (service, "wholesaler")):
+    liz, path = await patient_of_b(harness)
+    await harness.b.stop()
+    service = harness.b.staff["service"]
+    (old,), (new,) = service.organization_keys, (await rekeyed(harness, B)).organization_keys
+    proposal = await proposed(harness, OrganizationRelease(B, A, ""))
+    await votes(harness, proposal, A, "wholesaler")
+    ours, wrong = harness.a.gateway.submitter.recipient.key, service.encryption_keys[0]
+    for keys, to in (((new,), ours), ((new, wrong), ours), ((new, old), wrong.public)):
         caplog.clear()
+        builder = harness.builder(service)
+        sealed = builder._attach(seal_handover(keys, builder.network.chain_id, B, to))
+        builder.add(HandoverOffer(proposal, (new.public.hash, old.public.hash), sealed))
         with caplog.at_level(logging.ERROR, "medlock.gateway"):
-            await hand_over(harness, proposal, wallet, successor)
-            await harness.settled()
-        assert not is_accepted(harness, proposal)
+            await harness.finish(builder)
+            await settled(harness.a)
+        assert status(harness, proposal) == "approved"
         assert "rejected the key handover from hospital-b" in caplog.text
-    await hand_over(harness, proposal, service, A)
-    await harness.settled()
-    assert is_accepted(harness, proposal)
+    await hand_over(harness, proposal, changed(service, organization_keys=(new, old)), A)
+    await settled(harness.a)
+    await permit(harness, liz, A)
+    assert (await harness.a.get(path)).status == 200
+
+
+async def test_lost_key_in_a_chain_of_successors_leaves_the_other_keys_usable(
+    harness: Harness, tmp_path: Path
+) -> None:
+    async with admitted(harness, tmp_path) as clinic:
+        await b_leaves(harness, clinic, NEW)
+    wallet = await rekeyed(harness, NEW)
+    proposal = await proposed(harness, OrganizationRelease(NEW, A, "older", (KeyRange(1, 1),)))
+    await votes(harness, proposal, A, "wholesaler")
+    await hand_over(harness, proposal, wallet, A)
+    await settled(harness.a)
+    assert status(harness, proposal) == "enacted"
+    inherited = harness.a.gateway.inheritance.keyring()
+    assert inherited == ((organization_owner(NEW), *wallet.organization_keys),)
 
 
 async def test_without_a_successor_only_the_patient_has_the_key(

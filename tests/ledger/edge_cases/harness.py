@@ -35,6 +35,7 @@ from ledger.schema.consent import AccessLog
 from ledger.schema.consortium import (
     NodeAnnounce,
     OrganizationAdmit,
+    OrganizationRestore,
     ProposalOpen,
     ProposalRecount,
     ProposalVote,
@@ -143,11 +144,13 @@ class EdgeCaseHarness(SupplyHarness):
                 return replace(
                     action, readiness=tuple(map(self._signed_readiness, action.readiness))
                 )
-            case ProposalOpen(subject=OrganizationAdmit(card=card)) if card.signatures == TO_SIGN:
+            case ProposalOpen(
+                subject=OrganizationAdmit(card=card) | OrganizationRestore(card=card)
+            ) if card.signatures == TO_SIGN:
                 # A modified key cannot sign, so the card is sent unchanged.
                 with suppress(KeyError):
                     card = sign_card(card.member, keys_of(NEWCOMER))
-                return replace(action, subject=OrganizationAdmit(card))
+                return replace(action, subject=replace(action.subject, card=card))
             case AccessLog(deferred=Deferred(head=head) as deferred) if head == UNSIGNED[:32]:
                 return replace(action, deferred=replace(deferred, head=next_head(action, deferred)))
             case _:

@@ -12,7 +12,7 @@ from chain.card import sign_card
 from chain.keys import EncryptionKey
 from chain.readiness import sign_readiness
 from chain.transport import transport_certificate
-from ledger.ids import access_id, emergency_summary, organization_owner
+from ledger.ids import access_id, emergency_summary, organization_owner, restored_principal
 from ledger.schema.care import (
     CarePlanRespond,
     CarePlanRevise,
@@ -30,7 +30,13 @@ from ledger.schema.consent import (
     ProxyRevoke,
     ReaderIntroduce,
 )
-from ledger.schema.consortium import NodeAnnounce, ProposalOpen, ProposalRecount, ProposalVote
+from ledger.schema.consortium import (
+    NodeAnnounce,
+    OrganizationRelease,
+    ProposalOpen,
+    ProposalRecount,
+    ProposalVote,
+)
 from ledger.schema.fields import Deferred, Period, StandingKey
 from ledger.schema.goods import PartyRegister, ProductRegister, ProductShare, SupplyCapture
 from ledger.schema.identity import (
@@ -50,7 +56,7 @@ from ledger.schema.recovery import (
     RecoveryOpen,
     RecoveryOverrule,
 )
-from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited
+from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited, KeyRange
 from ledger.schema.supply_fields import LotFacts
 from tests.ledger.consent_harness import (
     access,
@@ -100,6 +106,7 @@ from tests.ledger.governance_harness import (
     ready,
     reinstatement,
     removal,
+    restoration,
     suspension,
     votes_of,
 )
@@ -172,9 +179,9 @@ def succession(harness: EdgeCaseHarness) -> Scenario:
     )
     proposal = departure("closed", FORMER, "hospital-b")
     yield by("hospital-a-admin", proposal)
-    yield by(f"{FORMER} admin", HandoverOffer(proposal.proposal, ENCRYPTION, KEYS))
-    yield by("hospital-b-service", HandoverAccept(proposal.proposal, KEYS))
     yield from votes_for(proposal)
+    yield by(f"{FORMER} admin", HandoverOffer(proposal.proposal, (ENCRYPTION.hash,), KEYS))
+    yield by("hospital-b-service", HandoverAccept(proposal.proposal, KEYS))
 
 
 # Identity and records.
@@ -598,19 +605,37 @@ def propose_departure(_: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def propose_successor(_: EdgeCaseHarness, run: str) -> Scenario:
-    yield example("hospital-a-admin", departure(f"departure {run}", LEAVING, "hospital-b"))
+    subject = OrganizationRelease(LEAVING, "hospital-b", "its first key", (KeyRange(1, 1),))
+    yield example("hospital-a-admin", ProposalOpen(person(f"departure {run}"), subject))
+
+
+def propose_restore(harness: EdgeCaseHarness, run: str) -> Scenario:
+    card = card_of(NEWCOMER, ROLES[SUSPENDED])
+    staff = tuple(
+        replace(each, id=restored_principal(harness.genesis_hash, each.signing_key))
+        for each in card.principals
+    )
+    new_key = EncryptionKey(1, b"r" * 32)
+    card = replace(card, id=SUSPENDED, encryption_key=new_key, principals=staff, signatures=TO_SIGN)
+    yield example("hospital-a-admin", restoration(f"restore {run}", SUSPENDED, card))
+
+
+def approval(proposal: ProposalOpen) -> Scenario:
+    yield by("hospital-a-admin", proposal)
+    for name in VALIDATORS:
+        yield by(f"{name}-admin", ProposalVote(proposal.proposal, "for"))
 
 
 def offer_handover(_: EdgeCaseHarness, run: str) -> Scenario:
     proposal = departure(f"departure {run}", LEAVING, "hospital-b")
-    yield by("hospital-a-admin", proposal)
-    yield example(f"{LEAVING} admin", HandoverOffer(proposal.proposal, ENCRYPTION, KEYS))
+    yield from approval(proposal)
+    yield example(f"{LEAVING} admin", HandoverOffer(proposal.proposal, (ENCRYPTION.hash,), KEYS))
 
 
 def accept_handover(_: EdgeCaseHarness, run: str) -> Scenario:
     proposal, sealed = departure(f"departure {run}", LEAVING, "hospital-b"), digest(f"keys {run}")
-    yield by("hospital-a-admin", proposal)
-    yield by(f"{LEAVING} admin", HandoverOffer(proposal.proposal, ENCRYPTION, sealed))
+    yield from approval(proposal)
+    yield by(f"{LEAVING} admin", HandoverOffer(proposal.proposal, (ENCRYPTION.hash,), sealed))
     yield example("hospital-b-service", HandoverAccept(proposal.proposal, sealed))
 
 
@@ -881,7 +906,7 @@ def respond_to_verification(harness: EdgeCaseHarness, run: str) -> Scenario:
 
 ScenarioFactory: TypeAlias = Callable[[EdgeCaseHarness, str], Scenario]
 
-UNREPEATABLE: Final = (propose_cancellation, recount_admission)
+UNREPEATABLE: Final = (propose_cancellation, recount_admission, accept_handover)
 """Scenarios that change the voters or schedule new rules, so they cannot share a network."""
 SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     enroll,
@@ -933,8 +958,8 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     propose_newcomer,
     propose_departure,
     propose_successor,
+    propose_restore,
     offer_handover,
-    accept_handover,
     release_inherited_key,
     reseal_inherited_key,
     propose_parameters,

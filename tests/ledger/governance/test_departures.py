@@ -22,11 +22,11 @@ from ledger.schema.care import (
 from ledger.schema.consent import AccessDispute, AccessResolve
 from ledger.schema.consortium import OrganizationRelease, ProposalOpen
 from ledger.schema.goods import EventContent, ProductShare
-from ledger.schema.identity import OrganizationRekey, PrincipalEnroll
+from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.person import PatientMerge
 from ledger.schema.record import CategoryRotate, RecordPut
 from ledger.schema.recovery import RecoveryComplete, RecoveryOpen
-from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited
+from ledger.schema.succession import KeyInherited, KeyRange
 from ledger.supply.queries.items import lots_in_stock
 from ledger.supply.queries.quality import verifications_open
 from ledger.supply.queries.recalled import progress_of
@@ -52,7 +52,6 @@ from tests.ledger.governance_harness import (
     card_of,
     decide,
     departure,
-    hand_over,
     joining,
     leave,
     reinstatement,
@@ -196,17 +195,21 @@ def test_stock_index_lists_only_lots_that_the_member_has() -> None:
 
 
 @pytest.mark.parametrize(
-    ("successor", "loss", "code"),
+    ("successor", "loss", "lost_keys", "code"),
     [
-        (None, "", "organization.unclear_succession"),
-        ("hospital-b", "all", "organization.unclear_succession"),
-        (None, "nothing\u202e", "text.unclear"),
+        (None, "", (), "organization.unclear_succession"),
+        ("hospital-b", "all", (), "organization.unclear_succession"),
+        ("hospital-b", "", (KeyRange(1, 1),), "organization.unclear_succession"),
+        (None, "all", (KeyRange(1, 1),), "organization.unclear_succession"),
+        (None, "nothing\u202e", (), "text.unclear"),
     ],
 )
 def test_removal_needs_a_successor_or_a_readable_loss(
-    successor: str | None, loss: str, code: str
+    successor: str | None, loss: str, lost_keys: tuple[KeyRange, ...], code: str
 ) -> None:
-    proposal = ProposalOpen(person("p"), OrganizationRelease("regulator", successor, loss))
+    proposal = ProposalOpen(
+        person("p"), OrganizationRelease("regulator", successor, loss, lost_keys)
+    )
     with pytest.raises(InvalidMessage) as rejection:
         Harness().prepared("admin-b", proposal)
     assert (rejection.value.code, rejection.value.field) == (code, "actions[0].subject.loss")
@@ -227,38 +230,6 @@ def test_successor_must_be_a_suitable_active_member(
     assert rejection("hospital-b") == "organization.former"
 
 
-def test_deciding_vote_needs_an_accepted_handover_of_current_keys(
-    without_validator: Harness,
-) -> None:
-    harness, sealed = without_validator, digest("keys")
-    offer, accept = (
-        HandoverOffer(person("p"), ENCRYPTION, sealed),
-        HandoverAccept(person("p"), sealed),
-    )
-    assert decide(harness, departure("p", "hospital-a", "hospital-b"), STAYING).code == (
-        "handover.missing"
-    )
-    assert harness.submit("gateway-b", accept).code == "handover.missing"
-    for sender in ("gateway-b", "doctor-a"):
-        assert harness.submit(sender, offer).code == "handover.not_party"
-    assert harness.submit("gateway-a", offer) == OK
-    assert harness.submit("admin-w", vote("p")).code == "handover.not_accepted"
-    assert harness.submit("gateway-a", accept).code == "handover.not_party"
-    assert harness.submit("gateway-b", HandoverAccept(person("p"), digest("other"))).code == (
-        "handover.missing"
-    )
-    assert harness.submit("gateway-b", accept) == OK
-    assert harness.submit("admin-a", OrganizationRekey(OTHER_KEY, 0)) == OK
-    assert harness.submit("admin-w", vote("p")).code == "handover.missing"
-    assert harness.submit("gateway-a", offer).code == "handover.other_key"
-    assert harness.submit("gateway-a", HandoverOffer(person("p"), OTHER_KEY, sealed)) == OK
-    assert harness.submit("admin-w", vote("p")).code == "handover.not_accepted"
-    assert harness.submit("gateway-b", accept) == OK
-    assert harness.submit("admin-w", vote("p")) == OK
-    assert queries.predecessors(harness.state, "hospital-b") == ("hospital-a",)
-    assert harness.submit("gateway-b", accept).code == "proposal.ended"
-
-
 def test_suspended_member_can_hand_over_its_keys(without_validator: Harness) -> None:
     without_validator.suspend(organization_owner("hospital-a"))
     leave(without_validator, "hospital-a", "hospital-b")
@@ -272,7 +243,6 @@ def test_successor_must_agree(without_validator: Harness) -> None:
         == OK
     )
     assert harness.submit("admin-r", departure("p", "hospital-a", "clinic-c")) == OK
-    hand_over(harness, person("p"), "hospital-a", "clinic-c")
     codes = [harness.submit(each, vote("p")).code for each in STAYING]
     assert codes == ["ok", "ok", "successor.not_agreed"]
     assert harness.submit("clinic-c admin", vote("p", "against")) == OK

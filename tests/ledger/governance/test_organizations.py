@@ -14,7 +14,7 @@ from ledger.genesis import genesis_writes
 from ledger.governance import organizations
 from ledger.ids import organization_owner
 from ledger.prepare import check_embedded_signatures
-from ledger.schema.consortium import DECISION, PROPOSAL, VOTE
+from ledger.schema.consortium import DECISION, PROPOSAL, RECENT_ACTIONS, VALIDATOR_CHANGES, VOTE
 from ledger.schema.identity import VALIDATOR_SET, PrincipalEnroll
 from ledger.schema.succession import ADMISSION
 from tests.ledger.edge_cases.values import edge_values, fields_of, locations_of, replaced
@@ -93,10 +93,11 @@ def test_admitted_members_match_a_genesis_with_all_of_them() -> None:
             harness, admission(f"validator {card.id}", card.id), voters, [ready(harness, card.id)]
         ).ok
     everybody = replace(founded, members=tuple(each.member for each in (first, *others)))
+    history = (PROPOSAL, VOTE, ADMISSION, DECISION, RECENT_ACTIONS, VALIDATOR_CHANGES)
     entries = {
         name: value
         for name, value in harness.state.entries.items()
-        if not name.startswith((PROPOSAL.prefix, VOTE.prefix, ADMISSION.prefix, DECISION.prefix))
+        if not name.startswith(tuple(each.prefix for each in history))
     }
     assert entries == genesis_writes(everybody)
     assert entries[VALIDATOR_SET.key()] != genesis_writes(founded)[VALIDATOR_SET.key()]

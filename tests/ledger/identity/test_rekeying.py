@@ -82,4 +82,6 @@ def test_only_an_administrator_rekeys_and_at_most_hourly(harness: Harness) -> No
     harness.pass_time(INTERVAL_MS_MIN - 2 * BLOCK_MS)
     assert code("admin-b", NEWER) == "organization.rekey_too_soon"
     assert code("admin-b", NEWER) == "ok"
-    assert code("admin-b", NEW) == "organization.rekey_too_soon"
+    assert code("admin-b", EncryptionKey(1, b"3" * 32)) == "organization.rekey_too_soon"
+    harness.pass_time(INTERVAL_MS_MIN)
+    assert code("admin-b", NEW) == "key.in_use", "an earlier key may have been stolen"

@@ -10,7 +10,6 @@ import pytest
 from client.builder import Provision
 from client.errors import ApiError
 from ledger.schema.consortium import ProposalVote, ValidatorRemove
-from ledger.schema.succession import HANDOVER
 from tests.gateway.http.harness import observation, patient, transaction
 from tests.network.gateways import A, B, Gateways
 from tests.network.harness import CommandResult, Testnet, running
@@ -57,15 +56,11 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
     proposal = opened.document["proposal"]
     handing = ("consortium", "organization", "hand-over", proposal, "--to")
     assert "not a proposal to remove" in (await command(A, *handing, "wholesaler", exit_code=2)).err
-    await command(A, *handing, B)
-
-    async def is_accepted() -> bool:
-        async with network.api(B) as api:
-            entry = await api.value(HANDOVER.key(bytes.fromhex(proposal)), HANDOVER)
-        return entry is not None and entry.accepted
-
-    await async_until(is_accepted)
+    assert "the proposal is open" in (await command(A, *handing, B, exit_code=2)).err
     await pass_proposal(bytes.fromhex(proposal))
+    incomplete = await command(f"{A}-administrator", *handing, B, exit_code=2)
+    assert "--lost-key 1-1" in " ".join(incomplete.err.split())
+    await command(A, *handing, B)
 
     async def knows_it_left() -> Any:
         async with aiohttp.request("GET", f"{network.base(A)}/readyz") as response:

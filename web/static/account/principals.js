@@ -65,6 +65,7 @@ async function othersOf(session, kinds) {
     .map((each) => ({
       ...each,
       name: [names.get(each.id), t(`kinds.${each.kind}`), each.id.slice(0, 8)]
+        .concat(each.blocked ? t("account.principals.blocked") : [])
         .filter(Boolean)
         .join(" · "),
       isGateway: each.id === keys?.service,

@@ -17,7 +17,8 @@ export async function proposalsFor(session) {
   ]);
   for (const each of proposals) {
     const { status, opened_ms, expires_ms, subject } = each.proposal;
-    each.state = status === "open" && expires_ms <= session.nowMs() ? "expired" : status;
+    const isPending = status === "open" || status === "approved";
+    each.state = isPending && expires_ms <= session.nowMs() ? "expired" : status;
     each.mayRecount =
       each.state === "expired" &&
       subject.type === "organization.suspend" &&
@@ -43,7 +44,7 @@ export async function proposalsFor(session) {
  */
 export function subjectText(session, subject) {
   const { type, organization, forced, card, values } = subject;
-  if (card) return t(`network.subjects.${type}`, { who: card.name });
+  if (card && !organization) return t(`network.subjects.${type}`, { who: card.name });
   if (!organization) {
     const what = values?.map((/** @type {any} */ each) => `${each.name} = ${each.value}`);
     return t(`network.subjects.${type}`, { ...subject, what: what?.join(", ") });

@@ -35,7 +35,7 @@ export default function Votes({ session }) {
               html`<li>
                 ${subjectText(session, proposal.subject)}<br />
                 <span class="muted"
-                  >${t(`network.votes.states.${state}`, { date: date(proposal.decided_ms ?? proposal.expires_ms) })}</span
+                  >${t(`network.votes.states.${state}`, { date: date(proposal.status === "approved" ? proposal.expires_ms : (proposal.decided_ms ?? proposal.expires_ms)) })}</span
                 >
                 ${
                   mayRecount &&
@@ -87,13 +87,15 @@ function Proposal({ session, consortium, reload, found }) {
     ${successor && html`<p>${t("network.votes.successor", { who: session.nameOf(successor) })}</p>`}
     ${
       loss &&
-      html`<p><strong>${t("network.votes.loss")}</strong></p>
+      html`<p>
+          <strong>${t(successor ? "network.votes.lost_keys" : "network.votes.loss")}</strong>
+        </p>
         <blockquote>${loss}</blockquote>`
     }
     ${
       card &&
       html`<p>
-        ${t("network.votes.card", { id: card.id, role: t(`network.members.roles.${card.role}`) })}
+        ${t(type === "organization.restore" ? "network.votes.restore_card" : "network.votes.card", { id: card.id, role: t(`network.members.roles.${card.role}`) })}
         <br /><code>${fingerprint}</code>
       </p>`
     }
