@@ -617,7 +617,8 @@ def propose_restore(harness: EdgeCaseHarness, run: str) -> Scenario:
     )
     new_key = EncryptionKey(1, b"r" * 32)
     card = replace(card, id=SUSPENDED, encryption_key=new_key, principals=staff, signatures=TO_SIGN)
-    yield example("hospital-a-admin", restoration(f"restore {run}", SUSPENDED, card))
+    # Hospital A opens the other proposals, and each member can open only so many.
+    yield example("hospital-b-admin", restoration(f"restore {run}", SUSPENDED, card))
 
 
 def approval(proposal: ProposalOpen) -> Scenario:
