@@ -247,7 +247,11 @@ class Gateway:
         yield from self.supply.usage()
 
     def heights(self) -> dict[str, int]:
-        """Returns the last block height that each consumer has processed, by consumer name."""
+        """Returns the last processed block height of each consumer that readiness depends on."""
+        # The webhook's receiver is another system, whose outage must not take this node offline.
+        return {name: at for name, at in self._all_heights().items() if name != PatientWebhook.name}
+
+    def _all_heights(self) -> dict[str, int]:
         visibility = self.record_index.visibility
         return {
             name: height
@@ -259,7 +263,7 @@ class Gateway:
         """Returns the `gateway` section of the node status: consumer progress and problems."""
         problem = self.local_log.problem
         return {
-            "consumers": self.heights(),
+            "consumers": self._all_heights(),
             "database": self.database.status(),
             "deferred": self.deferred.document(),
             "epcis": self.supply.document(),

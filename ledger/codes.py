@@ -439,7 +439,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "A principal with this id already exists.", "Generate a new random id."
         ),
         "principal.id_reserved": Explanation(
-            "This id is reserved for an organization or for a restore card.",
+            "This id is reserved for an organization or for a member card.",
             "Generate a new random id.",
         ),
         "principal.not_administrator": Explanation(

@@ -7,7 +7,7 @@ from chain.genesis import MEMBERS_MAX, Member
 from ledger.authority import is_organization_suspended, organization_of
 from ledger.governance.membership import check_node_unique, check_removable, is_validator, remove
 from ledger.governance.rates import RATES
-from ledger.identity.principals import check_new
+from ledger.identity.principals import check_unused
 from ledger.identity.rekeying import check_key_unused, install_key
 from ledger.ids import organization_owner
 from ledger.queries import highest_parameters_in
@@ -18,6 +18,7 @@ from ledger.schema.identity import (
     ORGANIZATION_KEY,
     OWNER,
     PRINCIPAL,
+    RESERVED_ID,
     RESTORE,
     STAFF,
     STAFF_KINDS,
@@ -44,7 +45,7 @@ def check_joining(state: Overlay, member: Member, field: str) -> None:
         here = f"{field}.principals[{index}].id"
         if principal.id == owner:
             raise Rejected("principal.id_reserved", here)
-        check_new(state, principal.id, here)
+        check_unused(state, principal.id, here)
 
 
 def check_admissible(state: Overlay, member: Member, field: str) -> None:
@@ -54,6 +55,13 @@ def check_admissible(state: Overlay, member: Member, field: str) -> None:
         check_node_unique(state, member.id, member.node, f"{field}.node")
     if sum(1 for _ in state.scan(OWNER.prefix, OWNER)) >= MEMBERS_MAX:
         raise Rejected("organization.too_many", field)
+
+
+def reserve_ids(state: Overlay, member: Member) -> None:
+    """Reserves the ids of a proposed member. Otherwise anyone, even a patient, could block its
+    admission by enrolling one of them during the vote."""
+    for each in (organization_owner(member.id), *(each.id for each in member.principals)):
+        RESERVED_ID.put(state, each, entry=OwnerEntry(member.id))
 
 
 def add_member(state: Overlay, member: Member) -> None:

@@ -60,6 +60,8 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
         raise Rejected("proposal.too_few_voters", "subject")
     if not PROPOSALS.try_count(request):
         raise Rejected("proposal.too_many", "proposal")
+    if isinstance(action.subject, OrganizationAdmit):
+        organizations.reserve_ids(request.state, action.subject.card)
     entry = ProposalEntry(
         action.subject,
         member,

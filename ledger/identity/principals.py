@@ -10,6 +10,7 @@ from ledger.schema.identity import (
     DELEGATION,
     OWNER,
     PRINCIPAL,
+    RESERVED_ID,
     SIGNING_KEYS_MAX,
     STAFF,
     STAFF_KINDS,
@@ -54,6 +55,13 @@ def check_not_leased(request: Request, field: str) -> None:
 
 
 def check_new(state: Overlay, principal: bytes, field: str) -> None:
+    """Rejects an id for a new principal if it is in use or reserved for a proposed member."""
+    check_unused(state, principal, field)
+    if RESERVED_ID.get(state, principal) is not None:
+        raise Rejected("principal.id_reserved", field)
+
+
+def check_unused(state: Overlay, principal: bytes, field: str) -> None:
     """Rejects an id for a new principal if a principal or an organization already uses it."""
     if PRINCIPAL.get(state, principal) is not None:
         raise Rejected("principal.exists", field)

@@ -228,6 +228,8 @@ VALIDATOR_SET: Final = Table("validators", Validators, SINGLETON)
 """The validators for the next height."""
 ORGANIZATION: Final = Table("organization/", OrganizationEntry, text("member"))
 """Current and former members."""
+RESERVED_ID: Final = Table("reserved-id/", OwnerEntry, binary("id"))
+"""The ids of organizations that were proposed as members, and of the principals on their cards."""
 OWNER: Final = Table("organization-owner/", OwnerEntry, binary("organization"))
 """Maps each organization's owner id (its 16-byte id in state keys) to its member id."""
 ORGANIZATION_KEY: Final = Table(

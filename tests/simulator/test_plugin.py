@@ -109,7 +109,7 @@ def test_violation_fails_the_test_and_prints_how_to_reproduce_it(
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines(
         [
-            "*Violation: S5 at *: the block has 1 valid seals; 3 of 4 are needed",
+            "*Violation: S5 at *: the block has 1 valid signatures; 3 of 4 are needed",
             "*an invariant was violated:",
             "*medlock: seed 7; reproduce: pytest 'test_it.py::test_alone' --medlock-seed 7",
         ]

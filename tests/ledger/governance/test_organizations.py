@@ -15,7 +15,7 @@ from ledger.governance import organizations
 from ledger.ids import organization_owner
 from ledger.prepare import check_embedded_signatures
 from ledger.schema.consortium import DECISION, PROPOSAL, RECENT_ACTIONS, VALIDATOR_CHANGES, VOTE
-from ledger.schema.identity import VALIDATOR_SET, PrincipalEnroll
+from ledger.schema.identity import RESERVED_ID, VALIDATOR_SET, PrincipalEnroll
 from ledger.schema.succession import ADMISSION
 from tests.ledger.edge_cases.values import edge_values, fields_of, locations_of, replaced
 from tests.ledger.governance_harness import (
@@ -79,6 +79,15 @@ def test_supermajority_admits_a_member_that_can_sign_and_vote(
     assert harness.submit("admin-r", enrollment("cleo")).code == "organization.suspended"
 
 
+def test_no_one_can_block_an_admission_by_taking_its_ids(harness: Harness) -> None:
+    card = card_of("clinic")
+    assert harness.submit("admin-a", joining("in", card)) == OK
+    for taken in (organization_owner("clinic"), *(each.id for each in card.principals)):
+        squatter = PrincipalEnroll(taken, "device", key("squatter").public, ENCRYPTION)
+        assert harness.submit("admin-w", squatter).code == "principal.id_reserved"
+    assert decide(harness, joining("again", card), ("admin-a", "admin-b", "admin-r")) == OK
+
+
 def test_admitted_members_match_a_genesis_with_all_of_them() -> None:
     first, *others = (card_of(name) for name in ("a", "b", "c", "d"))
     harness = Harness()
@@ -93,7 +102,7 @@ def test_admitted_members_match_a_genesis_with_all_of_them() -> None:
             harness, admission(f"validator {card.id}", card.id), voters, [ready(harness, card.id)]
         ).ok
     everybody = replace(founded, members=tuple(each.member for each in (first, *others)))
-    history = (PROPOSAL, VOTE, ADMISSION, DECISION, RECENT_ACTIONS, VALIDATOR_CHANGES)
+    history = (RESERVED_ID, PROPOSAL, VOTE, ADMISSION, DECISION, RECENT_ACTIONS, VALIDATOR_CHANGES)
     entries = {
         name: value
         for name, value in harness.state.entries.items()
@@ -213,8 +222,9 @@ def test_edge_case_cards_are_usable_or_rejected_with_the_field() -> None:
 
 def test_rechecks_conditions_at_each_vote(harness: Harness) -> None:
     assert decide(harness, joining("in", LABORATORY), THREE[:2]) == OK
-    assert harness.submit("admin-r", enrollment("x", organization_owner("laboratory"))) == OK
-    assert harness.submit("admin-w", vote("in")).code == "organization.id_taken"
+    twin = resigned(id="twin")
+    assert decide(harness, joining("twin", twin), THREE) == OK
+    assert harness.submit("admin-w", vote("in", "for")).code == "principal.exists"
 
 
 def test_consortium_has_a_maximum_size(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -43,7 +43,15 @@ from consensus.messages import (
     ViewChange,
 )
 from ledger.actions import ACTION, Action
-from ledger.schema.consortium import NodeAnnounce, OrganizationAdmit, ProposalOpen, ProposalVote
+from ledger.ids import restored_principal
+from ledger.schema.consortium import (
+    NodeAnnounce,
+    OrganizationAdmit,
+    OrganizationRestore,
+    ProposalOpen,
+    ProposalRecount,
+    ProposalVote,
+)
 from node.blocks.authentication import checks
 from p2p import wire
 from p2p.mesh import Channel
@@ -213,12 +221,17 @@ class Peers:
         """Sends a transaction with a co-signature and every action that contains signatures."""
         consensus_key = self.key("a")
         readiness = Readiness("a", consensus_key.public, 0, self.one.now_ms, 1)
-        ready = [sign_readiness(readiness, consensus_key, self.genesis_hash) for _ in range(2)]
+        ready = [sign_readiness(readiness, consensus_key, self.genesis_hash) for _ in range(3)]
         founder = self.key("e", b"a")
         staff = (GenesisPrincipal(bytes(16), "administrator", founder.public, ENCRYPTION),)
         card = sign_card(Member("e", "E", "clinic", ENCRYPTION, staff, None), [founder])
+        restored = restored_principal(self.genesis_hash, founder.public)
+        new_staff = (GenesisPrincipal(restored, "administrator", founder.public, ENCRYPTION),)
+        new_card = sign_card(Member("e", "E", "clinic", ENCRYPTION, new_staff, None), [founder])
         actions: tuple[Action, ...] = (
             ProposalOpen(bytes(16), OrganizationAdmit(card)),
+            ProposalOpen(bytes(16), OrganizationRestore("e", new_card)),
+            ProposalRecount(bytes(16), (ready[2],)),
             NodeAnnounce(node_entry("a", consensus_key.public), ready[0]),
             ProposalVote(bytes(16), "for", (ready[1],)),
         )
