@@ -1,5 +1,6 @@
 """Options, tiers, scheduling, seeding and fixtures for the whole test suite."""
 
+import fcntl
 import gc
 import os
 import signal
@@ -7,10 +8,12 @@ import unittest
 from collections import Counter
 from collections.abc import Generator, Iterator
 from contextlib import closing
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
+from nacl import bindings
 
 from gateway.database import Database
 from tests.support import samples
@@ -26,8 +29,14 @@ TIERS: Final = {"quick": ("slow", "long"), "usual": ("long",), "all": ()}
 """The markers that each tier excludes."""
 SHARED_NETWORKS: Final = ("tests/network/", "tests/web/")
 """Folders whose tests share running nodes, and therefore run in one worker each."""
+OWN_NETWORKS: Final = ("tests/network/guides/", "tests/network/test_wheel.py")
+"""The long tests in those folders that share nothing, and can run in any worker."""
 WEIGHTS: Final = {"long": 1_000, "slow": 100}
 """Estimated cost of a test with the marker, relative to an unmarked test."""
+GARBAGE_OBJECTS: Final = 50_000
+"""The number of new container objects that triggers a garbage collection. The default is 700."""
+MEMORY_DISK: Final = Path("/dev/shm")
+MEMORY_DISK_BYTES_MIN: Final = 8 << 30
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -36,6 +45,20 @@ def pytest_configure(config: pytest.Config) -> None:
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     config.pluginmanager.register(CpuReport())
+    if _has_memory_disk():
+        # Stores sync on every write, which on a disk takes a third of a typical test's time.
+        os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(MEMORY_DISK))
+    # This check takes as long as verifying a signature, and tests reuse the same few keys.
+    is_valid = bindings.crypto_core_ed25519_is_valid_point
+    bindings.crypto_core_ed25519_is_valid_point = lru_cache(maxsize=4_096)(is_valid)
+
+
+def _has_memory_disk() -> bool:
+    """Returns whether temporary files fit in memory. Some tests run programs from them."""
+    if not os.access(MEMORY_DISK, os.W_OK):
+        return False
+    disk = os.statvfs(MEMORY_DISK)
+    return disk.f_bavail * disk.f_frsize >= MEMORY_DISK_BYTES_MIN and not disk.f_flag & os.ST_NOEXEC
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -93,10 +116,34 @@ def database(engine: str, tmp_path: Path) -> Iterator[Database]:
         yield opened
 
 
+class SharedNetworkFolder(pytest.Package):
+    """A folder that ends its `package` fixtures after its last test, so that idle nodes do not use
+    CPU time for the rest of the run."""
+
+    def setup(self) -> None:
+        """Does nothing, because the folder has no `__init__.py` to import."""
+
+
+def pytest_collect_directory(path: Path, parent: pytest.Collector) -> pytest.Collector | None:
+    if any(path == parent.config.rootpath / folder for folder in SHARED_NETWORKS):
+        return SharedNetworkFolder.from_parent(parent, path=path)
+    return None
+
+
 def pytest_collectstart(collector: pytest.Collector) -> None:
     if gc.isenabled():
         gc.disable()  # Nearly everything that collection allocates stays alive.
     reseed(collector.nodeid)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, Any, Any]:
+    """Lets one worker at a time import a test file, so that only the first has to compile it."""
+    if not isinstance(collector, pytest.Module) or "PYTEST_XDIST_WORKER" not in os.environ:
+        return (yield)
+    with collector.path.open("rb") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -130,12 +177,15 @@ def _schedule(items: list[pytest.Item]) -> None:
 
 def _group(item: pytest.Item) -> str:
     file = item.nodeid.partition("::")[0]
+    if file.startswith(OWN_NETWORKS):
+        return file
     return next((folder for folder in SHARED_NETWORKS if file.startswith(folder)), file)
 
 
 def pytest_collection_finish() -> None:
     # The collected tests live until the end, so the garbage collector need not scan them again.
     gc.freeze()
+    gc.set_threshold(GARBAGE_OBJECTS, 20, 10)
     gc.enable()
     # Nodes reject MEDLOCK_* variables that are not settings. `samples` has read these by now.
     for variable in (samples.PATH_VARIABLE, samples.REQUIRE_VARIABLE):

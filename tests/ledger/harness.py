@@ -1,6 +1,7 @@
 """A small in-memory consortium, with helpers to build and commit transactions."""
 
 from collections.abc import Iterator, Sequence
+from functools import cache
 from hashlib import sha256
 from itertools import count
 
@@ -45,9 +46,8 @@ class DictState:
         return self.entries.get(key)
 
     def scan(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        for key in sorted(self.entries):
-            if key.startswith(prefix) and key > after:
-                yield key, self.entries[key]
+        for key in sorted(key for key in self.entries if key.startswith(prefix) and key > after):
+            yield key, self.entries[key]
 
     def apply(self, writes: dict[bytes, bytes | None]) -> None:
         for key, value in writes.items():
@@ -64,6 +64,7 @@ def person(name: str) -> bytes:
     return sha256(name.encode()).digest()[:16]
 
 
+@cache
 def key(name: str) -> SigningKey:
     """Derives a signing key from a name."""
     return SigningKey(sha256(b"key of " + name.encode()).digest())

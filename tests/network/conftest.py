@@ -7,7 +7,7 @@ import pytest
 from tests.network.harness import Testnet, running
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
     with running(tmp_path_factory.mktemp("network") / "testnet") as shared:
         yield shared

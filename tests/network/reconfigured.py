@@ -8,8 +8,10 @@ from typing import Final
 
 from node.operator.directory import Directory
 from node.operator.tomlfile import node_toml
+from testnet.processes import CONSOLE
 from tests.network.harness import Testnet, medlock, run
 from tests.support.waiting import until
+from tests.support.zygote import Fork
 
 AT: Final = "hospital-b"
 
@@ -41,13 +43,19 @@ def write(directory: Directory, table: str, lines: str) -> None:
     directory.config_path.write_text(node_toml(flat))
 
 
-def restart(directory: Directory) -> None:
+def restart(directory: Directory, *, forked: bool = True) -> None:
+    """Restarts a node, as a fork of the zygote or else in a new interpreter."""
     if directory.running() is not None:
         medlock("stop", "--dir", directory.path)
     before = starts(directory)
-    # Start the node from a process that exits. As a child of the tests it would have to be reaped.
-    program = "import sys, testnet.processes as p; p.spawn(p.Directory(p.Path(sys.argv[1])))"
-    assert run([sys.executable, "-c", program, str(directory.path)]).exit_code == 0
+    if forked:
+        with (directory.log_path / CONSOLE).open("w") as console:
+            streams = (0, console.fileno(), console.fileno())
+            Fork(("run", "--dir", directory.path), streams, new_session=True).detach()
+    else:
+        # Start it from a process that exits. As a child of the tests it would have to be reaped.
+        program = "import sys, testnet.processes as p; p.spawn(p.Directory(p.Path(sys.argv[1])))"
+        assert run([sys.executable, "-c", program, str(directory.path)]).exit_code == 0
     until(lambda: starts(directory) > before)
 
 

@@ -77,6 +77,10 @@ class Project:
         quiet = ("--quiet", "--disable-pip-version-check")
         return self.run("python", "-m", "pip", *arguments, *quiet, exit_code=exit_code)
 
+    def install(self, *requirements: str | Path) -> None:
+        """Installs packages without compiling them, because few of their modules are imported."""
+        self.pip("install", "--no-compile", *requirements)
+
     def packages(self) -> set[str]:
         return {path.name for path in self.path.glob(".venv/lib/python*/site-packages/*")}
 
@@ -98,7 +102,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Project:
     shutil.copytree(ROOT, path, ignore=ignored)
     project = create_project(path)
     settings = tomllib.loads((path / "pyproject.toml").read_text("utf-8"))
-    project.pip("install", *settings["build-system"]["requires"], NODE_JS)
+    project.install(*settings["build-system"]["requires"], NODE_JS)
     for name in ("node", "npm", "npx"):
         assert not (project.programs / name).exists()
     return project
@@ -120,10 +124,10 @@ def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Project:
     """A separate project with its own Git history, in which the wheel is installed."""
     project = create_project(tmp_path_factory.mktemp("project"))
     before = project.packages()
-    project.pip("install", "--no-deps", wheel)
+    project.install("--no-deps", wheel)
     added = project.packages() - before
     assert added == {"medlock", f"{'-'.join(wheel.name.split('-')[:2])}.dist-info"}
-    project.pip("install", wheel, "pytest")
+    project.install(wheel, "pytest")
     project.run("git", "init")
     someone = ("-c", "user.name=Someone", "-c", "user.email=someone@example.org")
     project.run("git", *someone, "commit", "--allow-empty", "-m", "Begin")
@@ -141,7 +145,7 @@ def test_every_installed_module_can_be_imported(installed: Project, wheel: Path)
     paths = [name.removesuffix(".py") for name in contents(wheel) if name.endswith(".py")]
     modules = [path.removesuffix("/__init__").replace("/", ".") for path in paths]
     assert "medlock.ledger.codes" in modules
-    installed.pip("install", f"{wheel}[postgresql]")
+    installed.install(f"{wheel}[postgresql]")
     installed.run("python", "-W", "error", "-c", IMPORT, *modules)
     installed.run("python", "-W", "error", "-c", "from medlock import *")
 

@@ -20,6 +20,7 @@ from simulator.reports.report import ExitCode, Report
 from simulator.run import Outcome, Run, run_seed
 from simulator.runtime.trace import Event, Trace
 from simulator.scenarios.scenario import swarm_rates
+from tests.simulator.reports.worker_tasks import die
 
 SIMULATE = [sys.executable, "-m", "cli", "simulate"]
 
@@ -197,12 +198,8 @@ def test_dead_worker_fails_the_campaign(monkeypatch: pytest.MonkeyPatch) -> None
     assert made.seeds == 3
     assert made.exit_code is ExitCode.HARNESS
     assert {each.harness_error for each in made.failures} == {
-        "the worker process died (exit code 1)"
+        "the worker process died (exit code 7)"
     }
-
-
-def die() -> None:
-    os._exit(1)
 
 
 def test_simulator_error_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> None:

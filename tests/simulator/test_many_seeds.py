@@ -3,13 +3,15 @@
 `scripts/campaign` runs thousands of seeds.
 """
 
+from functools import cache
+
 import pytest
 
-from simulator.campaign import run_campaign
+from simulator.campaign import run_checked
 from simulator.checks.coverage_goals import COVERAGE_GOALS
 from simulator.faults.swarm import SIZES
-from simulator.reports.report import ExitCode
-from simulator.run import run_seed
+from simulator.reports.report import ExitCode, Report
+from simulator.run import Outcome, Run
 
 pytestmark = pytest.mark.long
 
@@ -39,9 +41,17 @@ PINNED_SEEDS = {
 `medlock simulate --seeds N..N`."""
 
 
+@cache
+def outcome_of(seed: int) -> Outcome:
+    """Runs a seed as a campaign does, but only once for all tests."""
+    return run_checked(Run(seed))
+
+
 @pytest.mark.parametrize("first", range(1, 201, 20))
 def test_twenty_seeds_violate_no_invariant(first: int) -> None:
-    report = run_campaign(first, first + 19, jobs=1)
+    report = Report(first, first + 19, "commit")
+    for seed in range(first, first + 20):
+        report.add(outcome_of(seed))
     assert report.exit_code is ExitCode.PASS, "\n".join(report.lines())
     assert report.seeds == 20
     assert set(report.sizes) == set(SIZES) == {1, 2, 3, 4, 5, 6, 7, 10, 13}
@@ -49,6 +59,6 @@ def test_twenty_seeds_violate_no_invariant(first: int) -> None:
 
 @pytest.mark.parametrize("goal", COVERAGE_GOALS)
 def test_pinned_seed_reaches_its_coverage_goal(goal: str) -> None:
-    outcome = run_seed(PINNED_SEEDS[goal])
+    outcome = outcome_of(PINNED_SEEDS[goal])
     assert outcome.passed, outcome.violation
     assert goal in outcome.goals

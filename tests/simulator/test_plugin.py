@@ -16,12 +16,14 @@ PAGE = Path(__file__).parents[2] / "docs" / "testing-on-medlock.md"
 def project(pytester: pytest.Pytester, source: str, mode: str = "auto") -> tuple[str, ...]:
     """Creates a project with one test file and returns the arguments for its asyncio mode."""
     pytester.makepyfile(test_it=source)
+    # Automatic loading would make pytest recompile every installed plugin's whole distribution.
+    plugins = ("--disable-plugin-autoload", "-p", "medlock")
     if mode == "none":
-        return ("-p", "no:asyncio")
+        return plugins
     pytester.makeini(
         f"[pytest]\nasyncio_mode = {mode}\nasyncio_default_fixture_loop_scope = function\n"
     )
-    return ()
+    return (*plugins, "-p", "asyncio")
 
 
 def test_documented_example_runs(pytester: pytest.Pytester) -> None:

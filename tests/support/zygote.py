@@ -1,8 +1,8 @@
-"""Runs `medlock` commands in forks of a process that has already imported the product.
+"""Runs `medlock` commands and nodes in forks of a process that has already imported the product.
 
-Starting an interpreter takes over a second per command, and a fork a hundredth of that. `program`
-returns an executable that passes its arguments, environment, working directory and streams to this
-server, and exits with the command's exit code. It does not forward signals.
+Starting an interpreter takes over a second per command, and a fork a hundredth of that. A fork is a
+process of its own, with the caller's environment, working directory and streams. It skips only the
+interpreter's startup and shutdown, so tests of those start `sys.executable` instead.
 """
 
 import atexit
@@ -16,90 +16,209 @@ import select
 import shutil
 import signal
 import socket
+import struct
 import subprocess
 import sys
 import tempfile
 import time
 import traceback
-from contextlib import suppress
-from functools import cache
+from collections.abc import Mapping, Sequence
+from contextlib import nullcontext, suppress
+from functools import cache, partial
 from pathlib import Path
-from typing import NoReturn
+from types import SimpleNamespace
+from typing import Any, NoReturn
+
+from tests.support.waiting import TIMEOUT_S
 
 ROOT = Path(__file__).parents[2]
-PRELOADED = ("cli", "client", "node", "gateway", "testnet")
+PRELOADED = ("cli", "client", "node", "gateway", "testnet", "biip")
+HASH_SEEDS = ("1", "2")
+"""One server runs per seed, so that nodes disagree if a result depends on the order of a set."""
 PR_SET_CHILD_SUBREAPER = 36
 CRASHED = 98
+_NUMBER = struct.Struct("i")
+"""A server replies with two numbers: the fork's PID, and later its exit code."""
 _PROGRAM = """#!{python} -IS
-import json, os, socket, sys
+import json, os, socket, struct, sys
 with socket.socket(socket.AF_UNIX) as zygote:
     zygote.connect({path!r})
-    request = json.dumps([sys.argv[1:], dict(os.environ), os.getcwd()]).encode()
     socket.send_fds(zygote, [b"\\0"], [0, 1, 2])
-    zygote.sendall(request)
+    zygote.sendall(json.dumps([sys.argv[1:], dict(os.environ), os.getcwd(), False]).encode())
     zygote.shutdown(socket.SHUT_WR)
-    code = zygote.recv(1)
-sys.exit(code[0] if code else 99)
+    sys.exit(struct.unpack("ii", zygote.makefile("rb").read(8))[1])
 """
 
 
+def program(patches: str = "") -> Path:
+    """Returns the path of an executable named `medlock`, which does not forward signals.
+
+    The first call starts the servers. `patches` names a module whose `installed` context manager
+    changes the product in them.
+    """
+    return _start_servers(patches) / "medlock"
+
+
 @cache
-def program() -> Path:
-    """Returns the path of an executable named `medlock`. The first call starts the server."""
+def _start_servers(patches: str) -> Path:
     folder = Path(tempfile.mkdtemp(prefix="medlock-zygote-"))
-    path, address = folder / "medlock", str(folder / "socket")
-    server = subprocess.Popen(
-        [sys.executable, "-P", __file__, address],
-        env=os.environ | {"PYTHONPATH": str(ROOT)},
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-    )
     atexit.register(shutil.rmtree, folder)
-    atexit.register(server.communicate)
-    assert server.stdout is not None
-    assert server.stdout.readline() == b"ready\n"
-    path.write_text(_PROGRAM.format(python=sys.executable, path=address), "utf-8")
+    servers = [
+        subprocess.Popen(
+            [sys.executable, "-m", __name__, folder / seed, patches],
+            cwd=ROOT,
+            env=os.environ | {"PYTHONHASHSEED": seed},
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+        )
+        for seed in HASH_SEEDS
+    ]
+    for server in servers:
+        atexit.register(server.communicate)
+        assert server.stdout is not None
+        assert server.stdout.readline() == b"ready\n"
+    path = folder / "medlock"
+    path.write_text(_PROGRAM.format(python=sys.executable, path=str(folder / HASH_SEEDS[0])))
     path.chmod(0o755)
-    return path
+    return folder
 
 
-def serve(address: str) -> None:
+class Fork:
+    """A running `medlock` command, with the parts of `subprocess.Popen` that the tests use.
+
+    `streams` are the descriptors of its stdin, stdout and stderr. `servers` is the folder of
+    `program`.
+    """
+
+    def __init__(
+        self,
+        arguments: Sequence[object],
+        streams: Sequence[int] = (0, 1, 2),
+        *,
+        environ: Mapping[str, str] = os.environ,
+        servers: Path | None = None,
+        new_session: bool = False,
+    ) -> None:
+        words = list(map(str, arguments))
+        directory = Path(words[words.index("--dir") + 1]).name if "--dir" in words[:-1] else ""
+        seed = HASH_SEEDS[sum(os.fsencode(directory)) % len(HASH_SEEDS)]
+        self._socket = socket.socket(socket.AF_UNIX)
+        self._socket.connect(str((servers or program().parent) / seed))
+        socket.send_fds(self._socket, [b"\0"], streams)
+        request = [words, dict(environ), str(Path.cwd()), new_session]
+        self._socket.sendall(json.dumps(request).encode())
+        self._socket.shutdown(socket.SHUT_WR)
+        self.pid = self._receive()
+        self.returncode: int | None = None
+
+    def _receive(self) -> int:
+        return _NUMBER.unpack(self._socket.recv(_NUMBER.size, socket.MSG_WAITALL))[0]
+
+    def poll(self, timeout_s: float = 0) -> int | None:
+        """Returns the exit code, or None if the command still runs after `timeout_s`."""
+        if self.returncode is None:
+            self._socket.settimeout(timeout_s)
+            with suppress(BlockingIOError, TimeoutError):
+                self.returncode = self._receive()
+                self._socket.close()
+        return self.returncode
+
+    def wait(self, timeout_s: float = 2 * TIMEOUT_S) -> int:
+        """Returns the exit code, which is negative if a signal ended the command."""
+        if (code := self.poll(timeout_s)) is None:
+            self.kill()
+            raise TimeoutError(f"process {self.pid} did not exit")
+        return code
+
+    def send_signal(self, number: signal.Signals) -> None:
+        if self.poll() is None:
+            with suppress(ProcessLookupError):
+                os.kill(self.pid, number)
+
+    def detach(self) -> None:
+        """Leaves the command running, and gives up its exit code."""
+        self._socket.close()
+
+    def kill(self) -> None:
+        """Kills the command and waits for it to exit."""
+        self.send_signal(signal.SIGKILL)
+        self.poll(TIMEOUT_S)
+
+
+def serve(address: Path) -> None:
     """Runs commands until standard input closes, which happens even if the tests are killed."""
     for name in PRELOADED:
         for module in pkgutil.walk_packages(importlib.import_module(name).__path__, f"{name}."):
             with suppress(ImportError):  # An optional dependency may be missing.
                 importlib.import_module(module.name)
+    forking = vars(subprocess) | {"Popen": partial(_start_node, address.parent)}
+    vars(sys.modules["testnet.processes"])["subprocess"] = SimpleNamespace(**forking)
     gc.freeze()
+    gc.enable()
     if sys.platform == "linux":
         # Adopt detached nodes, so that their CPU time is attributed to the tests.
         ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
-    signal.signal(signal.SIGCHLD, _reap)
-    with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(address)
+    callers: dict[int, socket.socket] = {}
+    exited, wakeup = socket.socketpair()
+    wakeup.setblocking(False)
+    signal.set_wakeup_fd(wakeup.fileno())
+    signal.signal(signal.SIGCHLD, lambda *_: None)
+    with exited, wakeup, socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(address))
         listener.listen()
         os.write(1, b"ready\n")
-        while 0 not in select.select([0, listener], [], [])[0]:
-            with listener.accept()[0] as connection:
-                if os.fork() == 0:
-                    listener.close()
-                    _run(connection)
+        while 0 not in (ready := select.select([0, listener, exited], [], [])[0]):
+            if exited in ready:
+                exited.recv(4096)
+                _reap(callers)
+                continue
+            caller = listener.accept()[0]
+            if (pid := os.fork()) == 0:
+                signal.set_wakeup_fd(-1)
+                signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+                for inherited in (exited, wakeup, listener, *callers.values()):
+                    inherited.close()
+                _run(caller)
+            callers[pid] = caller
+            _reply(caller, pid)
 
 
-def _reap(*_: object) -> None:
+def _start_node(servers: Path, command: list[str], **options: Any) -> Any:
+    """Replaces `Popen` where a test network starts a node. A launcher needs a real program."""
+    if command[0] != sys.executable:
+        return subprocess.Popen(command, **options)
+    with Path(os.devnull).open("rb") as nothing:
+        return Fork(
+            command[command.index("medlock") + 1 :],
+            (nothing.fileno(), options["stdout"], options["stderr"]),
+            environ=options["env"],
+            servers=servers,
+            new_session=options["start_new_session"],
+        )
+
+
+def _reap(callers: dict[int, socket.socket]) -> None:
     with suppress(ChildProcessError):
-        while os.waitpid(-1, os.WNOHANG)[0]:
-            pass
+        while (ended := os.waitpid(-1, os.WNOHANG))[0]:
+            if caller := callers.pop(ended[0], None):
+                with caller:
+                    _reply(caller, os.waitstatus_to_exitcode(ended[1]))
 
 
-def _run(connection: socket.socket) -> NoReturn:
+def _reply(caller: socket.socket, number: int) -> None:
+    with suppress(ConnectionError):  # A node outlives the command that started it.
+        caller.send(_NUMBER.pack(number))
+
+
+def _run(caller: socket.socket) -> NoReturn:
     """Runs one command in the forked process."""
-    from cli.main import main  # noqa: PLC0415 - only the server needs the product
-
-    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     code = CRASHED
     try:
-        _, streams, _, _ = socket.recv_fds(connection, 1, 3)
-        arguments, environment, folder = json.load(connection.makefile("rb"))
+        with caller, caller.makefile("rb") as request:
+            _, streams, _, _ = socket.recv_fds(caller, 1, 3)
+            arguments, environment, folder, new_session = json.load(request)
+        if new_session:
+            os.setsid()
         for stream, descriptor in enumerate(streams):
             os.dup2(descriptor, stream)
             os.close(descriptor)
@@ -108,7 +227,7 @@ def _run(connection: socket.socket) -> NoReturn:
         os.environ.update(environment)
         time.tzset()
         sys.argv = ["medlock", *arguments]
-        main(arguments)
+        sys.modules["cli.main"].main(arguments)
     except SystemExit as ended:
         code = int(ended.code or 0)
     except BaseException:  # noqa: BLE001 - printed as the interpreter would print it
@@ -117,10 +236,10 @@ def _run(connection: socket.socket) -> NoReturn:
         with suppress(OSError):
             sys.stdout.flush()
             sys.stderr.flush()
-        with suppress(OSError):
-            connection.send(bytes([code]))
-        os._exit(0)
+        os._exit(code)
 
 
 if __name__ == "__main__":
-    serve(sys.argv[1])
+    gc.disable()  # Nearly everything that importing allocates stays alive.
+    with importlib.import_module(sys.argv[2]).installed() if sys.argv[2] else nullcontext():
+        serve(Path(sys.argv[1]))

@@ -13,7 +13,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker("long")
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
     """A shared network. Each test creates its own users and leaves the nodes connected."""
     shared = Consortium(tmp_path_factory.mktemp("pages") / "testnet")

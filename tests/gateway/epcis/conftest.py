@@ -8,9 +8,9 @@ import pytest
 from gateway.epcis.service.supply import EpcisSettings
 from tests.gateway.epcis.epcis_client import Harness, served
 from tests.gateway.harness import Hospitals
-from tests.gateway.http.conftest import no_unexpected_errors, tmp_path
+from tests.gateway.http.conftest import no_unexpected_errors
 
-__all__ = ["no_unexpected_errors", "tmp_path"]
+__all__ = ["no_unexpected_errors"]
 
 
 @pytest.fixture(scope="session")

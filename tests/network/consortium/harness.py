@@ -2,9 +2,8 @@
 
 import asyncio
 import contextlib
+import os
 import signal
-import subprocess
-import sys
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -32,7 +31,8 @@ from tests.support.waiting import TIMEOUT_S, async_until
 A, B, MANUFACTURER, WHOLESALER = NODES
 NEW = "clinic"
 ROOT = Path(__file__).parents[3]
-OLD_VERSION, NEXT_VERSION = "cli", "tests.support.next_version"
+OLD_VERSION, NEXT_VERSION = "", "tests.support.next_version"
+"""The modules that turn the product into each version (see `zygote.program`)."""
 POLL_S = 0.2
 PAUSE_S = 0.4
 """The pause between a client's transactions, which leaves CPU time for the commands."""
@@ -49,7 +49,7 @@ class Consortium:
         self.genesis = self.testnet.path / "genesis.json"
         self.paths = {name: self.testnet.path / name for name in NODES} | {NEW: path / NEW}
         self.bases = {name: self.testnet.base(name) for name in NODES}
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.processes: dict[str, zygote.Fork] = {}
         self.accepted: list[bytes] = []
         """The ids of all transactions that a node accepted, whether or not they are committed
         yet."""
@@ -59,9 +59,16 @@ class Consortium:
 
     def start(self, name: str, version: str = OLD_VERSION) -> None:
         command = ["run", "--dir", str(self.paths[name]), "--log-target", "file"]
-        self.processes[name] = subprocess.Popen(
-            [sys.executable, "-m", version, *command], cwd=ROOT, stderr=subprocess.PIPE
-        )
+        with self._stderr(name).open("w") as stderr:
+            self.processes[name] = zygote.Fork(
+                command,
+                (0, 1, stderr.fileno()),
+                environ=os.environ | {"MEDLOCK_STORAGE_RESERVE_BYTES": "0"},
+                servers=zygote.program(version).parent,
+            )
+
+    def _stderr(self, name: str) -> Path:
+        return self.testnet.path.parent / f"{name}.stderr"
 
     async def wait_for_exit(self, name: str, by: signal.Signals | None = None) -> tuple[int, str]:
         """Sends the signal `by`, if given, and waits for the node. Returns its exit code and
@@ -69,13 +76,11 @@ class Consortium:
         process = self.processes.pop(name)
         if by is not None:
             process.send_signal(by)
-        _, stderr = await asyncio.to_thread(process.communicate, timeout=TIMEOUT_S)
-        return process.returncode, stderr.decode()
+        return await asyncio.to_thread(process.wait), self._stderr(name).read_text()
 
     def kill(self) -> None:
         for process in self.processes.values():
             process.kill()
-            process.communicate()
 
     async def restart(self, name: str, version: str) -> None:
         assert (await self.wait_for_exit(name, signal.SIGTERM))[0] == 0
@@ -94,11 +99,8 @@ class Consortium:
     async def medlock(
         self, *arguments: object, version: str = OLD_VERSION, exit_code: int = 0
     ) -> CommandResult:
-        program = (
-            [str(zygote.program())] if version == OLD_VERSION else [sys.executable, "-m", version]
-        )
-        command = [*program, *map(str, arguments)]
-        output = await asyncio.to_thread(run, command, {"PYTHONPATH": str(ROOT)})
+        command = [str(zygote.program(version)), *map(str, arguments)]
+        output = await asyncio.to_thread(run, command)
         assert output.exit_code == exit_code, (
             f"{arguments} exited with {output.exit_code}: {output.err}"
         )

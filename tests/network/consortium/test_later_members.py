@@ -1,8 +1,6 @@
 """A member admitted after genesis can add a node and replace it after a loss, as a founder can."""
 
 import shutil
-import subprocess
-import sys
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -12,7 +10,7 @@ import pytest
 
 from testnet.plan import free_ports
 from tests.cli.terminal import Terminal, forget_settings
-from tests.network.transcript import ROOT
+from tests.support.zygote import Fork
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 
@@ -22,7 +20,7 @@ class Machine:
     """Runs commands in this process and nodes in their own processes."""
 
     terminal: Terminal
-    nodes: dict[str, subprocess.Popen[bytes]] = field(default_factory=dict)
+    nodes: dict[str, Fork] = field(default_factory=dict)
 
     def ok(self, command: str) -> Any:
         outcome = self.terminal.run(*command.split(), "--json")
@@ -36,12 +34,10 @@ class Machine:
         return f"http://{api}", p2p
 
     def start(self, name: str) -> None:
-        command = [sys.executable, "-m", "cli", "run", "--dir", str(Path(name).resolve())]
-        self.nodes[name] = subprocess.Popen([*command, "--log-target", "file"], cwd=ROOT)
+        self.nodes[name] = Fork(("run", "--dir", Path(name).resolve(), "--log-target", "file"))
 
     def kill(self, name: str) -> None:
-        with self.nodes.pop(name) as process:
-            process.kill()
+        self.nodes.pop(name).kill()
 
 
 @pytest.fixture

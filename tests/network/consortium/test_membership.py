@@ -5,8 +5,6 @@ The tests share one network, and each continues where the previous one ended.
 
 import asyncio
 import signal
-import subprocess
-import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -22,6 +20,7 @@ from testnet.plan import free_ports
 from tests.network.harness import Testnet, in_half_an_hour_ms, load, medlock, running
 from tests.support.randomness import random_bytes
 from tests.support.waiting import TIMEOUT_S, async_until
+from tests.support.zygote import Fork
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 A, B, MANUFACTURER, WHOLESALER, NEW = (
@@ -41,16 +40,15 @@ class Newcomer:
         self.path = network.path / NEW
         self.api_at, self.p2p_at = (f"127.0.0.1:{port}" for port in free_ports(2))
         self.base = f"http://{self.api_at}"
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: Fork | None = None
 
     def start(self) -> None:
-        command = [sys.executable, "-P", "-m", "cli", "run", "--dir", str(self.path)]
-        self._process = subprocess.Popen([*command, "--log-target", "file"])
+        self._process = Fork(("run", "--dir", self.path, "--log-target", "file"))
 
     def kill(self, number: signal.Signals = signal.SIGKILL) -> None:
         if self._process is not None:
             self._process.send_signal(number)
-            self._process.wait(TIMEOUT_S)
+            self._process.wait()
             self._process = None
 
     @asynccontextmanager

@@ -76,7 +76,9 @@ def shell(tmp_path: Path) -> Iterator[OperatorShell]:
     shutil.copytree(ROOT, tmp_path / "clone", ignore=shutil.ignore_patterns(*NOT_IN_A_CLONE))
     (tmp_path / "bin").mkdir()
     (tmp_path / "bin" / "python3").symlink_to(Path(sys.executable).resolve())
-    (tmp_path / "shell").write_text("unset PYTHONPATH VIRTUAL_ENV; cd clone", "utf-8")
+    # Python compiles the modules that it imports, so pip need not compile all of them.
+    setup = "unset PYTHONPATH PYTHONDONTWRITEBYTECODE VIRTUAL_ENV; export PIP_COMPILE=0; cd clone"
+    (tmp_path / "shell").write_text(setup, "utf-8")
     made = OperatorShell(tmp_path, f"{tmp_path / 'bin'}:{os.defpath}")
     try:
         yield made

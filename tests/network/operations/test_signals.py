@@ -164,6 +164,13 @@ def test_a_reload_changes_the_address_of_a_peer(faulty_network: Testnet) -> None
     assert dialled
 
 
+@pytest.fixture(scope="module")
+def own_interpreter(network: Testnet) -> None:
+    """Runs the node in its own interpreter, which sets up signals as it does in production."""
+    restart(Directory(network.path / AT), forked=False)
+
+
+@pytest.mark.usefixtures("own_interpreter")
 @pytest.mark.parametrize("name", RELOADING)
 def test_signals_of_log_rotation_and_closed_terminals_reload(
     faulty_network: Testnet, name: str
@@ -177,6 +184,7 @@ def test_signals_of_log_rotation_and_closed_terminals_reload(
     assert directory.running() == process
 
 
+@pytest.mark.usefixtures("own_interpreter")
 @pytest.mark.parametrize("name", STOPPING)
 def test_termination_signals_stop_a_node_cleanly(faulty_network: Testnet, name: str) -> None:
     directory = Directory(faulty_network.path / AT)
@@ -186,4 +194,4 @@ def test_termination_signals_stop_a_node_cleanly(faulty_network: Testnet, name: 
     os.kill(process.pid, getattr(signal, name))
     until(lambda: directory.running() is None)
     assert log(directory).count('"stopping"') == before + 1
-    restart(directory)
+    restart(directory, forked=False)

@@ -23,6 +23,13 @@ from simulator.reports.report import ExitCode, Report, merged, to_ranges
 from simulator.run import Outcome
 from simulator.scenarios.scenario import InvalidInput
 from simulator.worker_pool import WorkerFailure
+from tests.simulator.reports.worker_tasks import (
+    die,
+    nothing,
+    square,
+    square_or_die,
+    square_or_sleep,
+)
 from tests.support.waiting import until
 
 SCENARIOS = Path(__file__).parents[3] / "configs" / "scenarios"
@@ -252,30 +259,6 @@ def test_command_merges_partial_campaigns(tmp_path: Path) -> None:
 
 
 # Worker failures and interrupts
-
-
-def square(number: int) -> int:
-    return number * number
-
-
-def square_or_die(number: int) -> int:
-    if number == 3:
-        os.kill(os.getpid(), signal.SIGKILL)
-    return square(number)
-
-
-def square_or_sleep(number: int) -> int:
-    while number == 3:
-        signal.pause()
-    return square(number)
-
-
-def nothing() -> None:
-    pass
-
-
-def die() -> None:
-    os._exit(7)
 
 
 def test_workers_run_each_task_once() -> None:
