@@ -37,8 +37,9 @@ from ledger.ids import event_category, organization_owner
 from ledger.schema.goods import EVENT, EventContent, EventEntry, SupplyCapture
 from ledger.schema.supply_fields import ItemGroup
 from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger, Node
+from tests.support.waiting import TIMEOUT_S
 
-QUICK = RetryPolicy(5.0, 2.0, 0.0, 0.0)
+QUICK = RetryPolicy(TIMEOUT_S, TIMEOUT_S, 0.0, 0.0)
 CONTEXT = "https://ref.gs1.org/standards/epcis/2.0.0/epcis-context.jsonld"
 CRATE = "https://id.gs1.org/8003/09521141012345CRATE1"
 

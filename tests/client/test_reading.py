@@ -18,8 +18,9 @@ from client.transport import RetryPolicy
 from client.wallets.wallet import Wallet
 from ledger.schema.record import RECORD
 from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger, Node
+from tests.support.waiting import TIMEOUT_S
 
-QUICK = RetryPolicy(5.0, 2.0, 0.0, 0.0)
+QUICK = RetryPolicy(TIMEOUT_S, TIMEOUT_S, 0.0, 0.0)
 PATIENT = {"resourceType": "Patient", "id": "p-1", "name": [{"family": "CANARY"}]}
 CONTENT = json.dumps(PATIENT, sort_keys=True, separators=(",", ":")).encode()
 

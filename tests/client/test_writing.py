@@ -22,8 +22,9 @@ from ledger.ids import access_id, emergency_summary, organization_owner
 from ledger.schema.consent import ConsentRevoke
 from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
 from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger, Node
+from tests.support.waiting import TIMEOUT_S
 
-QUICK = RetryPolicy(5.0, 2.0, 0.0, 0.0)
+QUICK = RetryPolicy(TIMEOUT_S, TIMEOUT_S, 0.0, 0.0)
 PATIENT = {"resourceType": "Patient", "id": "p-1"}
 NOTE = {"resourceType": "Observation", "subject": {"reference": "Patient/p-1"}}
 HOSPITAL_B = organization_owner("hospital-b")

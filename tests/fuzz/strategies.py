@@ -2,6 +2,7 @@
 
 import importlib
 import pkgutil
+from functools import cache
 from typing import Any, Final
 
 import msgspec
@@ -51,6 +52,7 @@ def all_codecs() -> dict[str, Codec[Any]]:
     return dict(sorted(found.values()))
 
 
+@cache
 def values(shape: Any) -> st.SearchStrategy[Any]:
     """Returns a strategy for small, valid values of the type."""
     return _strategy(inspect.type_info(shape))
@@ -71,10 +73,16 @@ def _strategy(kind: inspect.Type) -> st.SearchStrategy[Any]:  # noqa: PLR0911 - 
         case inspect.TupleType():
             return st.tuples(*map(_strategy, kind.item_types))
         case inspect.StructType():
-            fields = {field.name: _strategy(field.type) for field in kind.fields}
-            return st.builds(kind.cls, **fields)
+            return _record(kind.cls)
         case _:
             return _plain(kind)
+
+
+@cache
+def _record(cls: type) -> st.SearchStrategy[Any]:
+    """Builds a record type's strategy only once, because validating it costs more than drawing."""
+    kind: Any = inspect.type_info(cls)
+    return st.builds(cls, **{field.name: _strategy(field.type) for field in kind.fields})
 
 
 def _plain(kind: inspect.Type) -> st.SearchStrategy[Any]:

@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import cache
 from hashlib import sha256
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
@@ -29,6 +30,11 @@ def new_key() -> rsa.RSAPrivateKey:
     return rsa.generate_private_key(65_537, 2_048)
 
 
+@cache
+def _first_key() -> rsa.RSAPrivateKey:
+    return new_key()
+
+
 class IdentityProvider:
     """The provider's state. `accounts` has each user's claims.
 
@@ -39,7 +45,7 @@ class IdentityProvider:
     def __init__(self) -> None:
         self.issuer = ""
         self.clock: Callable[[], float] = time.time
-        self.key = new_key()
+        self.key = _first_key()
         self.accounts: dict[str, dict[str, Any]] = {}
         self.claims: dict[str, Any] = {}
         self.changes: dict[str, dict[str, Any] | bytes] = {}

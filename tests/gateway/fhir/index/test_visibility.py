@@ -1,6 +1,7 @@
 """Hidden records never affect results, which equal those of an index that never had them."""
 
 from dataclasses import dataclass
+from functools import cache
 from typing import Any
 
 import pytest
@@ -48,6 +49,7 @@ def _records() -> list[bytes]:
 RECORDS = _records()
 
 
+@cache
 def references(*types: str) -> st.SearchStrategy[dict[str, str]]:
     """Generates references to these types, in every form."""
     return st.one_of(
