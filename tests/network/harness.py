@@ -10,6 +10,7 @@ import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -151,7 +152,7 @@ class Testnet:
             self._wallets[name] = load_wallet(path, passphrase)
         return self._wallets[name]
 
-    @property
+    @cached_property
     def network(self) -> Network:
         genesis = load_genesis(self.path / "genesis.json")
         return Network(genesis.chain_id, genesis.hash)

@@ -10,6 +10,7 @@ PROXY protocol header and then use TLS.
 
 import asyncio
 import asyncio.sslproto
+import gc
 import ssl
 import sys
 from collections.abc import Awaitable, Callable
@@ -162,4 +163,5 @@ async def crowd(
 
 if __name__ == "__main__":
     raise_limit()
+    gc.set_threshold(100 * CONNECTIONS)  # Each collection scans all the open connections.
     asyncio.run(crowd(sys.argv[1], int(sys.argv[2]), *sys.argv[3:]))

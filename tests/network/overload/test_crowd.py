@@ -5,41 +5,44 @@ import asyncio
 import ssl
 import subprocess
 import sys
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from statistics import median
 
+import aiohttp
 import pytest
 
 from client.api import Client, connect
-from client.transport import Request
+from client.transport import Request, RetryPolicy, Transport
 from tests.network.delays import AT, DELAY_MAX, Meter, health
 from tests.network.harness import Testnet
 from tests.network.overload.crowd import FORWARDED, STATES, get, start_tls
 from tests.network.reconfigured import reconfigured
 from tests.support.certificates import certificate_for
+from tests.support.randomness import rng
 from tests.support.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 PROXY = "127.8.0.1"
 ROUNDS = 10
+KEEP_ALIVE_S = 2
 PAUSE_S = 0.2
 """Spreads the samples over the crowd's cycle of connecting and being dropped."""
 
 
-@contextmanager
-def crowd(base: str, *arguments: str) -> Iterator[None]:
+@asynccontextmanager
+async def crowd(base: str, *arguments: str) -> AsyncIterator[None]:
     host, port = base.removeprefix("http://").split(":")
     command = [sys.executable, "-m", "tests.network.overload.crowd", host, port, *arguments]
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
-        try:
-            assert process.stdout is not None
-            assert process.stdout.readline() == b"crowded\n"
-            yield
-        finally:
-            process.kill()
+    process = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE)
+    try:
+        assert process.stdout is not None
+        assert await process.stdout.readline() == b"crowded\n"
+        yield
+    finally:
+        process.kill()
+        await process.communicate()
 
 
 def assert_prompt(delays: list[float]) -> None:
@@ -49,9 +52,18 @@ def assert_prompt(delays: list[float]) -> None:
 
 
 async def newcomer(network: Testnet) -> None:
-    """Signs in as a new caller. The delay of this is not limited."""
-    async with network.api(AT) as api:
-        await api._transport.call(Request("GET", "/v1/status"))
+    """Signs in as a new caller. The delay of this is not limited.
+
+    The caller has its own address, because the node counts the harness's as part of the crowd.
+    """
+    wallet, address = network.wallet(AT), f"127.10.0.{rng.randint(1, 250)}"
+    connector = aiohttp.TCPConnector(local_addr=(address, 0))
+    async with aiohttp.ClientSession(connector=connector) as session:
+        identity = (wallet.principal, wallet.signing_key)
+        transport = Transport(
+            network.base(AT), session, identity, RetryPolicy(TIMEOUT_S, TIMEOUT_S)
+        )
+        await transport.call(Request("GET", "/v1/status"))
 
 
 async def call(api: Client) -> None:
@@ -62,14 +74,23 @@ async def call(api: Client) -> None:
 @pytest.mark.parametrize("state", STATES)
 async def test_a_crowd_does_not_delay_authenticated_callers(network: Testnet, state: str) -> None:
     meter, delays = Meter(network), []
-    async with network.api(AT) as api:
+    async with network.api(AT) as api, AsyncExitStack() as stack:
         await call(api)
-        with crowd(network.base(AT), state):
+
+        async def arrive() -> None:
+            await stack.enter_async_context(crowd(network.base(AT), state))
             await newcomer(network)
-            for number in range(ROUNDS):
-                delays.append(await meter.delay(health(network, number)))
-                delays.append(await meter.delay(call(api)))
-                await asyncio.sleep(PAUSE_S)
+
+        # On a busy machine, the arrivals take so long that an idle connection would be closed.
+        arriving = asyncio.create_task(arrive())
+        stack.callback(arriving.cancel)
+        while not (await asyncio.wait([arriving], timeout=KEEP_ALIVE_S))[0]:
+            await call(api)
+        await arriving
+        for number in range(ROUNDS):
+            delays.append(await meter.delay(health(network, number)))
+            delays.append(await meter.delay(call(api)))
+            await asyncio.sleep(PAUSE_S)
     assert_prompt(delays)
 
 
@@ -102,10 +123,10 @@ async def test_a_crowd_behind_the_same_proxy_does_not_delay_authenticated_caller
     with reconfigured(faulty_network, "api", settings):
         identity = (wallet.principal, wallet.signing_key)
         async with connect(base.replace("http", scheme), identity, tls=context) as api:
-            token = await api._transport._authorization(time.monotonic() + TIMEOUT_S)
-        authorization = f"Authorization: {token['Authorization']}\r\n"
+            token = await api._transport.token()
+        authorization = f"Authorization: Bearer {token.text}\r\n"
         meter, delays = Meter(faulty_network), []
-        with crowd(base, *arguments):
+        async with crowd(base, *arguments):
             for number in range(ROUNDS):
                 caller = f"127.9.0.{number + 1}"
                 for path, more in (("/healthz", ""), ("/v1/status", authorization)):

@@ -1,7 +1,6 @@
 """An authenticated caller that uses its full share of any resource does not block other callers."""
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from hashlib import sha256
@@ -15,7 +14,7 @@ from tests.network.delays import DELAY_MAX, NOISE, Meter
 from tests.network.gateways import Gateways
 from tests.network.harness import Testnet
 from tests.network.overload.producers import PATIENTS, PRODUCERS, Callers, Table, gets_health
-from tests.support.waiting import TIMEOUT_S, async_until
+from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 AT, GREEDY, HONEST = "hospital-b", "hospital-b-administrator", "hospital-b"
@@ -74,7 +73,7 @@ async def greedy_caller(network: Testnet) -> AsyncIterator[None]:
         network.api(AT, GREEDY) as api,
         aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as session,
     ):
-        token = (await api._transport._authorization(time.monotonic() + TIMEOUT_S))["Authorization"]
+        token = f"Bearer {(await api._transport.token()).text}"
         base = network.base(AT)
         awaitables = [begin_upload(session, base, token, number) for number in range(UPLOADS)]
         awaitables += [listen(session, base, token) for _ in range(STREAMS)]

@@ -8,6 +8,7 @@ import asyncio
 import time
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, suppress
+from functools import cache
 from hashlib import sha256
 from itertools import cycle
 
@@ -206,6 +207,7 @@ class ScenarioRunner:
         return done.result.code, RECEIPT.decode(done.receipt).header.timestamp_ms
 
 
+@cache
 def repeatable_trials() -> list[Trial]:
     return [each for each in try_all() if each.case.scenario not in UNREPEATABLE]
 
