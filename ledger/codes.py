@@ -523,7 +523,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "recovery.void": Explanation(
             (
-                "The hospital was restored after this key recovery was opened, so a thief may "
+                "The hospital was suspended after this key recovery was opened, so a thief may "
                 "have opened it."
             ),
             "Ask the hospital to check the patient's identity and open a new recovery.",

@@ -228,6 +228,6 @@ async def _finish_recovery(submitter: Submitter, due: WaitingEntry) -> None:
             raise
         # A void recovery would otherwise stay due forever, and hold up the ones behind it.
         await submitter.commit_actions(RecoveryCancel(due.patient))
-        _LOG.warning("withdrew a key recovery that was opened before its hospital was restored")
+        _LOG.warning("withdrew a key recovery that was opened before its hospital was suspended")
     else:
         _LOG.info("completed a key recovery at height %d", committed.height)

@@ -95,8 +95,13 @@ def is_void(state: EntryReader, vote: VoteEntry) -> bool:
 
     The vote stays void after a reinstatement, because it may have been cast with a stolen key.
     """
-    suspension = DECISION.get(state, _tag(OrganizationSuspend), vote.organization)
-    return suspension is not None and vote.voted_ms <= suspension.decided_ms
+    return was_suspended_since(state, vote.organization, vote.voted_ms)
+
+
+def was_suspended_since(state: EntryReader, member: str, at_ms: int) -> bool:
+    """Returns True if a vote suspended `member` at or after block time `at_ms`."""
+    suspension = DECISION.get(state, _tag(OrganizationSuspend), member)
+    return suspension is not None and at_ms <= suspension.decided_ms
 
 
 def _related(state: EntryReader, subject: Subject) -> Iterator[DecisionEntry]:

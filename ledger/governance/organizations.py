@@ -30,6 +30,7 @@ from ledger.schema.identity import (
     StaffEntry,
     ValidKey,
 )
+from ledger.schema.recovery import KEY_CHANGE, KeyChangeEntry
 from ledger.state import Overlay
 
 
@@ -106,7 +107,10 @@ def restore(request: Request, subject: OrganizationRestore) -> None:
     """
     state, member, card = request.state, subject.organization, subject.card
     generation = generation_of(state, member) + 1
-    RESTORE.put(state, member, entry=RestoreEntry(generation, request.block.timestamp_ms))
+    RESTORE.put(state, member, entry=RestoreEntry(generation))
+    # Earlier key grants may be sealed to a lost key or to the thief's, so authors can repeat them.
+    change = KeyChangeEntry(request.block.timestamp_ms)
+    KEY_CHANGE.put(state, organization_owner(member), entry=change)
     _add_principals(state, card, generation)
     for rate in RATES:
         RECENT_ACTIONS.put(state, rate.name, member, entry=None)

@@ -120,7 +120,12 @@ def recount(request: Request, action: ProposalRecount) -> None:
 
 def accept_handover(request: Request, action: HandoverAccept) -> None:
     """Applies an approved removal once the successor has confirmed that it has the keys."""
-    _decide(request, action.proposal, departures.check_acceptance(request, action), "enacted", 0)
+    entry = departures.check_acceptance(request, action)
+    # After suspensions since the vote, the removal could leave too few members for any other vote.
+    counted = count_votes(request.state, action.proposal, entry.subject)
+    if counted.voters < counted.needed:
+        raise Rejected("proposal.too_few_voters", "proposal")
+    _decide(request, action.proposal, entry, "enacted", 0)
 
 
 def _decide(

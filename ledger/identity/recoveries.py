@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.authority import may_review
+from ledger.governance.decisions import was_suspended_since
 from ledger.governance.succession import acting_for
 from ledger.identity import key_changes
 from ledger.identity.patients import REGISTRAR_KINDS
@@ -21,7 +22,7 @@ from ledger.records.categories import RELEASER_KINDS
 from ledger.records.scopes import check_open
 from ledger.request import Request
 from ledger.schema.consent import APPOINTMENT
-from ledger.schema.identity import PRINCIPAL, RESTORE, PrincipalEntry, ValidKey
+from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
 from ledger.schema.record import CATEGORY, RELEASE, ReleaseEntry
 from ledger.schema.recovery import (
     GIVEN_KEYS,
@@ -144,8 +145,7 @@ def complete(request: Request, action: RecoveryComplete) -> None:
     """Completes a key recovery. The new keys take effect and the old ones expire immediately."""
     entry = _waiting(request, action.patient)
     _check_same(entry, action.signing_key)
-    restore = RESTORE.get(request.state, entry.organization)
-    if restore is not None and entry.opened_ms <= restore.restored_ms:
+    if was_suspended_since(request.state, entry.organization, entry.opened_ms):
         raise Rejected("recovery.void", "patient")
     if request.sender != action.patient:
         if not _acts_for(request.state, request.principal, entry.organization):

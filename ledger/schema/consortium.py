@@ -67,9 +67,9 @@ class OrganizationReinstate(Record, frozen=True, tag="organization.reinstate"):
 class OrganizationRestore(Record, frozen=True, tag="organization.restore"):
     """Returns a suspended member to its owners after its administrators' keys were lost or stolen.
 
-    Blocks all of its staff, devices and services, voids the key recoveries that they opened, and
-    installs the principals, encryption key and node of `card`. The node starts as an observer. The
-    suspension ends, and the member keeps its name, patients and records.
+    Blocks all of its staff, devices and services, and installs the principals, encryption key and
+    node of `card`. The node starts as an observer. The suspension ends, and the member keeps its
+    name, patients and records.
     """
 
     organization: MemberId

@@ -463,9 +463,10 @@ SHIPMENT_FROM: Final = Table(
 SHIPMENT_TO: Final = Table("shipment-to/", NumberEntry, terminated("receiver") + uint64("shipment"))
 """Open shipments, by receiver."""
 SHIPMENT_LOOSE: Final = Table(
-    "shipment-loose/", LooseEntry, terminated("receiver") + terminated("class") + uint64("shipment")
+    "shipment-loose/", LooseEntry, terminated("route") + terminated("class") + uint64("shipment")
 )
-"""Unpacked amounts in transit."""
+"""Unpacked amounts in transit. Each is listed under its receiver, and also under `sender>receiver`,
+so that voiding a shipment reads no other sender's shipments."""
 EVENT: Final = Table("event/", EventEntry, uint64("number"))
 """Captured EPCIS events."""
 EVENT_NUMBER: Final = Table(

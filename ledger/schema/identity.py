@@ -143,10 +143,9 @@ class OrganizationKeyEntry(Record, frozen=True):
 
 
 class RestoreEntry(Record, frozen=True):
-    """How many times an organization was restored by vote (its `generation`), and when last."""
+    """How many times an organization was restored by vote (its `generation`)."""
 
     generation: Unsigned
-    restored_ms: Milliseconds
 
 
 class ValidKey(Record, frozen=True):

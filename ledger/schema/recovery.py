@@ -127,7 +127,7 @@ class GivenKeysEntry(Record, frozen=True):
 
 
 class KeyChangeEntry(Record, frozen=True):
-    """The time of a patient's or proxy's latest encryption key change."""
+    """The time of a patient's or proxy's latest encryption key change, or a member's restore."""
 
     changed_ms: Milliseconds
 
@@ -155,8 +155,9 @@ GIVEN_KEYS: Final = Table(
 )
 """An audit log of hospital staff setting a patient's first keys or starting a key recovery. The
 state key includes every field of the entry, so that no entry can overwrite another."""
-KEY_CHANGE: Final = Table("key-change/", KeyChangeEntry, binary("patient or proxy"))
-"""The time of each person's latest encryption key change. Earlier key grants use an old key."""
+KEY_CHANGE: Final = Table("key-change/", KeyChangeEntry, binary("reader"))
+"""When each person last changed their encryption key, or a member was last restored. Earlier key
+grants use an old key."""
 HELD_KEYS: Final = Table("held-keys/", HeldKeysEntry, binary("proxy"))
 """The patients whose category keys each proxy has, to replace if the proxy's own key changes."""
 GIVEN_KEYS_CURSOR_BYTES: Final = 8 + 16 + 16 + 1

@@ -4,17 +4,18 @@ Each item is received once, and goods that no receiving event lists stay in tran
 void the part of a shipment that has not been received.
 """
 
+from itertools import islice
 from typing import Final
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import SHIPMENT_LOOSE, LooseEntry, ShipmentEntry
+from ledger.schema.goods import SHIPMENT_LOOSE, ShipmentEntry
 from ledger.schema.supply_fields import RECEIPTS_MAX
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.observing import Observer, observe_amounts
-from ledger.supply.events.shipping import read_shipment, write_shipment
+from ledger.supply.events.shipping import read_shipment, write_loose, write_shipment
 from ledger.supply.holdings import in_transit
 from ledger.supply.tallies import Tally
 
@@ -113,12 +114,13 @@ class Arrivals:
     def _draw(self, receiver: str, item_class: str, wanted: int) -> int:
         """Deducts up to `wanted` millionths of a lot from the shipments in transit to `receiver`,
         oldest first. Returns the amount deducted."""
-        state, found, looked = self._context.state, 0, 0
-        prefix = SHIPMENT_LOOSE.prefix_for(receiver, item_class)
-        for key, entry in state.scan(prefix, SHIPMENT_LOOSE):
-            arrival = self._arrival(int.from_bytes(key[len(prefix) :], "big"))
-            if self._returning and arrival.shipment.sender != self._context.organization:
-                continue
+        state, found = self._context.state, 0
+        route = in_transit(self._context.organization, receiver) if self._returning else receiver
+        prefix = SHIPMENT_LOOSE.prefix_for(route, item_class)
+        for key, entry in islice(state.scan(prefix, SHIPMENT_LOOSE), LOOSE_SHIPMENTS_MAX):
+            number = int.from_bytes(key[len(prefix) :], "big")
+            arrival = self._arrival(number)
+            self._context.check_lots(len(self._arrivals))  # Each shipment adds at least one lot.
             there = millionths(entry.amount)
             part = min(there, wanted - found)
             taken, left = (
@@ -127,10 +129,9 @@ class Arrivals:
             )
             assert taken is not None, "the received amount must be positive"
             arrival.loose.add_amount(item_class, taken)
-            state.write(key, SHIPMENT_LOOSE, None if left is None else LooseEntry(left))
+            write_loose(state, number, item_class, left)
             found += part
-            looked += 1
-            if found == wanted or looked == LOOSE_SHIPMENTS_MAX:
+            if found == wanted:
                 break
         return found
 
@@ -195,14 +196,13 @@ def return_all(context: EventContext, number: int, receipt: int) -> None:
     context.moves.move_loose(loose, context.organization, way)
     for content in loose.contents():
         assert content.amount is not None, "unpacked bulk goods must have an amount"
-        state_key = SHIPMENT_LOOSE.key(receiver, content.item_class, number)
-        there, still = context.state.read(state_key, SHIPMENT_LOOSE), Tally()
+        there = SHIPMENT_LOOSE.get(context.state, receiver, content.item_class, number)
+        still = Tally()
         still.add_amount(content.item_class, content.amount)
         if there is not None:
             still.add_amount(content.item_class, there.amount)
         amount = amount_of(still.amounts[content.item_class], content.amount.unit)
-        assert amount is not None, "the amount still in transit must be positive"
-        context.state.write(state_key, SHIPMENT_LOOSE, LooseEntry(amount))
+        write_loose(context.state, number, content.item_class, amount)
     is_open = Tally(shipment.open)
     is_open.add(carried.contents())
     is_open.add(loose.contents())

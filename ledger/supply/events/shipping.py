@@ -19,6 +19,7 @@ from ledger.schema.goods import (
     ShipmentEntry,
 )
 from ledger.schema.identity import ORGANIZATION
+from ledger.schema.supply_fields import Amount
 from ledger.state import Overlay
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import finish_all
@@ -60,10 +61,6 @@ def ship(context: EventContext) -> None:
 
 def _open(context: EventContext, receiver: str, count: int, carried: Tally, loose: Tally) -> None:
     number, state = context.number, context.state
-    for quantity in loose.contents():
-        assert quantity.amount is not None, "unpacked bulk goods must have an amount"
-        state_key = SHIPMENT_LOOSE.key(receiver, quantity.item_class, number)
-        state.write(state_key, SHIPMENT_LOOSE, LooseEntry(quantity.amount))
     carried.add(loose.contents())
     contents = carried.contents()
     context.check_lots(len(contents))
@@ -80,6 +77,8 @@ def _open(context: EventContext, receiver: str, count: int, carried: Tally, loos
         void=False,
     )
     write_shipment(state, number, shipment)
+    for quantity in loose.contents():
+        write_loose(state, number, quantity.item_class, quantity.amount)
     context.shipment = number
 
 
@@ -99,6 +98,13 @@ def write_shipment(state: Overlay, number: int, shipment: ShipmentEntry) -> None
     SHIPMENT_TO.put(state, shipment.receiver, number, entry=due)
 
 
+def write_loose(state: Overlay, number: int, item_class: str, amount: Amount | None) -> None:
+    """Saves the unpacked amount of a lot that is still in a shipment. None means that none is."""
+    shipment, entry = read_shipment(state, number), None if amount is None else LooseEntry(amount)
+    for route in (shipment.receiver, in_transit(shipment.sender, shipment.receiver)):
+        SHIPMENT_LOOSE.put(state, route, item_class, number, entry=entry)
+
+
 def reverse_shipment(context: EventContext, number: int) -> None:
     """Reverses a shipping event, provided that nothing has been received."""
     shipment, carried = read_shipment(context.state, number), Tally()
@@ -116,6 +122,6 @@ def reverse_shipment(context: EventContext, number: int) -> None:
     context.moves.carry(carried, way, context.organization)
     context.moves.move_loose(loose, way, context.organization)
     for item_class in loose.amounts:
-        SHIPMENT_LOOSE.put(context.state, shipment.receiver, item_class, number, entry=None)
+        write_loose(context.state, number, item_class, None)
     write_shipment(context.state, number, replace(shipment, open=(), items=0, void=True))
     context.shipment = number

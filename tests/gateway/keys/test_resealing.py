@@ -2,7 +2,6 @@
 keys none that are written later."""
 
 import contextlib
-from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -17,7 +16,6 @@ from gateway.records.staff_names import ReaderIntroducer
 from gateway.records.writing import Destination, NewPatient
 from ledger.access import patient_queries
 from ledger.identity import recoveries
-from ledger.schema.identity import RestoreEntry
 from ledger.schema.recovery import RECOVERY, PatientActivate, RecoveryOpen
 from ledger.state import decoded
 from tests.gateway.following import Consumers, log, name_for, names_in
@@ -179,14 +177,13 @@ async def test_stolen_proxy_key_cannot_decrypt_later_records(harness: Harness) -
     assert not can_open(harness, stolen, later)
 
 
-async def test_gateway_withdraws_the_recoveries_that_a_restore_has_voided(
+async def test_gateway_withdraws_the_recoveries_that_a_suspension_has_voided(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await harness.register(b"{}")
     await register_device(harness, RecoveryOpen, new_phone(harness, harness.anna))
-    restore = RestoreEntry(1, harness.clock.now_ms + 1_000)
-    # Only the recovery rules see this restore, so that the same gateway can still sign.
-    monkeypatch.setattr(recoveries, "RESTORE", SimpleNamespace(get=lambda *_: restore))
+    # Only the recovery rules see this suspension, so that the same gateway can still sign.
+    monkeypatch.setattr(recoveries, "was_suspended_since", lambda *_: True)
     harness.clock.now_s += harness.hospitals.genesis.parameters.recovery_wait_ms / 1_000 + 1
     await complete_due_recoveries(harness.a.submitter)
     entry = RECOVERY.get(decoded(harness.solo.store.state), harness.anna.principal)

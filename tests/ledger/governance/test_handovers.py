@@ -158,3 +158,13 @@ def test_removal_with_a_loss_passes_if_no_handover_arrives(harness: Harness, exp
     assert decide(harness, departure("q", A), STAYING) == OK
     assert queries.predecessors(harness.state, None) == (A,)
     assert harness.submit("gateway-b", ACCEPT).code == "proposal.overtaken"
+
+
+def test_handover_cannot_leave_one_member_that_can_never_pass_a_vote(harness: Harness) -> None:
+    leave(harness, "regulator")
+    assert decide(harness, release(), ("admin-b", "admin-w")) == OK
+    assert harness.submit("gateway-a", offer(1)) == OK
+    agree(harness, suspension("out", "wholesaler"), "wholesaler")
+    assert harness.submit("gateway-b", ACCEPT).code == "proposal.too_few_voters"
+    agree(harness, reinstatement("back", "wholesaler"), "wholesaler")
+    assert harness.submit("gateway-b", ACCEPT) == OK

@@ -22,6 +22,7 @@ from ledger.schema.identity import (
     PrincipalEnroll,
 )
 from ledger.schema.recovery import RecoveryCancel, RecoveryComplete, RecoveryOpen
+from tests.ledger.consent_harness import HOSPITAL_B, access, consent_of, grant, logged, release
 from tests.ledger.governance_harness import (
     agree,
     card_of,
@@ -282,3 +283,30 @@ def test_restore_ends_the_competing_proposals(harness: Harness) -> None:
     suspend(harness)
     for name in ("thief's", "back"):
         assert harness.submit("admin-w", vote(name)).code == "proposal.overtaken"
+
+
+def test_keys_that_were_granted_to_the_thief_can_be_granted_again(harness: Harness) -> None:
+    def grant_key(reader: str) -> str:
+        read = access(f"{harness.height}", actor=reader, author=HOSPITAL_B, cited=consent)
+        assert harness.submit(reader, read) == OK
+        return harness.submit("gateway-b", release(logged(harness, read), sealed=reader)).code
+
+    consent = consent_of("anna", A)
+    harness.register("anna", "doctor-b")
+    assert harness.submit("anna", grant(consent)) == OK
+    assert harness.submit("admin-a", OrganizationRekey(THIEFS_KEY, 0)) == OK
+    assert grant_key("doctor-a") == "ok"
+    restore(harness)
+    assert (grant_key(SERVICE), grant_key(SERVICE)) == ("ok", "key.released_already")
+
+
+def test_successor_does_not_complete_a_suspended_members_key_recoveries(harness: Harness) -> None:
+    harness.register("anna")
+    opening = RecoveryOpen(person("anna"), key("thief").public, THIEFS_KEY)
+    assert harness.submit("admin-a", opening, approvals=[("anna", key("thief"))]) == OK
+    suspend(harness)
+    leave(harness, A, "hospital-b")
+    harness.pass_time(harness.parameters.recovery_wait_ms)
+    completion = RecoveryComplete(person("anna"), key("thief").public)
+    assert harness.submit("gateway-b", completion).code == "recovery.void"
+    assert harness.submit("gateway-b", RecoveryCancel(person("anna"))) == OK

@@ -1,11 +1,12 @@
-"""Random histories build the largest supply chain state, and every rule and route then reads it.
+"""Random histories build the largest state, and every rule and route then reads it.
 
 An unexpected error in a rule, a 5xx response, or a response that the client cannot decode fails the
 test. `scripts/campaign` tries more histories.
 """
 
-from collections.abc import Iterator, Sequence
-from contextlib import closing, suppress
+import re
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, closing, suppress
 from itertools import count, product
 from pathlib import Path
 from string import ascii_uppercase
@@ -14,11 +15,14 @@ from urllib.parse import quote
 
 import aiohttp
 import pytest
+from msgspec import json
 from msgspec.structs import replace
 
 from chain.document import from_document
 from chain.errors import Rejected
 from client import endpoints
+from client.api import PAGE_SIZE
+from client.transport import RESPONSE_BYTES_MAX
 from ledger.actions import Action
 from ledger.execute import Execution, check
 from ledger.prepare import Prepared
@@ -42,11 +46,13 @@ from ledger.schema.supply_fields import (
 from ledger.state import decoded
 from ledger.supply.events.steps import Effect, rule_of
 from node.api.auth.registered_keys import RegisteredKeys
-from node.api.routes import supply
+from node.api.routes import consents, patients, privacy, records, supply
+from node.api.routes import consortium as consortium_routes
 from node.api.server.app import make_app
 from node.api.server.limits import STATE_KEY_BYTES_MAX
 from node.blocks.mempool import Entry
 from tests.ledger.harness import ENCRYPTION, key, person
+from tests.ledger.large_care import LargeCare
 from tests.ledger.supply import quality_harness as quality
 from tests.ledger.supply.harness import (
     COLD,
@@ -289,17 +295,46 @@ def requests(chain: LargeChain) -> Iterator[tuple[endpoints.Endpoint[Any], str, 
         yield listing, "", {}
 
 
+async def read_endpoint(
+    node: Node, endpoint: endpoints.Endpoint[Any], arguments: Sequence[str], query: dict[str, str]
+) -> Any:
+    """Returns a decoded response. A client must be able to receive a full page of such items."""
+    path = re.sub(r"{\w+}", "{}", endpoint.path).format(*(quote(it, safe="") for it in arguments))
+    is_audit = endpoint.path.startswith("/v1/organizations/{") and endpoint is not endpoints.STAFF
+    reader = node.cast.auditor if is_audit else node.cast.administrator
+    reply = await node.get(path, reader, params=query)
+    assert reply.status == 200, (endpoint.path, reply.body)
+    response = from_document(endpoint.response, reply.document)
+    if isinstance(endpoint, endpoints.Listing):
+        largest = max(map(len, map(json.encode, reply.document["items"])), default=0)
+        assert largest * PAGE_SIZE <= RESPONSE_BYTES_MAX, endpoint.path
+    return response
+
+
 async def read_with_every_route(node: Node, chain: LargeChain) -> None:
     node.tokens.clear()  # The chain's time has moved on.
     read = set()
     for endpoint, argument, query in requests(chain):
-        start, _, rest = endpoint.path.partition("{")
-        path = start + quote(argument, safe="") + rest.partition("}")[2]
-        reply = await node.get(path, node.cast.administrator, params=query)
-        assert reply.status == 200, (endpoint.path, reply.body)
-        from_document(endpoint.response, reply.document)
+        await read_endpoint(node, endpoint, [argument], query)
         read.add(endpoint.path)
     assert read == {route.path for route in supply.ROUTES}
+
+
+@asynccontextmanager
+async def large_node(directory: Path) -> AsyncIterator[Node]:
+    """Serves a node whose own staff may read everything, and checks its state afterward."""
+    consortium, clock = Consortium(), Clock()
+    reader = replace(consortium.genesis.members[0], role="regulator")
+    consortium.genesis = replace(consortium.genesis, members=(reader, *members()))
+    with closing(Solo(consortium, directory, clock)) as solo:
+        registered = RegisteredKeys(directory / "clients")
+        app = make_app(solo, development=False, clock=clock, registered=registered)
+        async with open_port(app) as runner, aiohttp.ClientSession() as session:
+            yield Node(solo, TransactionFactory(consortium, clock), runner, session)
+        for table in TABLES.values():
+            for state_key, raw in solo.store.state.scan(table.prefix):
+                assert len(state_key) <= STATE_KEY_BYTES_MAX
+                table.decode(raw)
 
 
 @pytest.mark.slow
@@ -307,22 +342,44 @@ async def read_with_every_route(node: Node, chain: LargeChain) -> None:
 async def test_largest_state_can_be_read_by_every_rule_and_route(
     tmp_path: Path, history: int
 ) -> None:
-    consortium, clock = Consortium(), Clock()
-    reader = consortium.genesis.members[0]
-    consortium.genesis = replace(consortium.genesis, members=(reader, *members()))
-    with closing(Solo(consortium, tmp_path, clock)) as solo:
-        registered = RegisteredKeys(tmp_path / "clients")
-        app = make_app(solo, development=False, clock=clock, registered=registered)
-        async with open_port(app) as runner, aiohttp.ClientSession() as session:
-            node = Node(solo, TransactionFactory(consortium, clock), runner, session)
-            chain = LargeChain(solo)
-            chain.build()
-            chain.wander()
-            chain.recall_product(GTIN)
-            chain.read_with_every_rule(chain.subjects)
-            await read_with_every_route(node, chain)
-        assert chain.succeeded >= {*get_args(QualityAction), *get_args(Effect), "reverse"}
-        for table in TABLES.values():
-            for state_key, raw in solo.store.state.scan(table.prefix):
-                assert len(state_key) <= STATE_KEY_BYTES_MAX
-                table.decode(raw)
+    async with large_node(tmp_path) as node:
+        chain = LargeChain(node.solo)
+        chain.build()
+        chain.wander()
+        chain.recall_product(GTIN)
+        chain.read_with_every_rule(chain.subjects)
+        await read_with_every_route(node, chain)
+    assert chain.succeeded >= {*get_args(QualityAction), *get_args(Effect), "reverse"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("history", range(campaign.rounds(1)))
+async def test_largest_care_and_governance_state_can_be_read_by_every_rule_and_route(
+    tmp_path: Path, history: int
+) -> None:
+    async def read_everything() -> None:
+        node.tokens.clear()  # The chain's time has moved on.
+        for endpoint, arguments, query in care.requests():
+            response = await read_endpoint(node, endpoint, arguments, query)
+            if not isinstance(endpoint, endpoints.Listing) or response.items:
+                filled.add(endpoint.path)
+
+    filled: set[str] = set()
+    async with large_node(tmp_path) as node:
+        chain = LargeChain(node.solo)
+        care = LargeCare(chain)
+        care.build()
+        await read_everything()
+        for move in care.moves():
+            chain.make(move, commit=False)
+        assert chain.succeeded >= {type(action) for _, action in care.moves()}
+        for _ in range(STEPS // 3):
+            moves = care.moves()
+            rng.shuffle(moves)
+            next(filter(chain.make, moves))
+        care.remove_hospital()
+        for move in care.moves():
+            chain.make(move, commit=False)
+        await read_everything()
+    modules = (consents, consortium_routes, patients, privacy, records)
+    assert filled == {route.path for each in modules for route in each.ROUTES}

@@ -1,10 +1,16 @@
 """Shipments go between two named members, each item is received once, and custody never passes by
 timeout (invariant 8 of docs/ledger.md)."""
 
+from functools import partial
+from unittest.mock import patch
+
 import pytest
 
 from chain.block import OK, Result
+from ledger.schema.goods import SHIPMENT, SupplyCapture
 from ledger.schema.policies import DAY_MS
+from ledger.schema.supply_fields import EVENT_LOTS_MAX
+from ledger.supply.events.receiving import LOOSE_SHIPMENTS_MAX
 from ledger.supply.queries import items as queries
 from tests.ledger.supply.harness import SupplyHarness, lot, pack, quantities
 
@@ -223,3 +229,36 @@ def test_lots_per_event_are_limited(chain: SupplyHarness) -> None:
     )
     assert chain.ship("manufacturer", "wholesaler", *items[:256]) == OK
     assert chain.receive("wholesaler", *items[:256]) == OK
+
+
+def shipments_read(chain: SupplyHarness, who: str, event: SupplyCapture) -> tuple[int, Result]:
+    """Captures an event, and returns the number of shipments that it read and its result."""
+    with patch.object(chain.state, "get", wraps=chain.state.get) as get:
+        result = chain.capture(who, event)
+    return sum(call.args[0].startswith(SHIPMENT.prefix) for call in get.call_args_list), result
+
+
+def test_voiding_reads_no_shipments_of_other_senders(made: SupplyHarness) -> None:
+    one, crumb = quantities((lot(), 1, 0, "")), quantities((lot(), 1, -6, ""))
+    assert made.ship("manufacturer", "wholesaler", quantities=one) == OK
+    assert made.receive("wholesaler", quantities=one) == OK
+    for _ in range(LOOSE_SHIPMENTS_MAX + 1):
+        assert made.ship("wholesaler", "pharmacy", quantities=crumb) == OK
+    assert made.ship("manufacturer", "pharmacy", quantities=one) == OK
+    void = partial(made.event, "object", "OBSERVE", "void_shipping", receiver="pharmacy")
+    assert shipments_read(made, "manufacturer", void(quantities=one)) == (1, OK)
+    read, result = shipments_read(made, "manufacturer", void(quantities=crumb))
+    assert (read, result.code) == (0, "supply.not_in_transit")
+
+
+def test_receiving_stops_reading_shipments_at_the_limit_on_lots(chain: SupplyHarness) -> None:
+    lots = [lot(f"L{each}") for each in range(EVENT_LOTS_MAX // LOOSE_SHIPMENTS_MAX + 2)]
+    everything = quantities(*[(each, LOOSE_SHIPMENTS_MAX, 0, "") for each in lots])
+    assert chain.commission("manufacturer", lot=None, quantities=everything) == OK
+    ship = partial(chain.event, "object", "OBSERVE", "shipping", receiver="pharmacy")
+    for each in lots:
+        events = [ship(quantities=quantities((each, 1, 0, ""))) for _ in range(LOOSE_SHIPMENTS_MAX)]
+        assert chain.submit("manufacturer-service", *events) == OK
+    receiving = chain.event("object", "OBSERVE", "receiving", quantities=everything)
+    read, result = shipments_read(chain, "pharmacy", receiving)
+    assert (read, result.code) == (EVENT_LOTS_MAX + 1, "supply.too_many_lots")
