@@ -118,9 +118,12 @@ class ClassQuantity(Record, frozen=True):
 
 
 class LotFacts(Record, frozen=True):
-    """A lot number and the time (UTC) from which the lot's items count as expired."""
+    """A lot number and the time (UTC) from which the lot's items count as expired.
 
-    lot: Annotated[str, Meta(min_length=1, max_length=20, pattern=_PRINTABLE)]
+    A slash in `lot` must be percent-encoded, or no recall could name the lot.
+    """
+
+    lot: Annotated[str, Meta(min_length=1, max_length=20, pattern=r"^[!-.0-~]+\Z")]
     expires_ms: Milliseconds | None
 
 

@@ -88,6 +88,13 @@ def test_no_one_can_block_an_admission_by_taking_its_ids(harness: Harness) -> No
     assert decide(harness, joining("again", card), ("admin-a", "admin-b", "admin-r")) == OK
 
 
+def test_rejects_a_new_member_whose_owner_id_belongs_to_a_principal(harness: Harness) -> None:
+    earlier = PrincipalEnroll(organization_owner("clinic"), "device", key("x").public, ENCRYPTION)
+    assert harness.submit("admin-w", earlier) == OK
+    result = harness.submit("admin-a", joining("in", card_of("clinic")))
+    assert result.code == "organization.id_taken"
+
+
 def test_admitted_members_match_a_genesis_with_all_of_them() -> None:
     first, *others = (card_of(name) for name in ("a", "b", "c", "d"))
     harness = Harness()

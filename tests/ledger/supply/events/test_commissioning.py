@@ -3,6 +3,7 @@
 import pytest
 
 from chain.block import OK, Result
+from chain.errors import InvalidMessage
 from ledger.schema.goods import LOT_EXPIRY, ProductRegister
 from ledger.schema.supply_fields import LotFacts
 from ledger.supply.queries import items
@@ -138,3 +139,14 @@ def test_lot_amount_is_limited(chain: SupplyHarness) -> None:
     assert chain.commission(
         "manufacturer", quantities=quantities((lot("L2"), 10**9 + 1, 0, ""))
     ).code == ("supply.amount_too_large")
+
+
+def test_lot_number_cannot_contain_a_slash_that_would_hide_it_from_recalls(
+    chain: SupplyHarness,
+) -> None:
+    with pytest.raises(InvalidMessage) as caught:
+        chain.commission("manufacturer", pack("1"), lot="A/1")
+    assert caught.value.field == "actions[0].lot.lot"
+    assert chain.commission("manufacturer", pack("1"), lot="A%2F1") == OK
+    chain.recall(lot("A%2F1"))
+    assert chain.ship("manufacturer", "pharmacy", pack("1")).code == "supply.recalled"
