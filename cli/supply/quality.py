@@ -2,6 +2,7 @@
 
 import os
 from typing import Any, Final, get_args
+from urllib.parse import quote
 
 import click
 from msgspec.structs import replace
@@ -370,7 +371,8 @@ async def request(session: Session, item: Scanned, lot: str | None, expiry: int 
     lot.
     """
     lot, requested = lot or item.lot, os.urandom(RANDOM_BYTES)
-    facts = None if lot is None else LotFacts(lot, item.expires_ms if expiry is None else expiry)
+    expires_ms = item.expires_ms if expiry is None else expiry
+    facts = None if lot is None else LotFacts(quote(lot, safe=""), expires_ms)
     action = VerificationRequest(requested, await ledger_name(session, item), facts)
     made = await session.submit(action, verification=requested, item=item.name, lot=lot)
     print_document(made, f"verification {requested.hex()}\nrequested at height {made['height']}")

@@ -454,7 +454,9 @@ def test_recall_author_decides_about_derived_lots(
     recall = opened.out.split()[1]
     checked = cli.run("supply", "verify", pack, "--as", "manufacturer")
     assert checked.code == code
-    assert (f"the goods are recalled: they were made from {bulk} (recalled)" in checked.out) == bool(code)
+    assert (
+        f"the goods are recalled: they were made from {bulk} (recalled)" in checked.out
+    ) == bool(code)
     shown = cli.output("supply", "recall", "show", recall, "--as", "wholesaler")
     assert (f"and    {made}, made from it" in shown) == bool(code)
     assert ("1, 4 KGM" if code else "4 KGM") in shown
@@ -494,6 +496,14 @@ def test_suspect_report_is_resolved_by_a_verification(cli: SupplyCommands) -> No
         *("--as", "manufacturer-administrator"),
     )
     assert cli.locate(pack)["holds"] == []
+
+
+def test_verification_request_encodes_the_lot_like_a_commissioning(cli: SupplyCommands) -> None:
+    (pack,) = cli.delivered()
+    asked = cli.ok("supply", "verification", "request", barcode(pack, "A/1"), "--as", "hospital-a")
+    listed = cli.ok("supply", "verification", "list", "--as", "manufacturer")["verifications"]
+    (waiting,) = (each for each in listed if each["id"] == asked["verification"])
+    assert waiting["verification"]["lot"]["lot"] == "A%2F1"
 
 
 def test_unserialized_goods_are_reported_and_released_by_lot(cli: SupplyCommands) -> None:
