@@ -54,15 +54,19 @@ class Checkpoint(Record, frozen=True):
     def verify(self, genesis: Genesis) -> None:
         """Raises `InvalidMessage` unless the lineage leads from `genesis` to this block."""
         if self.genesis_hash != genesis.hash:
-            raise InvalidMessage("checkpoint.other_network", "", "it is for another genesis file")
+            raise InvalidMessage(
+                "checkpoint.other_network", "", "the checkpoint is for another genesis file"
+            )
         try:
             check_certified(self.header, self.certificate, self.lineage, genesis)
         except InvalidMessage as error:
-            cause = f"its lineage does not lead from genesis to its block: {error.code}"
+            cause = (
+                f"the checkpoint's lineage does not lead from genesis to its block: {error.code}"
+            )
             raise InvalidMessage("checkpoint.broken_lineage", error.field, cause) from None
 
     def check_header(self, header: Header) -> None:
-        """Requires `header` to agree with the checkpoint's nearest blocks before and after it."""
+        """Raises if `header` cannot be on the same chain as the blocks in this checkpoint."""
         known = range(len(self.lineage) + 1)
         index = bisect_left(known, header.height, key=lambda each: self._known(each).height)
         fits = index == 0 or _can_precede(self._known(index - 1), header)

@@ -20,8 +20,8 @@ from ledger.actions import ACTION, Action
 T = TypeVar("T")
 _FIXES: Final = {
     "checkpoint.contradicted": (
-        "do not trust it, because former validators may have forged it; confirm the checkpoint "
-        "with another member, and tell the network's operators"
+        "do not trust this proof, because former validators may have forged it; confirm the "
+        "checkpoint with another member, and tell the network's operators"
     ),
     "checkpoint.later": "wait until the node has caught up, or ask another node",
 }

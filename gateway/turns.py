@@ -12,7 +12,7 @@ from typing import Final, Literal
 from node.backend import Busy
 
 TURN_S_MAX: Final = 30.0
-"""How long a task waits for its turn."""
+"""How long a request waits for a lock that earlier requests hold, before it fails as busy."""
 
 
 @asynccontextmanager
@@ -26,7 +26,7 @@ async def awaiting_turn() -> AsyncIterator[None]:
 
 
 class Turns(asyncio.Semaphore):
-    """A lock for one holder, or for the given number. Raises `Busy` after `TURN_S_MAX`."""
+    """A lock for one or more concurrent holders. Waiting too long for it raises `Busy`."""
 
     async def acquire(self) -> Literal[True]:
         async with awaiting_turn():

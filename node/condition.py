@@ -32,9 +32,9 @@ CODES: Final[tuple[Code, ...]] = get_args(Code)
 CUT_OFF: Final = frozenset[Code](
     ("member.not_admitted", "member.former", "quorum.out_of_reach", "chain.behind")
 )
-"""The reasons that prevent anything submitted to this node from being committed."""
+"""The reasons for not being ready that keep this node's transactions from being committed."""
 SILENT: Final = CUT_OFF | {"votes.lost", "votes.unknown"}
-"""The reasons that prevent the node from voting on the next block."""
+"""The reasons for not being ready that keep the node from voting on the next block."""
 
 BEHIND_S: Final = 2.0
 """How long a node may lag before that is reported. Brief lags are normal."""
@@ -212,7 +212,7 @@ def _participation_problems(facts: Facts, behind_s: float) -> Iterator[Reason]:
 
 
 def _disagreements(facts: Facts) -> Iterator[Reason]:
-    """Yields the signs of disagreement with peers: a stall, clock skew or rejected proposals."""
+    """Yields readiness problems that show disagreement with peers: stalls, skew or rejections."""
     if facts.stalled_s is not None and facts.stalled_s >= STALLED_TIMEOUTS * facts.timeout_s:
         yield Reason(
             "transactions.stalled",
@@ -278,7 +278,7 @@ def _missing_data(facts: Facts) -> Iterator[Reason]:
 
 
 def _gateway_problems(facts: Facts) -> Iterator[Reason]:
-    """Yields the reasons that the gateway cannot do its work."""
+    """Yields the reasons for not being ready that concern the gateway."""
     if facts.database is not None:
         yield Reason("gateway.database", *facts.database)
     if (stuck := facts.stuck) is not None and stuck.for_s >= CONSUMER_STALLED_S:

@@ -104,7 +104,8 @@ class Database(ABC):
         self.problem: DatabaseProblem | None = None
         """The most recent database error, or None once the database has recovered."""
         self.is_stopping = False
-        """Set this when the node begins to stop, to cut waits for the server short."""
+        """A flag that is set when the node begins to stop, so that waits for the server end
+        early."""
         self._is_write_failing = False
         self._undos: list[Callable[[], None]] = []
         """The functions that undo writes whose commit failed but may have taken effect."""
@@ -123,7 +124,7 @@ class Database(ABC):
     def declare(self, schema: Schema) -> None:
         """Registers tables to create or check before the next transaction. Does not block."""
         known = self._schemas.setdefault(schema.name, schema)
-        assert known == schema, "schema names are unique"
+        assert known == schema, "two different schemas have the same name"
 
     @contextmanager
     def reading(self, limit_s: float | None = None) -> Iterator[Rows]:

@@ -11,7 +11,7 @@ from gateway.database.sqlite import DATABASE_FILE, SqliteDatabase
 RESPONSE_S: Final = 30.0
 """How long PostgreSQL may take for one statement or commit before it counts as unreachable."""
 STOPPING_RESPONSE_S: Final = 1.0
-"""The same limit while the node is stopping."""
+"""How long PostgreSQL may take for one statement or commit while the node is stopping."""
 
 
 class PostgresqlDatabase(Database):

@@ -29,7 +29,8 @@ class Keys:
         return blake2b(key=self._secret, person=purpose, digest_size=32).digest()
 
     def derive_for_ids(self, purpose: bytes) -> bytes:
-        """Like `derive`, but from the ID secret."""
+        """Returns a key for `purpose`, derived from the part of the vault key that determines
+        IDs."""
         return blake2b(key=self._id_secret, person=purpose, digest_size=32).digest()
 
     def tag(self, *parts: bytes | str) -> bytes:

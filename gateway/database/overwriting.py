@@ -52,7 +52,7 @@ def overwriting(raw: apsw.Connection) -> Iterator[None]:
     raw.file_control("main", apsw.SQLITE_FCNTL_JOURNAL_POINTER, ctypes.addressof(log))
     slot = c_void_p.from_address(_not_null(log))
     original = _Methods.from_address(_not_null(slot))
-    assert original.version == 3, "the SQLite version is pinned"
+    assert original.version == 3, "this SQLite version is not supported"
 
     def read(file: int, buffer: int, size: int, offset: int) -> int:
         result: int = original.read(file, buffer, size, offset)
@@ -105,5 +105,5 @@ def _overwrite(path: Path, start: int) -> None:
 
 
 def _not_null(pointer: c_void_p) -> int:
-    assert pointer.value is not None, "the file is open"
+    assert pointer.value is not None, "the SQLite file is not open"
     return pointer.value

@@ -218,7 +218,7 @@ class _MemoryDatabase(Database):
         """Does nothing, because nothing is on disk."""
 
     def _connect(self, *, writes: bool) -> Connection:
-        assert writes, "readers use the writer's connection"
+        assert writes, "readers must use the writer's connection"
         return _Connection(apsw.Connection(":memory:"))
 
     @contextmanager

@@ -71,7 +71,7 @@ class Inheritance:
         return any(isinstance(each.action, HandoverOffer) for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Accepts each key handover to this organization that has the keys that it lists."""
+        """Accepts each key handover to this organization, if it contains the keys that it lists."""
         for each in block.actions:
             offer = each.action
             if not isinstance(offer, HandoverOffer):
@@ -91,9 +91,11 @@ class Inheritance:
         state = decoded(self._submitter.backend.store.state)
         proposal = governance_queries.proposal(state, offer.proposal)
         latest = HANDOVER.get(state, offer.proposal)
-        assert proposal is not None, "a handover offer refers to an existing proposal"
-        assert isinstance(proposal.subject, OrganizationRelease), "the proposal removes a member"
-        assert latest is not None, "handover offers are replaced but never deleted"
+        assert proposal is not None, "a handover's proposal is missing from the state"
+        assert isinstance(proposal.subject, OrganizationRelease), (
+            "a handover's proposal must remove a member"
+        )
+        assert latest is not None, "a handover offer is missing from the state"
         member = proposal.subject.organization
         is_ours = proposal.subject.successor == self._submitter.member
         if not is_ours or proposal.status != "approved" or latest.sealed != offer.sealed:
@@ -118,9 +120,9 @@ class Inheritance:
         if member == self._submitter.member:
             return self._submitter.wallet.organization_keys
         left = former_member(decoded(self._submitter.backend.store.state), member)
-        assert left is not None, "a predecessor is a former member"
-        assert left.successor is not None, "a predecessor has a successor"
-        assert left.handover is not None, "the successor accepted a handover"
+        assert left is not None, "a predecessor must be a former member"
+        assert left.successor is not None, "a predecessor must have a successor"
+        assert left.handover is not None, "a predecessor must have handed over its keys"
         successors = self._keys_of(left.successor)
         try:
             return open_handover(self._read(left.handover), self._chain_id, member, successors)

@@ -267,7 +267,8 @@ class Vault(Cursors):
         return self._keys.derive(PURPOSE_PREFIX + purpose)
 
     def derive_for_ids(self, purpose: bytes) -> bytes:
-        """Like `derive`, for IDs on the chain, which must survive `medlock gateway rotate-key`."""
+        """Derives a subkey for IDs on the chain, which must survive `medlock gateway
+        rotate-key`."""
         return self._keys.derive_for_ids(PURPOSE_PREFIX + purpose)
 
     def close(self) -> None:

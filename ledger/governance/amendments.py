@@ -22,7 +22,7 @@ from ledger.state import Overlay
 
 
 def changed(present: Parameters, subject: ParametersChange) -> Parameters:
-    """Returns the `present` parameters with a proposal's new values, which must be changeable."""
+    """Returns the `present` parameters with a proposal's values. Rejects a fixed parameter."""
     return replace(present, **{each.name: each.value for each in subject.values})
 
 

@@ -88,13 +88,14 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "organization.has_seat": Explanation(
             "The organization is still a validator.",
-            "Remove it from the validator set first, with medlock consortium validator remove.",
+            "Remove the organization from the validator set first, with medlock consortium "
+            "validator remove.",
         ),
         "organization.id_taken": Explanation(
             "An existing principal has the id that would be this organization's owner id.",
             (
                 "Create a card with another id, and ask the member that enrolled that principal "
-                "to explain."
+                "why it chose the id."
             ),
         ),
         "organization.suspended": Explanation(
@@ -160,7 +161,8 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "proposal.too_many": Explanation(
             "A member can open 100 proposals in 30 days.",
-            "Ask another member to open it, or wait until the first of those 100 is 30 days old.",
+            "Ask another member to open the proposal, or wait until the first of those 100 is 30 "
+            "days old.",
         ),
         "proposal.undecided": Explanation(
             (
@@ -187,14 +189,14 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "readiness.other_member": Explanation(
             "The transaction includes a readiness statement that this decision does not need.",
             (
-                "Include only the candidate's statement to admit a validator, the remaining "
-                "validators' to remove one, all validators' to activate rules, and your own "
-                "node's to announce it."
+                "Include only the statements that are needed: the candidate's to admit a "
+                "validator, the remaining validators' to remove one, all validators' to activate "
+                "rules, or your own node's to announce it."
             ),
         ),
         "readiness.repeated": Explanation(
             "The transaction includes two readiness statements from the same member.",
-            "Include only one.",
+            "Include only one statement from each member.",
         ),
         "readiness.stale": Explanation(
             (
@@ -213,7 +215,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "restore.not_suspended": Explanation(
             "Only a suspended member can be restored.",
-            "Suspend it first, with medlock consortium organization suspend.",
+            "Suspend the member first, with medlock consortium organization suspend.",
         ),
         "restore.other_member": Explanation(
             (
@@ -260,7 +262,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "successor.suspended": Explanation(
             "A suspended organization cannot be a successor.",
-            "Reinstate it first, or name another member.",
+            "Reinstate the organization first, or name another member.",
         ),
         "successor.unsuitable": Explanation(
             (
@@ -288,7 +290,8 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
         ),
         "validator.suspended": Explanation(
-            "A suspended organization cannot become a validator.", "Reinstate it first."
+            "A suspended organization cannot become a validator.",
+            "Reinstate the organization first.",
         ),
         "validator.too_many": Explanation(
             "The consortium has the maximum number of validators.", "Remove a validator first."

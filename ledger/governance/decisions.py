@@ -1,5 +1,5 @@
-"""Ends the proposals and votes that a later decision has overtaken (invariant 15 of
-docs/ledger.md).
+"""Ends the proposals and votes that a later decision has made obsolete, or overtaken (invariant 15
+of docs/ledger.md).
 
 A decision only increments a counter, which each proposal compares with the value it was opened at.
 The deciding vote therefore costs the same no matter how many proposals a hostile member has opened.
@@ -51,7 +51,7 @@ parameter. A decision of the proposal's own type always ends it."""
 
 
 def record_decision(request: Request, subject: Subject) -> None:
-    """Records that a proposal on `subject` was applied, which ends the proposals it overtakes."""
+    """Records that a proposal on `subject` has passed, which ends open ones on the same matter."""
     kind = _tag(type(subject))
     for name in _names(subject):
         before = DECISION.get(request.state, kind, name)
@@ -60,7 +60,7 @@ def record_decision(request: Request, subject: Subject) -> None:
 
 
 def count_decisions(state: EntryReader, subject: Subject) -> int:
-    """Returns the number of decisions so far that would overtake a proposal on `subject`."""
+    """Returns how many proposals have passed that would make one on `subject` obsolete."""
     return sum(each.count for each in _related(state, subject))
 
 

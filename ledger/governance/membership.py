@@ -36,7 +36,7 @@ READY_HEIGHTS_MAX: Final = 1_000
 READY_MS_MAX: Final = 600_000
 """The maximum difference between the timestamp of a readiness statement and block time."""
 CHANGES_RESERVED: Final = 1_000
-"""How many of the `LINEAGE_MAX` changes to the validator set only a vote can make."""
+"""How many of the allowed validator set changes are reserved for votes, not for key changes."""
 
 
 def announce(request: Request, action: NodeAnnounce) -> None:
@@ -47,7 +47,7 @@ def announce(request: Request, action: NodeAnnounce) -> None:
     """
     if request.principal.kind != "administrator":
         raise Rejected("node.not_administrator", "node")
-    assert request.organization is not None, "administrators act for their organization"
+    assert request.organization is not None, "an administrator must belong to an organization"
     member, node, statement = request.organization, action.node, action.readiness.readiness
     if statement.member != member:
         raise Rejected("readiness.other_member", "readiness.readiness.member")
@@ -73,7 +73,7 @@ def announce(request: Request, action: NodeAnnounce) -> None:
 
 
 def check_admissible(request: Request, member: str, field: str) -> None:
-    """Requires room in the validator set, and a candidate that has a node and is not suspended."""
+    """Rejects a new validator if the set is full, or if it has no node or is suspended."""
     validators = _validators(request.state)
     if member in validators:
         raise Rejected("proposal.no_change", field)
@@ -197,7 +197,7 @@ def is_validator(state: EntryReader, member: str) -> bool:
 def _validators(state: EntryReader) -> ValidatorSet:
     """Returns the validators for the next height, including this block's changes."""
     found = VALIDATOR_SET.get(state)
-    assert found is not None, "genesis writes validators"
+    assert found is not None, "the validator set is missing from the state"
     return ValidatorSet(found.validators)
 
 

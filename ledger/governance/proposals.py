@@ -188,7 +188,7 @@ def _require_administrator(request: Request) -> str:
     administrator."""
     if request.principal.kind != "administrator":
         raise Rejected("proposal.not_administrator", "proposal")
-    assert request.organization is not None, "administrators act for their organization"
+    assert request.organization is not None, "an administrator must belong to an organization"
     return request.organization
 
 

@@ -12,7 +12,7 @@ WINDOW_MS: Final = 30 * 86_400_000
 
 
 class Rate(NamedTuple):
-    """An action that each member can take at `most` this many times within any `WINDOW_MS`."""
+    """A rate limit: each member can take the action at `most` this many times per `WINDOW_MS`."""
 
     name: str
     most: int
@@ -34,8 +34,8 @@ class Rate(NamedTuple):
 
 
 KEY_CHANGES: Final = Rate("consensus-key", 4)
-"""Each change of a validator's key adds a step to every later receipt and state proof."""
+"""The rate limit on validator key changes, each of which makes every later receipt larger."""
 PROPOSALS: Final = Rate("proposal", 100)
-"""Each proposal needs the attention of every member's administrators, and stays in their list."""
+"""The rate limit on new proposals, each of which needs the attention of all administrators."""
 RATES: Final = (KEY_CHANGES, PROPOSALS)
-"""All limits, which a restore resets because a thief may have used them up."""
+"""All rate limits. Restoring a member resets its counts, since a thief may have used them up."""

@@ -68,7 +68,7 @@ def count_keys(state: EntryReader, organization: OrganizationEntry) -> int:
 
 
 def install_key(request: Request, member: str, key: EncryptionKey, overlap_ms: int) -> None:
-    """Makes `key` the member's encryption key, and ends the epochs that its old key can decrypt."""
+    """Makes `key` the member's encryption key, and retires category keys sealed to the old one."""
     state, entry = request.state, ORGANIZATION.get(request.state, member)
     assert entry is not None, "the organization is missing from the state"
     numbered = OrganizationKeyEntry(count_keys(state, entry) + 1)

@@ -29,8 +29,8 @@ def amount_of(count: int, unit: str) -> Amount | None:
 
 
 def total_of(count: int, unit: str) -> Amount | None:
-    """Like `amount_of`, for a sum over several lots, which may have too many digits for an
-    `Amount`. Drops the decimal places that do not fit, so rules must not use it."""
+    """Converts a sum over several lots, in millionths, to an `Amount` for display. Decimal places
+    that do not fit are dropped, so rules must not use it."""
     step = 1
     while count // step > MANTISSA_MAX:
         step *= 10

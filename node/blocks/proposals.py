@@ -109,7 +109,7 @@ class Proposals:
         """The height of the latest proposal that this node built or validated, and when it
         began."""
         self._tried: tuple[int, list[bytes]] = (0, [])
-        """The height and the transaction IDs of the latest trial by `drop_failing`."""
+        """The height and transaction IDs of the last check for transactions that hit a defect."""
 
     def has_work(self, parameters: Parameters) -> bool:
         """Returns whether there is a transaction that this node could propose now."""

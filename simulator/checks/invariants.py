@@ -452,7 +452,7 @@ class NoHonestPenalties(Invariant):
 
 
 class NoDefects(Invariant):
-    """No transaction raises an unexpected error. Nodes survive one, so nothing else would tell."""
+    """Invariant: no transaction raises an unexpected error, which nodes would otherwise hide."""
 
     name = "defect"
 

@@ -42,7 +42,7 @@ _UNAVAILABLE: Final = frozenset({503, 504})
 _JUDGED: Final = frozenset({400, 401, 403, 404, 409, 422})
 """The statuses of errors that can depend on the node's state or clock."""
 _MISJUDGING: Final = CUT_OFF | {"clock.differs"}
-"""The reasons that can make a node reject a correct request."""
+"""The reasons for not being ready that can make a node reject a correct request."""
 
 
 class Problem(Exception):  # noqa: N818 - RFC 9457's word
