@@ -90,7 +90,7 @@ async def test_members_can_vote_with_full_disks_and_resume_when_space_is_freed(
     until(lambda: full.running() is None)
     output = medlock("run", "--dir", full.path, exit_code=3).err
     assert "error[E028]" in output
-    assert f"rm {full.reserve_path}" in output
+    assert f"delete {full.reserve_path}" in output
     full.reserve_path.unlink()
     restart(full)
     await network.wait_for_agreement(await network.commit("hospital-a"))
