@@ -59,8 +59,9 @@ _FIX: Final = {
         "patient for consent."
     ),
     "auth.not_verified": (
-        "use a current wallet for this consortium. A new member's wallets work once it has been "
-        "admitted and the node has caught up; check with medlock status"
+        "use a current wallet for this consortium; a copy from before a key replacement no longer "
+        "works (see docs/keys.md). A new member's wallets work once it has been admitted and the "
+        "node has caught up; check with medlock status"
     ),
     "auth.state_key": "pass a service or administrator wallet to --as",
     "http.body_too_large": "split the file into smaller ones",

@@ -39,7 +39,10 @@ def restore_from(database: Database, backup: bytes, keys: Keys | None = None) ->
         raise MalformedFile(
             "the file is corrupt, or is not a backup made by this gateway and software version",
             why="a backup can only be decrypted with the keys/gateway.key that it was made with",
-            fix="restore that key file first, or use a different backup",
+            fix=(
+                "use a backup made since the last medlock gateway rotate-key; restore an earlier "
+                "key file only if it was not stolen"
+            ),
         ) from None
     items = msgspec.msgpack.decode(plain, type=dict[str, list[tuple[bytes, bytes]]])
     maps = {namespace: EncryptedMap(database, namespace) for namespace in NAMESPACES}

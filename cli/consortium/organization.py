@@ -10,10 +10,11 @@ from chain.card import Card, card_fingerprint
 from chain.document import to_document
 from chain.keys import EncryptionKey
 from cli.arguments import EXISTING_FILE, Fingerprint, directory_instead, hex_id, require
-from cli.consortium.proposal import propose
+from cli.consortium.proposal import propose, status_at
 from cli.keys.key_replacement import OVERLAP_S_MAX, replace_organization_key
 from cli.node.genesis import member_document
 from cli.output import column_table, json_option, lines, print_document, print_progress
+from cli.records.bundle_submission import ledger_ms
 from cli.session import Invocation, Session, administrator_command, member_command
 from client import endpoints
 from client.models.consortium import Consortium
@@ -211,16 +212,23 @@ async def hand_over(session: Session, proposal: bytes, successor: str) -> None:
             f"this is not a proposal to remove your organization with {successor} as its successor",
             fix=f"check the proposal with {check}",
         )
-    keys = {each.id: each.encryption_key for each in await session.api.members()}
+    consortium = await session.api.get(endpoints.MEMBERS)
+    keys = {each.id: each.encryption_key for each in consortium.members}
     await _check_has_keys(session, subject, keys[subject.organization])
-    # The ledger checks this too, but only after the sealed keys have left this machine.
-    if entry.status != "approved":
+    # The ledger checks all of this too, but only after the sealed keys have left this machine.
+    if (status := status_at(entry, await ledger_ms(session.api))) != "approved":
+        wait = f"wait until {check} reports the status approved"
         raise InvalidArgument(
-            f"the proposal is {entry.status}, so no keys were handed over",
-            why="keys cannot be taken back, so the members must approve the removal first",
-            fix=f"wait until {check} reports the status approved",
+            f"the proposal is {status}, so no keys were handed over",
+            why="keys cannot be taken back, so a handover needs the members' current approval",
+            fix=wait if status == "open" else "have the removal proposed again",
         )
-    await session.organization(successor)
+    if successor in consortium.suspended or successor not in keys:
+        raise InvalidArgument(
+            f"{successor} is suspended or has left, so no keys were handed over",
+            why="keys cannot be taken back, and a suspended member's own keys may be stolen",
+            fix="have the removal proposed again with an active member as the successor",
+        )
     builder = session.builder()
     builder.hand_over(proposal, keys[successor])
     made = await session.submit(builder, proposal=proposal, successor=successor)

@@ -17,6 +17,7 @@ from cli.arguments import EXISTING_FILE, hex_id
 from cli.error_mapping import explain
 from cli.options import entry_document
 from cli.output import column_table, lines, one_line, print_document, print_list, print_progress
+from cli.records.bundle_submission import ledger_ms
 from cli.session import Session, administrator_command, member_command
 from client import endpoints
 from client.api import decode
@@ -29,6 +30,7 @@ from ledger.schema.consortium import (
     OrganizationRelease,
     OrganizationRestore,
     ParametersChange,
+    ProposalEntry,
     ProposalRecount,
     RulesActivate,
     RulesCancel,
@@ -41,6 +43,7 @@ from node.operator.errors import MalformedFile
 READINESS_BYTES_MAX: Final = 65_536
 FETCH_S_MAX: Final = 5.0
 """The timeout for fetching a readiness statement. A node that is being removed is often down."""
+_PENDING: Final = ("open", "approved")
 
 
 @click.group()
@@ -57,9 +60,15 @@ async def list_command(session: Session) -> None:
     """List all proposals, including decided and expired ones."""
     found = [each async for each in session.api.items(endpoints.PROPOSALS)]
     found.sort(key=lambda each: (each.entry.opened_ms, each.id))
+    at_ms = await ledger_ms(session.api)
     print_list(
         "proposals",
-        [entry_document(each, about=_about(each.entry.subject)) for each in found],
+        [
+            entry_document(
+                each, about=_about(each.entry.subject), status=status_at(each.entry, at_ms)
+            )
+            for each in found
+        ],
         proposal="id",
         type=lambda each: each["subject"]["type"],
         about="about",
@@ -75,9 +84,10 @@ async def list_command(session: Session) -> None:
 async def show(session: Session, proposal: bytes) -> None:
     """Show a proposal, the votes cast, and the number of votes needed."""
     found = await session.api.get(endpoints.PROPOSAL, proposal)
-    head = entry_document(found, voters=found.voters, needed=found.needed)
+    status = status_at(found.entry, await ledger_ms(session.api))
+    head = entry_document(found, status=status, voters=found.voters, needed=found.needed)
     votes = [to_document(each) for each in found.votes]
-    if found.entry.status in {"open", "approved"}:
+    if status in _PENDING:
         _warn_of_consequences(found.entry.subject)
     cast = column_table(
         votes, "no votes yet", organization="organization", vote="side", at="voted_ms"
@@ -87,6 +97,11 @@ async def show(session: Session, proposal: bytes) -> None:
     if found.goods is not None:
         parts.append(_describe_goods(found.goods))
     print_document(head | {"votes": votes, "goods": goods}, "\n\n".join(parts))
+
+
+def status_at(entry: ProposalEntry, at_ms: int) -> str:
+    """Returns a proposal's status at `at_ms`, including `expired`, which is never stored."""
+    return "expired" if entry.status in _PENDING and at_ms >= entry.expires_ms else entry.status
 
 
 def _describe_goods(goods: RemainingGoods) -> str:

@@ -338,7 +338,7 @@ class Database(ABC):
             known = self.problem
             self._is_write_failing |= writes
             if not self._closed and (known is None or known.code != problem.code):
-                _LOG.error("%s: %s", problem.code, problem.cause)
+                _LOG.error("%s: %s: %s", problem.code, problem.description, problem.fix)
                 self.problem = DatabaseProblem(problem.code)
                 if self.is_unreachable():
                     self._disconnect()  # Each idle connection could cost another timeout.

@@ -4,7 +4,7 @@ from typing import Final
 
 from node.backend import Busy
 
-_REBUILD: Final = 'rebuild the database from the chain (docs/gateway.md, "Rebuilding")'
+_REBUILD: Final = "rebuild the database from the chain (docs/gateway.md#rebuild-the-database)"
 PROBLEMS: Final = {
     "database.unreachable": (
         "cannot be reached or does not respond",

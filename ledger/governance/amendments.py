@@ -16,6 +16,7 @@ from ledger.schema.consortium import (
     ActivationEntry,
     ParametersChange,
     RulesActivate,
+    RulesCancel,
 )
 from ledger.schema.identity import PARAMETERS
 from ledger.state import Overlay
@@ -66,6 +67,13 @@ def check_activation(request: Request, subject: RulesActivate, field: str) -> No
         raise Rejected("rules.time_passed", f"{field}.at_ms")
     if subject.at_ms is not None and subject.at_ms > now_ms + ACTIVATION_MS_MAX:
         raise Rejected("rules.time_too_far", f"{field}.at_ms")
+
+
+def check_cancellation(request: Request, subject: RulesCancel, field: str) -> None:
+    """Rejects the cancellation of a rules version whose activation is not scheduled."""
+    pending = pending_activation(request.state)
+    if pending is None or pending.version != subject.version:
+        raise Rejected("rules.not_scheduled", f"{field}.version")
 
 
 def schedule(request: Request, subject: RulesActivate) -> None:

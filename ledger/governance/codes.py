@@ -205,6 +205,10 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             "Let the node catch up, check its clock, and fetch a new readiness statement.",
         ),
+        "rules.not_scheduled": Explanation(
+            "No activation of this rules version is scheduled, so nothing was canceled.",
+            "Run medlock consortium rules show to see which version is scheduled, if any.",
+        ),
         "rules.time_passed": Explanation(
             "The proposed activation time is in the past, so operators could not prepare for it.",
             "Propose a later time, or omit --at to activate the rules 7 days after the vote.",

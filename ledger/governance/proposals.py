@@ -17,7 +17,6 @@ from ledger.governance.rates import PROPOSALS
 from ledger.governance.succession import check_not_former
 from ledger.governance.voting import VOTES_MIN, Count, among_votes_cast, count
 from ledger.ids import OWNER_BYTES, organization_owner
-from ledger.queries import pending_activation
 from ledger.request import Request
 from ledger.schema.consortium import (
     ACTIVATION,
@@ -204,7 +203,8 @@ def _check_subject(request: Request, subject: Subject, field: str) -> None:  # n
             departures.check_departure(state, subject, field)
         case OrganizationSuspend() | OrganizationReinstate():
             is_suspended = is_organization_suspended(state, subject.organization)
-            _check_changes(is_suspended == isinstance(subject, OrganizationReinstate), field)
+            if is_suspended != isinstance(subject, OrganizationReinstate):
+                raise Rejected("proposal.no_change", field)
         case OrganizationRestore():
             organizations.check_restorable(request, subject, field)
         case ValidatorAdmit():
@@ -216,8 +216,7 @@ def _check_subject(request: Request, subject: Subject, field: str) -> None:  # n
         case RulesActivate():
             amendments.check_activation(request, subject, field)
         case RulesCancel():
-            pending = pending_activation(state)
-            _check_changes(pending is not None and pending.version == subject.version, field)
+            amendments.check_cancellation(request, subject, field)
         case _:
             assert_never(subject)
 
@@ -226,11 +225,6 @@ def _check_member(request: Request, member: str, field: str) -> None:
     if ORGANIZATION.get(request.state, member) is None:
         raise Rejected("organization.unknown", field)
     check_not_former(request.state, member, field)
-
-
-def _check_changes(changes: bool, field: str) -> None:  # noqa: FBT001 - the whole question
-    if not changes:
-        raise Rejected("proposal.no_change", field)
 
 
 def _apply(request: Request, proposal: bytes, subject: Subject, ready: int) -> None:  # noqa: C901 - one match

@@ -331,8 +331,8 @@ class InvalidCheckpoint(OperatorError):
     cause = "the checkpoint cannot be used"
     why = "a checkpoint must be complete, and must follow from this network's genesis file"
     fix = (
-        "delete the file, and get a new one from a member that you trust with medlock chain "
-        "checkpoint or medlock node find-peers"
+        "get a new checkpoint from a member that you trust, with medlock chain checkpoint; for a "
+        "node, delete DIR/members.json and run medlock node find-peers"
     )
 
 

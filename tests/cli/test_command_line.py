@@ -83,6 +83,7 @@ def test_help_imports_no_heavy_packages(tmp_path: Path) -> None:
         ("propsal list", "propsal", "did you mean `medlock consortium proposal list`?"),
         ("token --as x", "token", "did you mean `medlock wallet token`?"),
         ("reload", "reload", "did you mean `medlock node reload`?"),
+        ("node rotate-cert", "node rotate-cert", "did you mean `medlock node rotate-certificate`?"),
         ("consent grnat", "consent grnat", "did you mean `medlock consent grant`?"),
         ("verify", "verify", "did you mean `medlock receipt verify` or `medlock chain verify` or"),
         ("proxy zzz", "proxy zzz", "run `medlock proxy --help` for a list"),

@@ -31,6 +31,7 @@ from client.wire import DISCOVERY_PATH, TOKEN_PATH
 from ledger.actions import Action
 from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.identity import OrganizationRekey
+from ledger.schema.policies import DAY_MS
 from node.operator.directory import read_card
 from node.operator.errors import TransactionRejected
 from tests.cli.member_commands import (
@@ -370,7 +371,7 @@ def test_activation_time_is_checked_and_only_a_scheduled_version_can_be_canceled
     assert "rules.time_passed" in past["cause"]
     assert "Propose a later time" in past["fix"]
     assert (soon["after_ms"], soon["at_ms"]) == (86_400_000, None)
-    assert "proposal.no_change" in cli.fails(*rules, "cancel", 2, *sender)["cause"]
+    assert "rules.not_scheduled" in cli.fails(*rules, "cancel", 2, *sender)["cause"]
 
 
 def test_recount_applies_a_proposal_that_needs_fewer_votes_after_a_suspension(
@@ -471,3 +472,30 @@ def test_hand_over_names_missing_keys_and_waits_for_the_vote(cli: GovernanceComm
     assert cli.vote(proposal, "hospital-a")["status"] == "open"
     assert cli.vote(proposal, "regulator")["status"] == "approved"
     assert cli.ok(*hand_over(proposal))["successor"] == "hospital-a"
+
+
+def test_keys_stay_on_the_machine_if_the_ledger_would_reject_the_handover(
+    cli: GovernanceCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def much_later(_: object) -> int:
+        return now_ms() + 15 * DAY_MS
+
+    def error() -> Any:
+        command = ("consortium", "organization", "hand-over", proposal)
+        return cli.fails(*command, "--to", "hospital-a", "--as", "hospital-b")
+
+    organization = ("consortium", "organization")
+    proposal = cli.proposed(*organization, "remove", "hospital-b", "--successor", "hospital-a")
+    suspension = cli.proposed(*organization, "suspend", "hospital-a")
+    for voter in ("hospital-a", "regulator"):
+        cli.vote(proposal, voter)
+    with monkeypatch.context() as patch:
+        for module in ("organization", "proposal"):
+            patch.setattr(f"cli.consortium.{module}.ledger_ms", much_later)
+        assert "the proposal is expired, so no keys" in error()["cause"]
+        assert "proposed again" in error()["fix"]
+        listed = cli.ok("consortium", "proposal", "list", "--as", "regulator")["proposals"]
+        assert [each["status"] for each in listed] == ["expired", "expired"]
+    for voter in ("hospital-b", "regulator"):
+        cli.vote(suspension, voter)
+    assert "hospital-a is suspended or has left, so no keys" in error()["cause"]

@@ -141,6 +141,19 @@ def test_new_gateway_key_keeps_the_backed_up_data_and_the_ids(
         assert log.problem is None
 
 
+def test_interrupted_gateway_key_change_can_be_repeated(medlock: Terminal, node: Path) -> None:
+    rotate, key_file = ("gateway", "rotate-key", "backup", "--dir", node), node / "keys/gateway.key"
+    old = key_file.read_bytes()
+    delete_database(node)
+    assert medlock.run(*rotate).code == 0
+    assert "since the last medlock gateway rotate-key" in " ".join(medlock.run(*rotate).err.split())
+    key_file.write_bytes(old)  # The first run ended just before it saved the new key.
+    assert "delete the database" in medlock.run(*rotate).err
+    delete_database(node)
+    assert medlock.run(*rotate).code == 0
+    assert key_file.read_bytes() != old
+
+
 def test_gateway_key_stays_if_anything_would_be_lost(medlock: Terminal, node: Path) -> None:
     def error(file: str) -> str:
         outcome = medlock.run("gateway", "rotate-key", file, "--dir", node)

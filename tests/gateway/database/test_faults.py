@@ -18,8 +18,10 @@ from gateway.database import Database, DatabaseProblem, Schema, sqlite
 from gateway.database.cursors import Cursors
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.engines import open_database
+from gateway.database.errors import PROBLEMS
 from gateway.database.keys import Keys
 from gateway.database.overwriting import PAGE_BYTES
+from node.operator.logs import RedactingFilter
 from tests.support.databases import KEY, new_database, server, url_of
 from tests.support.waiting import TIMEOUT_S
 
@@ -190,6 +192,22 @@ def test_errors_never_show_the_password(
         database.probe()
     shown = f"{traceback.format_exception(caught.value)} {database.status()} {caplog.text}"
     assert "canary" not in shown
+
+
+@pytest.mark.parametrize("code", PROBLEMS)
+def test_log_shows_the_cause_and_fix_despite_redaction(
+    tmp_path: Path, code: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    problem = DatabaseProblem(code)
+    with (
+        closing(open_database(tmp_path, KEY, None)) as database,
+        pytest.raises(DatabaseProblem),
+        database._reporting_problems(writes=False),
+    ):
+        raise problem
+    (record,) = caplog.records
+    RedactingFilter().filter(record)
+    assert record.getMessage() == f"{code}: {problem.cause}"
 
 
 def test_only_one_thread_waits_for_an_unresponsive_server(

@@ -195,9 +195,9 @@ class TestRules:
         assert harness.parameters.rules_version == 2
 
     def test_another_vote_cancels_an_activation(self, harness: Harness) -> None:
-        assert harness.submit("admin-a", cancellation("early", 2)).code == "proposal.no_change"
+        assert harness.submit("admin-a", cancellation("early", 2)).code == "rules.not_scheduled"
         activate(harness, 100)
-        assert harness.submit("admin-a", cancellation("other", 3)).code == "proposal.no_change"
+        assert harness.submit("admin-a", cancellation("other", 3)).code == "rules.not_scheduled"
         assert decide(harness, cancellation("stop", 2), THREE) == OK
         harness.pass_time(DAY_MS)
         harness.commit()
