@@ -54,12 +54,9 @@ HALF_AN_HOUR_MS = 1_800_000
 class WallClock(Clock):
     """The real clock, because commands use it when they sign."""
 
-    def __call__(self) -> float:
-        return time.time()
-
-    @property
-    def now_ms(self) -> int:
-        return int(time.time() * 1_000)
+    def __init__(self) -> None:
+        super().__init__()
+        self.follow_real_time()
 
 
 class StaffedConsortium(Consortium):

@@ -18,7 +18,7 @@ VERDICTS = {
     "recalled": (NO, "It has been recalled. Recorded by Manufacturer", "follow the recall"),
     "good": (YES, "no recall or other hold is known", "Dispense it, and record"),
     "expired": (NO, "It has expired.", "out of stock for disposal"),
-    "stolen": (NO, "Reason: stolen. Recorded by Manufacturer", "Lock it away"),
+    "stolen": (NO, "Reason: stolen. Recorded by Manufacturer", "Lock the goods away"),
 }
 MANUFACTURER = "manufacturer-administrator"
 

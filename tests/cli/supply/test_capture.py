@@ -83,7 +83,8 @@ def test_reused_event_id_is_rejected_with_its_position(cli: SupplyCommands) -> N
     error = cli.fails("supply", "capture", file, "--as", "manufacturer")
     assert (error["code"], error["exit_code"]) == ("E033", 1)
     assert error["cause"] == (
-        "rejected: supply.event_exists at events[1].eventID: the event on the chain has different content"
+        "rejected: supply.event_exists at events[1].eventID: the event on the chain has "
+        "different content"
     )
     assert "change or remove its eventID" in error["fix"]
     same = cli.document({**one, "eventID": ours})

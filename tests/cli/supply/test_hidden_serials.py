@@ -1,11 +1,10 @@
 """Hidden serial numbers: only members with the product key can track a pack by its label."""
 
 import json
-from typing import Any
 
 import pytest
 
-from client.api import Client
+from client.transport import Request, Response, Transport
 from client.wallets.wallet import load_wallet
 from testnet.goods import events, names
 from tests.cli.supply_commands import EXPIRY, LOT, PRODUCT, SupplyCommands
@@ -82,13 +81,13 @@ def test_member_without_the_key_never_sends_the_serial_number(
 ) -> None:
     (pack,) = hidden_packs(cli, 1)
     asked: list[str] = []
-    before = Client._get
+    before = Transport.call
 
-    async def watched(self: Client, path: str, query: dict[str, str] | None = None) -> Any:
-        asked.append(f"{path} {query}")
-        return await before(self, path, query)
+    async def watched(self: Transport, request: Request) -> Response:
+        asked.append(f"{request.path} {request.query}")
+        return await before(self, request)
 
-    monkeypatch.setattr(Client, "_get", watched)
+    monkeypatch.setattr(Transport, "call", watched)
     error = cli.fails("supply", *what, pack, "--as", "hospital-b")
     assert (error["code"], error["exit_code"]) == ("E032", 5)
     assert "product.key_not_shared" in error["cause"]

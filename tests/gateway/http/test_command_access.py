@@ -4,7 +4,6 @@ The commands are listed from `medlock` itself. The test fails for any that has n
 """
 
 import asyncio
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -88,7 +87,7 @@ class CommandRunner:
         self._terminal = terminal
 
     async def run(self, person: Person, *arguments: object) -> Outcome:
-        self._harness.clock.now_s = time.time()  # commands sign with the real time
+        self._harness.clock.follow_real_time()  # commands sign with the real time
         whose = ("--api", person.hospital.runner.url, "--as", person.name)
         return await asyncio.to_thread(self._terminal.run, *arguments, *whose, "--json")
 
@@ -102,7 +101,7 @@ class CommandRunner:
 async def test_commands_give_each_person_the_ledgers_decision(
     harness: Harness, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    harness.clock.now_s = time.time()
+    harness.clock.follow_real_time()
     table = await decision_table(harness)
     path = tmp_path / "commands"
     path.mkdir()

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -53,22 +52,15 @@ class CommandRunner:
 async def desk(
     harness: Harness, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> AsyncIterator[CommandRunner]:
-    async def keep_time() -> None:
-        """Keeps the harness clock current, because commands sign with the real time."""
-        while True:
-            harness.clock.now_s = time.time()
-            await asyncio.sleep(0.01)
-
+    harness.clock.follow_real_time()
     path = tmp_path / "commands"
     path.mkdir()
     save_wallets(path, harness, [])
     desk = CommandRunner(harness, path / "wallets", Terminal(capsys))
     for kind, wallet in harness.b.staff.items():
         desk.keep(kind, wallet)
-    ticking = asyncio.create_task(keep_time())
     with settings(path, harness.b.runner.url):
         yield desk
-    ticking.cancel()
 
 
 def is_current(harness: Harness, wallet: Wallet) -> bool:

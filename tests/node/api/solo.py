@@ -3,6 +3,7 @@ when a test commits one."""
 
 import asyncio
 import random
+import time
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from hashlib import sha256
@@ -51,7 +52,20 @@ class Clock:
     """A wall clock controlled by the test."""
 
     def __init__(self) -> None:
-        self.now_s = START_MS / 1_000
+        self._source: Callable[[], float] = lambda: 0.0
+        self._offset_s = START_MS / 1_000
+
+    def follow_real_time(self) -> None:
+        """Makes the clock run with the real one, with which clients and commands sign."""
+        self._source, self._offset_s = time.time, 0.0
+
+    @property
+    def now_s(self) -> float:
+        return self._source() + self._offset_s
+
+    @now_s.setter
+    def now_s(self, value: float) -> None:
+        self._offset_s = value - self._source()
 
     def __call__(self) -> float:
         return self.now_s

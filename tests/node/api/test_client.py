@@ -1,7 +1,5 @@
 """The client library against a served node."""
 
-import time
-
 import pytest
 
 from chain.receipt import RECEIPT, verify_receipt
@@ -122,7 +120,7 @@ async def submit(node: Node, api: Client, builder: TransactionBuilder) -> None:
 
 async def test_client_decodes_every_patient_endpoint(node: Node) -> None:
     node.solo.autocommit = True
-    node.clock.now_s = time.time()
+    node.clock.follow_real_time()
     clinician = node.cast.clinician
     built, (record,) = node.transactions.register(node.cast.patient, b"{}")
     await node.solo.submit(built.raw, built.attachments)
@@ -132,7 +130,7 @@ async def test_client_decodes_every_patient_endpoint(node: Node) -> None:
 
 async def test_client_decodes_the_general_endpoints(node: Node) -> None:
     node.solo.autocommit = True
-    node.clock.now_s = time.time()
+    node.clock.follow_real_time()
     clinician = node.cast.clinician
     async with connect(node.runner.url, (clinician.principal, clinician.signing_key)) as api:
         await use_every_call(node, api)
@@ -140,7 +138,7 @@ async def test_client_decodes_the_general_endpoints(node: Node) -> None:
 
 async def test_a_patients_wallet_opens_its_record_through_the_api(node: Node) -> None:
     node.solo.autocommit = True
-    node.clock.now_s = time.time()
+    node.clock.follow_real_time()
     patient = node.cast.patient
     built, (record,) = node.transactions.register(patient, b'{"resourceType":"Basic"}')
     await node.solo.submit(built.raw, built.attachments)
@@ -150,7 +148,7 @@ async def test_a_patients_wallet_opens_its_record_through_the_api(node: Node) ->
 
 
 async def test_client_error_has_code_and_field(node: Node) -> None:
-    node.clock.now_s = time.time()
+    node.clock.follow_real_time()
     clinician = node.cast.clinician
     async with connect(node.runner.url, (clinician.principal, clinician.signing_key)) as api:
         with pytest.raises(ApiError) as caught:

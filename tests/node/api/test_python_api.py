@@ -4,7 +4,6 @@ import asyncio
 import re
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -43,7 +42,7 @@ async def test_the_documented_example_runs(
     (example,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     assert len(example.splitlines()) <= 20
     node.solo.autocommit = True
-    node.clock.now_s = time.time()
+    node.clock.follow_real_time()
     wallets = tmp_path / DEFAULT_DIRECTORY / WALLETS
     wallets.mkdir(parents=True)
     (wallets / PASSPHRASE).write_bytes(b"secret\n")
@@ -61,7 +60,7 @@ async def test_the_documented_example_runs(
 
 async def test_commit_raises_the_code_of_a_rejection(node: Node) -> None:
     node.solo.autocommit = True
-    node.clock.now_s = time.time()
+    node.clock.follow_real_time()
     wallet = node.cast.clinician
     builder = node.transactions.builder(wallet)
     builder.retract(bytes(32), 2)

@@ -8,10 +8,12 @@ from functools import partial
 from hashlib import sha256
 
 import pytest
+from msgspec.structs import replace
 
 from chain.certificate import Commit
 from consensus.messages import Prepare
 from simulator.clients import Submission
+from simulator.consortium import PARAMETERS
 from tests.simulator.regressions import switches
 from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
 
@@ -125,13 +127,14 @@ def test_attachment_is_kept_while_its_transaction_is_pending(
     perturbation: Perturbation,
 ) -> None:
     """No block is proposed, because the attachment cannot reach a quorum."""
-    with ScriptedSimulation(perturbation) as simulation:
+    parameters = replace(PARAMETERS, validity_ms_max=24 * HOUR_MS)
+    with ScriptedSimulation(perturbation, parameters=parameters) as simulation:
         simulation.begin()
         simulation.drop(
             lambda frame, _: simulation.network.describe(frame).what == "attachment-chunk"
         )
-        author = simulation.roles[0]
-        raw, content = simulation.consortium.with_attachment(author, simulation.now_ms, LARGE)
+        author, later_ms = simulation.roles[0], simulation.now_ms + 4 * HOUR_MS
+        raw, content = simulation.consortium.with_attachment(author, later_ms, LARGE)
         digest = sha256(content).digest()
         simulation.machines[author].process.node.parts.attachments.put(digest, content)
         submission = simulation.submit(author, raw=raw)

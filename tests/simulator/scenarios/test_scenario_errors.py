@@ -142,7 +142,12 @@ BAD = {
     "two triggers": (CHAIN, f"{CHAIN}\nat = 3", 17, "needs exactly one of"),
     "delay without after": ("at = 10", "at = 10\ndelay_s = 1", 26, "delay_s: requires `after`"),
     "same without after": ('node = "c"', 'node = "same"', 27, "'same' requires `after`"),
-    "again names another action": ('again = "first"', 'again = "crash"', 28, "is not the id of a submit"),
+    "again names another action": (
+        'again = "first"',
+        'again = "crash"',
+        28,
+        "is not the id of a submit",
+    ),
     "again names an unknown id": ('again = "first"', 'again = "second"', 28, "no event has the id"),
     "resumed without a pause": ('do = "restart"', 'do = "resume"', 17, "no pause comes before"),
     "restore without a backup": ('do = "restart"', 'do = "restore_backup"', 17, "no back_up comes"),

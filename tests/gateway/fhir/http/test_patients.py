@@ -147,7 +147,7 @@ async def test_recognize_endpoint_identifies_a_patient(
     caplog.set_level("INFO", "medlock.gateway")
     assert (await harness.a.post(url, person("Ames", "7"))).document == {"patient": known}
     reader = harness.a.staff["clinician"].principal.hex()
-    assert f"{reader} asked whether a patient is known" in caplog.messages
+    assert f"{reader} asked the gateway whether a patient is known" in caplog.messages
     assert (await harness.a.post(url, person("Ames", "8"))).document == {"patient": None}
     refused = await harness.a.post(url, person("Ames", "7", "2001-01-01"))
     assert (refused.status, refused.document["code"]) == (409, "patient.another_person")
