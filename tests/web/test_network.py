@@ -239,3 +239,23 @@ def test_proposal_to_remove_a_member_shows_the_loss(
         "Accepted"
     )
     expect(later.get_by_role("option", name="Suspend Pharmacy")).to_have_count(0)
+
+
+def test_recount_applies_a_proposal_after_an_absent_member_is_suspended(
+    devices: Devices, consortium: Consortium
+) -> None:
+    voters = ("hospital-a", "hospital-b", "manufacturer")
+    consortium.do(ADMINISTRATOR, "consortium", "parameters", "propose", "actions_max=999")
+    others_agree(consortium, *voters)
+    page = devices.open(ADMINISTRATOR, "network/votes")
+    card = page.get_by_role("article").filter(has_text="actions_max = 999")
+    expect(card).to_contain_text("3 in favor so far; 4 of 5 needed.")
+    expect(card.get_by_role("button", name="Count the votes again")).to_have_count(0)
+
+    consortium.do(ADMINISTRATOR, "consortium", "organization", "suspend", "wholesaler")
+    others_agree(consortium, *voters)
+    page = devices.open(ADMINISTRATOR, "network/votes")
+    page.get_by_role("button", name="Count the votes again").click()
+    ended = page.get_by_role("listitem").filter(has_text="actions_max = 999")
+    expect(ended).to_contain_text("Accepted")
+    check(page)
