@@ -23,8 +23,9 @@ _TransactionBytes = Annotated[bytes, Meta(max_length=TRANSACTION_BYTES_MAX + 128
 
 
 class Header(Record, frozen=True):
-    """The part of a block that validators sign. Its roots describe the state *after* the block; a
-    transaction and its result have the same index."""
+    """The part of a block that validators sign. It has the Merkle roots of the transactions, of
+    their results (in the same order), and of the state *after* the block.
+    """
 
     chain_id: ChainId
     height: Height
@@ -51,7 +52,7 @@ class Block(Record, frozen=True):
 
 
 class Result(Record, frozen=True):
-    """The outcome of a transaction: "ok", or a rejection code and the offending field."""
+    """The outcome of a transaction: `ok`, or a rejection code and the offending field."""
 
     code: Annotated[str, Meta(max_length=64)]
     field: Annotated[str, Meta(max_length=256)]

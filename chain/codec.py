@@ -32,7 +32,9 @@ class Value(msgspec.Struct, frozen=True, gc=False):
 
 
 class Record(Value, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """Base class for everything stored or sent: immutable, with fields in a fixed order."""
+    """Base class for all data structures that are stored or sent (not patient records): immutable,
+    with fields in a fixed order.
+    """
 
 
 T = TypeVar("T")
@@ -109,7 +111,7 @@ def cause_of(error: msgspec.ValidationError) -> tuple[str, str]:
 
 
 def field_pointer(shape: Any, path: str, name: str, packed: bytes = b"") -> str:
-    """Converts a msgspec error path such as "[2][0]" to a dotted field path starting with `name`.
+    """Converts a msgspec error path such as `[2][0]` to a dotted field path starting with `name`.
 
     If the type `shape` is a union, pass the encoded value as `packed` to select the variant.
     """

@@ -1,7 +1,7 @@
-"""Converts records to and from JSON.
+"""Converts `Record` data structures to and from JSON.
 
 Identifiers and hashes are hex, other bytes are unpadded base64url, and structs are objects whose
-tag, if any, is in "type". Decoding is as strict as for the binary form, and errors name the field.
+tag, if any, is in `type`. Decoding is as strict as for the binary form, and errors name the field.
 """
 
 import base64

@@ -9,7 +9,7 @@ changes nothing else. Bugs in Medlock itself are assertion failures.
 class InvalidMessage(Exception):  # noqa: N818 - reads better without the suffix
     """Bytes, a message or a transaction that an honest sender would never produce.
 
-    `code` is stable and machine-readable, `field` points to the invalid part ("" for the whole
+    `code` is stable and machine-readable, `field` points to the invalid part (`""` for the whole
     message), and `cause` is an explanation that never echoes the input.
     """
 

@@ -60,7 +60,7 @@ _PUBLIC_BYTES: Final = {
 
 
 class EncryptionKey(Record, frozen=True):
-    """A public key to which content keys are sealed, and the number of its `Suite`."""
+    """A public key to which secret keys are sealed, and the number of its cipher suite."""
 
     suite: Unsigned
     public: bytes
@@ -86,7 +86,7 @@ class SigningKey:
         self.public, self._secret = bindings.crypto_sign_seed_keypair(seed)
 
     def sign(self, genesis_hash: bytes, domain: Domain, canonical: bytes) -> bytes:
-        """Returns the 64-byte signature, which is deterministic (RFC 8032 §5.1.6)."""
+        """Returns a message's 64-byte signature, which is deterministic (RFC 8032 §5.1.6)."""
         return self.sign_raw(payload(genesis_hash, domain, canonical))
 
     def sign_raw(self, message: bytes) -> bytes:

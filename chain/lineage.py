@@ -23,7 +23,9 @@ from chain.types import Hash
 from chain.validators import ValidatorSet
 
 LINEAGE_MAX: Final = 10_000
-"""The most changes to the validator set. The ledger rejects any further change."""
+"""The most changes to the validator set in a network's lifetime. The ledger rejects any further
+change.
+"""
 PROOF_BYTES_MAX: Final = 256 << 20
 """A size that fits a receipt or state proof with the largest lineage, in binary or in JSON."""
 
@@ -66,7 +68,9 @@ class Checkpoint(Record, frozen=True):
             raise InvalidMessage("checkpoint.broken_lineage", error.field, cause) from None
 
     def check_header(self, header: Header) -> None:
-        """Raises if `header` cannot be on the same chain as the blocks in this checkpoint."""
+        """Raises `InvalidMessage` if `header` cannot be on the same chain as the blocks in this
+        checkpoint.
+        """
         known = range(len(self.lineage) + 1)
         index = bisect_left(known, header.height, key=lambda each: self._known(each).height)
         fits = index == 0 or _can_precede(self._known(index - 1), header)
@@ -79,8 +83,9 @@ class Checkpoint(Record, frozen=True):
             raise self._contradicted(header)
 
     def check_history(self, header: Header, lineage: Sequence[LineageStep]) -> None:
-        """Requires `header` and its `lineage` to agree with the checkpoint, and to omit none of its
-        validator set changes."""
+        """Raises `InvalidMessage` unless `header` and its `lineage` agree with the checkpoint and
+        omit none of its validator set changes.
+        """
         shown = {step.header.height: step.header for step in lineage}
         for each in (*shown.values(), header):
             self.check_header(each)

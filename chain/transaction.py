@@ -62,7 +62,7 @@ class SignedTransaction(Record, frozen=True):
 
     @property
     def id(self) -> bytes:
-        """The transaction ID: SHA-256 of the body."""
+        """The transaction ID: SHA-256 of the encoded transaction, without its signature."""
         return sha256(self.body).digest()
 
 

@@ -1,4 +1,4 @@
-"""Field types for records, with their limits and their JSON representation."""
+"""Field types for `Record` data structures, with their limits and their JSON representation."""
 
 from typing import Annotated, Final, Literal
 

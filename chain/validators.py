@@ -51,7 +51,9 @@ class ValidatorSet:
     """The validators of one height, ordered by member ID. Each has one vote."""
 
     def __init__(self, validators: tuple[Validator, ...]) -> None:
-        """Builds the set. Raises `InvalidMessage` if it is empty or has duplicates or bad keys."""
+        """Builds the validator set. Raises `InvalidMessage` if it is empty or has duplicates or bad
+        keys.
+        """
         ordered = tuple(sorted(validators, key=lambda validator: validator.member))
         if not 1 <= len(ordered) <= VALIDATORS_MAX:
             raise InvalidMessage("validators.count", "validators", "between 1 and 100")
@@ -94,7 +96,7 @@ class ValidatorSet:
 
     @cached_property
     def hash(self) -> bytes:
-        """SHA-256 of the canonical encoding, by which headers refer to the set."""
+        """SHA-256 of the canonical encoding, by which block headers refer to this validator set."""
         return sha256(self.encode()).digest()
 
     def encode(self) -> bytes:
@@ -102,7 +104,9 @@ class ValidatorSet:
 
     @staticmethod
     def decode(raw: bytes) -> "ValidatorSet":
-        """Decodes a set. Raises `InvalidMessage` unless it is canonical, sorted and valid."""
+        """Decodes a validator set. Raises `InvalidMessage` unless it is canonical, sorted and
+        valid.
+        """
         wire = VALIDATORS.decode(raw)
         result = ValidatorSet(wire.validators)
         if result.validators != wire.validators:

@@ -161,7 +161,7 @@ class Client:
         """Submits an encoded `SignedTransaction`. Retrying is safe, because its ID stays the same.
 
         A transaction can be committed and still be rejected by the ledger, so check `result`.
-        Attachments that together exceed the inline limit are uploaded first.
+        Attachments that together exceed `INLINE_BYTES_MAX` are uploaded first.
         """
         if sum(map(len, attachments)) > self._inline_bytes_max:
             for each in attachments:
@@ -196,7 +196,7 @@ class Client:
         return (await self.get(endpoints.RECEIPT, transaction_id)).receipt
 
     async def transaction(self, transaction_id: bytes) -> Submitted:
-        """Returns the status of a transaction: committed, pending or unknown."""
+        """Returns the status of a transaction: `committed`, `pending` or `unknown`."""
         return _submitted(await self._get(f"/v1/transactions/{transaction_id.hex()}"))
 
     async def state(
@@ -295,7 +295,7 @@ class Client:
         return {each.id: each.acting for each in found.organizations}
 
     async def principal(self, principal: bytes) -> PrincipalEntry:
-        """Returns a principal's entry with its public keys."""
+        """Returns a principal's ledger entry with its public keys."""
         return (await self.get(endpoints.PRINCIPAL, principal)).principal
 
     async def parameters(self) -> Parameters:
@@ -362,8 +362,9 @@ class Client:
         return decode(_PatientMatch, (await self._transport.call(request)).document()).patient
 
     async def _earlier_attempt(self, raw: bytes, error: ApiError) -> Submitted:
-        """Returns the result if an earlier attempt committed the transaction. Else raises
-        `error`."""
+        """Returns a transaction's result if an earlier attempt to submit it succeeded. Otherwise
+        raises `error`.
+        """
         is_client_error = HTTPStatus.BAD_REQUEST <= error.status < HTTPStatus.INTERNAL_SERVER_ERROR
         if error.code != "transaction.committed" and (error.attempts == 1 or not is_client_error):
             raise error

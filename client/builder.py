@@ -164,7 +164,9 @@ class TransactionBuilder:
     _left_out: dict[bytes, None] = field(default_factory=dict)
 
     def add(self, action: Action) -> None:
-        """Adds an action as it is. It must need no encrypted attachment and no co-signature."""
+        """Adds a ready-made action to the transaction. The action must need no encrypted attachment
+        and no co-signature.
+        """
         self._actions.append(action)
 
     @property
@@ -177,7 +179,9 @@ class TransactionBuilder:
         return new_case_id(patient, self.random(RANDOM_BYTES))
 
     def open_proposal(self, subject: Subject) -> bytes:
-        """Opens a proposal on `subject` and returns its ID. Does not cast a vote."""
+        """Opens a governance proposal for the change `subject` and returns its ID. Does not cast a
+        vote.
+        """
         proposal = self.random(RANDOM_BYTES)
         self.add(ProposalOpen(proposal, subject))
         return proposal
@@ -267,7 +271,7 @@ class TransactionBuilder:
         return self.open_next_epoch(key.name, recipients)
 
     def open_next_epoch(self, name: CategoryName, recipients: tuple[Recipient, ...]) -> CategoryKey:
-        """Creates and returns the category key for the epoch after the one in `name`."""
+        """Creates and returns the category key for the epoch after that of the key `name`."""
         following = CategoryName(name.owner, name.category, name.author, name.epoch + 1)
         fresh = new_category_key(following, self.random)
         seals = self._seal(fresh, recipients)
@@ -447,7 +451,9 @@ class TransactionBuilder:
 
     def reference(self, record: bytes, version: int = 1) -> bytes:
         """Returns a keyed hash by which a care plan or goal report can cite a record that was added
-        to this builder. Cite it in a later transaction, or the chain reveals the record's type."""
+        to this builder. Cite it in a later transaction; citing it in the same one would reveal the
+        record's type.
+        """
         return self._references[record, version]
 
     def amend(self, record: bytes, version: int, content: bytes, key: CategoryKey) -> None:
@@ -500,7 +506,9 @@ class TransactionBuilder:
         self._approvers[principal] = key
 
     def add_approval(self, approval: Approval, nonce: bytes) -> None:
-        """Adds a co-signature that another device made for the current actions and `nonce`."""
+        """Adds a co-signature that another device made for this transaction's actions and
+        `nonce`.
+        """
         self._approvals.append(approval)
         self._nonce = nonce
 

@@ -1,7 +1,7 @@
 """Parses a FHIR bundle or single resource exported by a hospital's own system.
 
 Clinical content is not validated and never appears in errors, which only point to a position such
-as "entry[3].resource.id".
+as `entry[3].resource.id`.
 """
 
 import re
@@ -72,7 +72,7 @@ _RECORD_NUMBER: Final[Value] = {
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Resource:
-    """One resource of a file. `content` is its canonical JSON and `pointer` its position."""
+    """One resource of a FHIR file. `content` is its canonical JSON and `pointer` its position."""
 
     type: str
     id: str | None
@@ -109,12 +109,14 @@ class Bundle:
 
     @property
     def pseudonym(self) -> bytes | None:
-        """The patient's pseudonym, if the resources use it to refer to the patient."""
+        """The patient's pseudonym, if the bundle's resources use it to refer to the patient."""
         named = _PSEUDONYM.match(self.subject or "")
         return None if named is None else bytes.fromhex(named.group(1))
 
     def identity(self) -> dict[str, Value] | None:
-        """Returns a Patient with only the identifying details, or None if the file has none."""
+        """Returns a Patient resource with only the details that identify the bundle's patient, or
+        None if the bundle has none.
+        """
         if self.patient is not None:
             members = self.patient.value
             return {name: members[name] for name in _DISTINGUISHING if name in members}
@@ -126,8 +128,9 @@ class Bundle:
 
     @property
     def digest(self) -> bytes:
-        """A hash of the file's content that ignores formatting. Keep it private: anyone who has it
-        can confirm a guess about the content."""
+        """A hash of the bundle's content that ignores formatting. Keep it private: anyone who has
+        it can confirm a guess about the content.
+        """
         seen = sha256()
         for each in self.resources:
             seen.update(sha256(each.content).digest())
@@ -247,7 +250,7 @@ def _resource(value: dict[str, Value], full_url: str | None, field: str) -> Reso
 
 
 def _names_of(patient: Resource) -> Iterator[str]:
-    """Yields every name by which other resources in the file can refer to `patient`."""
+    """Yields every reference by which other resources in the bundle can refer to `patient`."""
     if patient.id:
         yield f"Patient/{patient.id}"
     if patient.full_url:
@@ -282,7 +285,7 @@ def _subjects(resource: Resource) -> Iterator[tuple[str, str]]:
 def objects_at(
     value: dict[str, Value], paths: Iterable[str]
 ) -> Iterator[tuple[str, dict[str, Value]]]:
-    """Yields each object at `paths` ("entry.item") with its position ("entry[2].item")."""
+    """Yields each object at `paths` (`entry.item`) with its position (`entry[2].item`)."""
     for path in paths:
         name, _, rest = path.partition(".")
         member = value.get(name)

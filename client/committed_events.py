@@ -61,8 +61,8 @@ async def find_corrected(
 
 
 def comparable(*, binding: bool) -> tuple[bool, ...]:
-    """Returns which kinds of earlier event a new one can duplicate, as values of `binding`. An
-    event that changes custody or status (a binding one) can duplicate only another binding event.
+    """Returns which earlier events a new one can duplicate, as values of `binding` (whether an
+    event changes custody or status). A binding event can duplicate only another binding event.
     """
     return (True,) if binding else (False, True)
 
@@ -70,7 +70,7 @@ def comparable(*, binding: bool) -> tuple[bool, ...]:
 async def difference(
     reader: RecordReader, api: Client, chain_id: str, recapture: Recapture, entry: EventEntry
 ) -> str:
-    """Describes how a new event differs from a committed one, or returns "" if it does not."""
+    """Describes how a new event differs from a committed one, or returns `""` if it does not."""
     try:
         key = await reader.category_key(document_name(entry))
         attachment = await api.attachment(entry.content.ciphertext)
@@ -85,8 +85,9 @@ async def difference(
 
 
 def compared(recapture: Recapture, entry: EventEntry, identity: EventIdentity) -> str:
-    """Describes how a new event differs from the committed event that has `identity`, or returns ""
-    if they are the same."""
+    """Describes how a new event differs from the committed event whose content hashes are
+    `identity`, or returns `""` if they are the same.
+    """
     if identity != recapture.identity:
         return "the event on the chain has different content"
     if entry.binding != recapture.binding:

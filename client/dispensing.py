@@ -1,6 +1,6 @@
 """Keyed tags that link a dispensing to a patient, and that only the dispensing site can resolve.
 
-A tag is a MAC over the event's ID and the site's own name for the patient. No mapping is stored:
+A tag is a MAC over the event's ID and the site's own ID for the patient. No mapping is stored:
 after a recall, the site computes its patients' tags and looks for them on the recalled packs
 (invariant 14 of docs/ledger.md). Without the site's key, a tag reveals nothing, not even whether
 two tags belong to the same patient.
@@ -23,21 +23,26 @@ def tag_keys(wallet: Wallet) -> tuple[bytes, ...]:
 
 
 def tag_of(key: bytes, patient: str, event_id: str) -> bytes:
-    """Returns the tag (a MAC) that links an event to `patient`. Always spell the name the same."""
+    """Returns the patient tag (a MAC) that links an event to `patient`, the pharmacy's own ID for
+    the person. The same person must always be given the same ID.
+    """
     named = len(patient.encode()).to_bytes(4, "big") + patient.encode() + event_id.encode()
     return keyed(key, named, "sha256").digest()[:TAG_BYTES]
 
 
 def tags_of(wallet: Wallet, patient: str, event_id: str) -> tuple[bytes, ...]:
-    """Returns the possible tags of `patient` for an event, one per organization key, newest
-    first."""
+    """Returns the possible patient tags of `patient` for an event, one per organization key, newest
+    first.
+    """
     return tuple(tag_of(key, patient, event_id) for key in tag_keys(wallet))
 
 
 def patient_of(
     keys: Sequence[bytes], tag: bytes, event_id: str, patients: Iterable[str]
 ) -> str | None:
-    """Returns the patient in `patients` for whom the event's `tag` was computed, or None."""
+    """Returns the patient in `patients` for whom the event's patient `tag` was computed, or
+    None.
+    """
     for patient in patients:
         for key in keys:
             if compare_digest(tag_of(key, patient, event_id), tag):

@@ -34,7 +34,7 @@ class Endpoint(Generic[T]):
 
 
 class Listing(Endpoint[Page[T]]):
-    """An endpoint that returns pages of `item`."""
+    """An API endpoint that returns a paginated list of values of the type `item`."""
 
     def __init__(self, path: str, item: type[T]) -> None:
         super().__init__(path, cast("Any", Page)[item])

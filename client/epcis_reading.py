@@ -50,7 +50,7 @@ class OpenedEvent:
 
 
 def document_name(entry: EventEntry) -> CategoryName:
-    """Returns the name of the category key that an event's document is sealed under."""
+    """Returns the key name of the category key that an event's document is sealed under."""
     owner = organization_owner(entry.organization)
     return CategoryName(owner, entry.content.category, owner, entry.content.epoch)
 

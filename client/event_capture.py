@@ -32,10 +32,12 @@ EVENTS_MAX: Final = 64
 _NO_CONTENT: Final = EventContent(bytes(16), 0, bytes(32), bytes(32))
 
 Visibility = Literal["consortium", "parties"]
-"""The readers of an event's document: all members, or only the event's parties."""
+"""The readers of an event's document: all members, or only the members that the event concerns."""
 
 Facts = Callable[[EventKey, EventContent], SupplyCapture]
-"""A function that builds a `supply.capture` action from an event's key and encrypted content."""
+"""A function that builds a `supply.capture` action from an event's ledger key and encrypted
+document.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +55,7 @@ class EventToCapture:
 
 
 class CapturedEvent(Record, frozen=True):
-    """An event that a transaction captures, with its key in the ledger."""
+    """An event that a transaction captures, with its ledger key."""
 
     id: str
     key: Hash
@@ -61,7 +63,9 @@ class CapturedEvent(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class CaptureSubmission:
-    """A signed transaction that captures events. Save `wallet` once it has succeeded."""
+    """A signed transaction that captures events. Save `wallet`, which may have new keys, once the
+    transaction has succeeded.
+    """
 
     transaction: BuiltTransaction
     events: tuple[CapturedEvent, ...]
@@ -87,7 +91,7 @@ def readers_of(
 
 
 def readers_category(visibility: Visibility, readers: Sequence[str]) -> bytes:
-    """Returns the ID of the key category for events that only the members in `readers` can read."""
+    """Returns the ID of the category for events that only the members in `readers` can read."""
     if visibility == "consortium":
         return event_category()
     return event_category(organization_owner(each) for each in readers)
@@ -103,7 +107,9 @@ def event_key(event_id: str, key: CategoryKey) -> bytes:
 
 
 def event_names(event: Event, keys: Iterable[CategoryKey]) -> tuple[bytes, ...]:
-    """Returns the ledger keys that `event` could have, as a public event or under one of `keys`."""
+    """Returns the ledger keys that `event` could have, as an event that all members can read or
+    encrypted under one of `keys`.
+    """
     event_id = event.event_id or event_hash_id(event)
     keyed_names = [event_key(event_id, each) for each in keys]
     named = dict.fromkeys((sha256(event_id.encode()).digest(), *keyed_names))

@@ -1,8 +1,8 @@
 """Parses FHIR JSON without altering its values, and serializes it in canonical form.
 
 The canonical form is UTF-8 with keys sorted by code point, no whitespace and no unnecessary
-escapes. Numbers keep their text, because "1.10" and "1.1" differ in precision (FHIR R4 §2.24.0.1).
-These are the bytes that are sealed. This module knows nothing about resource types.
+escapes. Numbers keep their text, because `"1.10"` and `"1.1"` differ in precision (FHIR R4
+§2.24.0.1). These are the bytes that are sealed. This module knows nothing about resource types.
 
 Errors contain pointers, never content. Exceptions from `json` include the whole document, so they
 are never chained.
@@ -108,7 +108,7 @@ def canonical(value: Value) -> bytes:
 
 
 def below(field: str, key: str) -> str:
-    """Appends `key` to the dotted error path `field`. A key that could leak content becomes "?"."""
+    """Appends `key` to the dotted error path `field`. A key that could leak content becomes `?`."""
     name = key if _PLAIN_KEY.match(key) else "?"
     return f"{field}.{name}" if field else name
 

@@ -60,7 +60,9 @@ def load_members(path: Path, genesis: Genesis) -> MemberList:
 
 
 def load_principal(path: Path) -> GenesisPrincipal:
-    """Reads a principal's card (`wallet show --card`). Raises `InvalidMessage` or `OSError`."""
+    """Reads a file with a principal's public keys (`medlock wallet show --card`). Raises
+    `InvalidMessage` or `OSError`.
+    """
     return _load(path, GenesisPrincipal, _CARD_BYTES_MAX)
 
 

@@ -57,7 +57,9 @@ class Intent(Redacted, frozen=True):
 
     @property
     def valid_until_ms(self) -> int:
-        """The time (UTC milliseconds) until which the newest attempt can be committed."""
+        """The time (UTC milliseconds) until which the most recently signed copy of the transaction
+        can be committed.
+        """
         return BODY.decode(self.transactions[0].body).valid_until_ms
 
     def renewed(self, key: SigningKey, genesis_hash: bytes, valid_until_ms: int) -> "Intent":
@@ -68,7 +70,9 @@ class Intent(Redacted, frozen=True):
         return msgspec.structs.replace(self, attempts=(*self.attempts, fresh)[-ATTEMPTS_MAX:])
 
     def applied_to(self, wallet: Wallet) -> Wallet:
-        """Returns `wallet` with the keys that this transaction created. Use it after the commit."""
+        """Returns `wallet` with the keys that this transaction created. Use it once the transaction
+        is committed.
+        """
         for key in self.keys:
             wallet = wallet.with_category_key(key)
         return wallet
@@ -80,7 +84,9 @@ _INTENT: Final = Codec[Intent](Intent, name="intent", bytes_max=PLAIN_BYTES_MAX)
 def intent_of(
     submission: BundleSubmission, bundle: bytes, wallet: Wallet, place: Path | None
 ) -> Intent:
-    """Returns the pending transaction record (`Intent`) to save before a bundle is sent."""
+    """Returns the `Intent` to save before a bundle is submitted, so that a crash cannot lose its
+    keys.
+    """
     updated = submission.wallet
     return Intent(
         bundle,
@@ -95,7 +101,9 @@ def intent_of(
 
 
 def capture_intent(submission: CaptureSubmission, document: bytes, wallet: Wallet) -> Intent:
-    """Returns the pending transaction record to save before EPCIS events are sent."""
+    """Returns the `Intent` to save before EPCIS events are submitted, so that a crash cannot lose
+    keys.
+    """
     return Intent(
         document,
         (submission.transaction.raw,),
@@ -181,5 +189,7 @@ class IntentFile:
             ) from None
 
     def delete(self) -> None:
-        """Deletes the file. Call this once the outcome is known and the wallets are saved."""
+        """Deletes the pending transaction's file. Call this once the outcome is known and the
+        wallets are saved.
+        """
         self.path.unlink(missing_ok=True)

@@ -66,7 +66,7 @@ class RecordReader:
         )
 
     async def open_listed(self, listed: ListedRecord) -> OpenedRecord:
-        """Downloads and decrypts the record version that `listed` describes."""
+        """Downloads and decrypts the record version whose ledger entry is `listed`."""
         content = listed.entry.content
         if content is None:
             raise Retracted(
@@ -99,8 +99,9 @@ class RecordReader:
         return key
 
     async def _find_grant(self, name: CategoryName) -> bytes | None:
-        """Returns the hash of the attachment that grants the key to this reader, if there is
-        one."""
+        """Returns the hash of the attachment that grants a category key to this reader, if there is
+        one.
+        """
         ours = {self.wallet.principal, self.wallet.author}
         async for each in self._api.items(endpoints.KEY_GRANTS, name.owner):
             if (each.category, each.author, each.epoch) == (
@@ -117,7 +118,7 @@ class RecordReader:
 
 
 def category_name(record: bytes, entry: RecordEntry, content: RecordContent) -> CategoryName:
-    """Returns the name of the category key that a record version is sealed under."""
+    """Returns the key name of the category key that a record version is sealed under."""
     owner = owner_of(record)
     organization = entry.organization
     author = owner if organization is None else organization_owner(organization)
@@ -127,7 +128,7 @@ def category_name(record: bytes, entry: RecordEntry, content: RecordContent) -> 
 def open_record(
     attachment: bytes, record: bytes, entry: RecordEntry, key: CategoryKey, chain_id: str
 ) -> OpenedRecord:
-    """Verifies `attachment` against `entry` and decrypts it."""
+    """Verifies a record's `attachment` against its ledger `entry` and decrypts it."""
     content = entry.content
     if content is None:
         raise Retracted(

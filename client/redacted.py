@@ -6,7 +6,7 @@ from chain.codec import Record
 
 
 class Redacted(Record, frozen=True):
-    """A record that is encoded normally, but whose `repr` shows only its type name."""
+    """A base class for data that is encoded normally, but whose `repr` shows only its type name."""
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}(…)"

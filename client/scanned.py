@@ -15,7 +15,7 @@ _HIDDEN: Final = re.compile(r"01/([0-9]{14})/21/(~[A-Za-z0-9_-]{22})\Z")
 """Matches a pack with a hidden serial number (`client.epcis.facts.hidden_serial`)."""
 
 _PATH: Final = re.compile(r"[0-9]{2,4}/")
-"""Matches the start of an identifier in path form, such as the "01/" of "01/GTIN/21/SERIAL"."""
+"""Matches the start of an identifier in path form, such as the `01/` of `01/GTIN/21/SERIAL`."""
 
 
 @dataclass(frozen=True, slots=True)

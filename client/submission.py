@@ -22,7 +22,7 @@ from ledger.ids import OWNER_BYTES, organization_owner
 
 
 class Organization(Protocol):
-    """Any description of a member that has its ID and encryption key."""
+    """The interface of any object that has a member's ID and public encryption key."""
 
     @property
     def id(self) -> str: ...
@@ -50,7 +50,8 @@ class PutRecord(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class BundleSubmission:
-    """A signed transaction that stores a bundle. Save `wallet` once it has succeeded.
+    """A signed transaction that stores a bundle. Save `wallet`, which may have new keys, once the
+    transaction has succeeded.
 
     `patient_wallet` is the demo wallet of a new patient, if one was requested.
     """
@@ -117,7 +118,9 @@ def prepare_for_target(
     valid_until_ms: int,
     random: Random,
 ) -> BundleSubmission:
-    """Builds and signs the transaction that stores every resource of `bundle` in `target`."""
+    """Builds and signs the transaction that stores every resource of `bundle` under the owner and
+    key of `target`.
+    """
     builder = TransactionBuilder(network, wallet, random)
     key = target.write_key(builder)
     records = tuple(

@@ -1,4 +1,4 @@
-"""English phrases about goods, shared by the commands and a node's verdict on a pack."""
+"""English phrases about goods, shared by the command line and the API's check of a scanned pack."""
 
 import datetime as dt
 from typing import Final

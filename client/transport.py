@@ -35,7 +35,9 @@ PROBLEM_BYTES_MAX: Final = 1 << 16
 PROBLEM_TEXT_MAX: Final = 512
 RETRY_AFTER_S_MAX: Final = 10.0
 ASSERTION_LIFE_S: Final = 120
-"""The lifetime of a sign-in JWT. SMART allows five minutes; the margin tolerates clock skew."""
+"""The lifetime of a sign-in JWT. The SMART standard allows five minutes; the margin tolerates clock
+skew.
+"""
 TOKEN_MARGIN_S: Final = 10.0
 """How long before its expiry a token is renewed."""
 
@@ -108,7 +110,7 @@ class Request:
 
 
 class _Retry(Exception):  # noqa: N818 - a signal inside this module
-    """The attempt failed for a reason that may be temporary."""
+    """Raised when one attempt at a request fails for a reason that may be temporary."""
 
     def __init__(self, failure: ApiError, wait_s: float = 0.0) -> None:
         super().__init__(failure.code)
@@ -267,8 +269,9 @@ class Transport:
             raise _Retry(_connection_error(error)) from None
 
     async def _valid_token(self, deadline_s: float, rejected: Token | None = None) -> Token | None:
-        """Returns a token other than `rejected`, or None without an identity. Concurrent callers
-        share one sign-in."""
+        """Returns an access token other than the `rejected` one, or None for an anonymous client.
+        Concurrent callers share one sign-in.
+        """
         if self._identity is None:
             return None
         try:
@@ -288,7 +291,7 @@ class Transport:
     async def _sign_in(
         self, principal: bytes, key: SigningKey, deadline_s: float, scope: str | None = None
     ) -> Token:
-        """Exchanges a new assertion for a token (SMART Backend Services; RFC 7523)."""
+        """Exchanges a newly signed JWT for an access token (SMART Backend Services; RFC 7523)."""
         # Not cached, because another node may have taken over the address.
         audience = await self._token_endpoint(deadline_s)
         now_s = self._now_s()
@@ -322,7 +325,7 @@ class Transport:
         raise unusable("the response contains no token")
 
     async def _token_endpoint(self, deadline_s: float) -> str:
-        """Discovers the node's token endpoint, which is the audience of assertions.
+        """Discovers the node's token endpoint, to which sign-in JWTs are addressed.
 
         The endpoint's URL must start with the address that the user gave. Otherwise a malicious
         node could name another node's endpoint and replay the assertion there.

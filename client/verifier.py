@@ -107,7 +107,7 @@ def statement(verified: Verified) -> str:
 
 
 def describe_signers(signers: Sequence[str], *, replaced: bool | None) -> str:
-    """Names a block's signers, and says what is known about their replacement."""
+    """Returns text that names a block's signers and says whether they have since been replaced."""
     known = {
         None: (
             "Without a --checkpoint at or after this height, Medlock cannot know whether these "

@@ -31,8 +31,9 @@ def back_up(database: Database) -> tuple[bytes, dict[str, int]]:
 
 def restore_from(database: Database, backup: bytes, keys: Keys | None = None) -> dict[str, int]:
     """Atomically adds the backup's entries that the database lacks, and returns how many it added
-    to each namespace. `keys` decrypt the backup, and default to those of the database. Raises
-    `OperatorError` (E018) if the backup cannot be decrypted."""
+    of each kind. `keys` decrypt the backup, and default to those of the database. Raises
+    `OperatorError` (E018) if the backup cannot be decrypted.
+    """
     try:
         plain = (keys or database.keys).open(backup.removeprefix(_MAGIC), _MAGIC)
     except DatabaseProblem:

@@ -87,7 +87,9 @@ class Failures:
             self._waiting.put(stored.sender, stored.place, _PendingRetry(stored.error, 1, 0.0))
 
     async def add(self, place: FailurePosition, sender: bytes, error: str) -> None:
-        """Durably records a failure of the action at `place` and doubles its retry delay."""
+        """Durably records a failure of the action at the chain position `place` and doubles its
+        retry delay.
+        """
         known = self._waiting.get(sender, place)
         if known is None or known.error != error:
             raw = _STORED.encode(_StoredFailure(place, sender, error))
@@ -103,7 +105,9 @@ class Failures:
             await self._remove_dropped()
 
     async def _remove_dropped(self) -> None:
-        """Deletes the stored failures that were evicted from the in-memory table."""
+        """Deletes from the database the failed actions that were evicted from the in-memory
+        table.
+        """
         stored = dict(await run_with_retries(self._backend, self._storage.items))
         kept = {_POSITION.encode(place) for _, place, _ in self._all()}
         for name in stored.keys() - kept:

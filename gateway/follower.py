@@ -36,7 +36,9 @@ READY_POLL_S: Final = 0.05
 RETRY_S_MIN: Final = 0.1
 RETRY_S_MAX: Final = 10.0
 BUSY_S_MAX: Final = 60.0
-"""How long a block consumer may stay `Busy` with an action before it is set aside for later."""
+"""How long a block consumer may keep raising `Busy` for an action before the action is retried
+later.
+"""
 
 
 class FollowedAction(Value, frozen=True):
@@ -65,7 +67,7 @@ class BlockConsumer(Protocol):
     """The action types that the consumer subscribes to. Other actions may be omitted."""
 
     def wants(self, block: FollowedBlock) -> bool:
-        """Returns whether `consume` has any work to do for `block`. Must be fast."""
+        """Returns whether this block consumer has any work to do for `block`. Must be fast."""
         ...
 
     async def consume(self, block: FollowedBlock) -> None:
@@ -112,7 +114,9 @@ class _ConsumerState:
         return self.done if self.busy or self.queue.qsize() else self.offered
 
     def batches(self, first: FollowedBlock) -> Iterator[list[FollowedBlock]]:
-        """Yields the block `first`, merged with the queued ones if the consumer accepts batches."""
+        """Yields the block `first`, together with the queued blocks if the consumer accepts
+        batches.
+        """
         batch, size = [first], len(first.actions)
         for _ in range(self.queue.qsize() if self.batch_actions else 0):
             block = self.queue.get_nowait()
@@ -133,7 +137,9 @@ class BlockReader:
         self._tags = tuple(str(kind.__struct_config__.tag).encode() for kind in kinds)
 
     def from_memory(self, block: FreshBlock) -> FollowedBlock:
-        """Returns the matching actions of a block that is still in memory."""
+        """Returns the successful actions of the wanted types from a block that is still in
+        memory.
+        """
         followed = []
         committed = zip(block.transactions, block.results, strict=True)
         for number, (prepared, result) in enumerate(committed):
@@ -147,7 +153,9 @@ class BlockReader:
         return FollowedBlock(block.height, block.timestamp_ms, tuple(followed))
 
     def read(self, height: int) -> FollowedBlock:
-        """Reads the block at `height` from disk and returns its matching actions."""
+        """Reads the block at `height` from disk and returns its successful actions of the wanted
+        types.
+        """
         store = self._backend.store
         encoded, header = store.block_bytes(height), store.header(height)
         assert encoded is not None, "a committed block is missing from the store"
@@ -174,7 +182,9 @@ class BlockReader:
 
 
 class Follower:
-    """Delivers blocks to a set of consumers. Runs in the event loop and reads blocks in threads."""
+    """Delivers blocks to a set of block consumers. Runs in the event loop and reads blocks in
+    threads.
+    """
 
     def __init__(
         self,
@@ -213,8 +223,9 @@ class Follower:
             self._save_cursors(self._unsaved_cursors())
 
     def _unsaved_cursors(self) -> list[tuple[_ConsumerState, int]]:
-        """Returns the consumers that are ahead of their stored cursor, with their heights. Must be
-        called from the event loop."""
+        """Returns the consumers whose progress has not been saved yet, with their heights. Must be
+        called from the event loop.
+        """
         return [(state, state.seen) for state in self._states if state.seen > state.durable]
 
     def _save_cursors(self, seen: Sequence[tuple[_ConsumerState, int]]) -> None:
@@ -256,7 +267,9 @@ class Follower:
             await asyncio.sleep(READY_POLL_S)
 
     async def _serve(self, state: _ConsumerState) -> None:
-        """Feeds queued blocks to one consumer, and retries its failures between blocks."""
+        """Feeds queued blocks to one block consumer, and retries its failed actions between
+        blocks.
+        """
         await self._wait_until_caught_up()
         while True:
             failure = self._failures.next(state.consumer.name)
@@ -277,7 +290,7 @@ class Follower:
                 await self._retry(state, failure[1], failure[2])
 
     async def _consume(self, consumer: BlockConsumer, block: FollowedBlock) -> None:
-        """Returns once every action in `block` has been processed or stored as a failure."""
+        """Returns once every action in `block` has been processed or stored for a later retry."""
         busy_until_s = asyncio.get_running_loop().time() + BUSY_S_MAX
         for part, error in await self._find_failures(consumer, block, busy_until_s):
             transaction, position, sender = (

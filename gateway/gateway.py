@@ -157,7 +157,8 @@ class Gateway:
     ) -> "Gateway | None":
         """Opens the gateway of the node in `directory`, or returns None without a service wallet.
 
-        `passphrase` decrypts DIR/keys. Blocking. Raises `OperatorError` or `StoreProblem`.
+        `passphrase` decrypts the files in its `keys` folder. Blocking. Raises `OperatorError` or
+        `StoreProblem`.
         """
         wallet = service_wallet(directory, passphrase)
         if wallet is None:
@@ -222,7 +223,9 @@ class Gateway:
             tasks.create_task(self.supply.run())
 
     def _prepare(self) -> None:
-        """Stores the wallet's category keys in the vault and clears an outdated record index."""
+        """Stores the service wallet's category keys in the vault and clears an outdated record
+        index.
+        """
         self.vault.store_write_keys(*self.submitter.wallet.category_keys)
         self.record_index.cursor(RecordIndexUpdater.name)  # Clears an index in an outdated format.
 
@@ -247,7 +250,9 @@ class Gateway:
         yield from self.supply.usage()
 
     def heights(self) -> dict[str, int]:
-        """Returns the last processed block height of each consumer that readiness depends on."""
+        """Returns the last processed block height of each block consumer that must keep up for the
+        node to report itself healthy.
+        """
         # The webhook's receiver is another system, whose outage must not take this node offline.
         return {name: at for name, at in self._all_heights().items() if name != PatientWebhook.name}
 
@@ -281,7 +286,7 @@ class Gateway:
 
 
 def service_wallet(directory: Path, passphrase: bytes) -> Wallet | None:
-    """Returns the organization's service wallet, or None if DIR/keys does not contain one."""
+    """Returns the organization's service wallet, or None if the node's `keys` folder has none."""
     keys_path = directory / "keys"
     if not (keys_path / SERVICE_WALLET).exists():
         return None

@@ -28,7 +28,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 VALIDITY_MS: Final = 60_000
 """Validity period of a transaction. It exceeds both a view change and the allowed clock skew."""
 COMMIT_S: Final = 10.0
-"""Default timeout for a commit."""
+"""How long the gateway waits by default for its transaction to be committed, in seconds."""
 MANY_ATTACHMENTS: Final = 256
 LARGE_PENDING_MAX: Final = 3
 """The most pending transactions with many attachments. The limit exists because a primary tracks
@@ -62,7 +62,9 @@ class Submitter:
         self.member = wallet.organization
         self.owner = organization_owner(self.member)
         self.account = account_of(self.member, wallet.principal)
-        """The storage quota account that is charged for uncommitted attachments."""
+        """The account whose storage quota the gateway's attachments use until they are
+        committed.
+        """
         self.network = Network(backend.genesis.chain_id, backend.genesis.hash)
         self._large = Turns(LARGE_PENDING_MAX)
 
@@ -73,7 +75,7 @@ class Submitter:
         return Recipient(self.owner, entry.encryption_key)
 
     def builder(self) -> TransactionBuilder:
-        """Returns a builder for a new transaction sent by the organization's service."""
+        """Returns a builder for a new transaction sent by the gateway's service principal."""
         wallet = self.wallet
         if wallet.pending_signing_seeds:
             # The old key may have been revoked in a block that `ServiceKeys` has not processed yet.

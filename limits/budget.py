@@ -21,7 +21,7 @@ class FairBudget:
     def __init__(self, total: int) -> None:
         self.total = total
         self._used: dict[Path, int] = {}
-        """The amount used by each party and each of its users. The empty path has the total."""
+        """The amount used by each party and each of its users. The key `()` has the total."""
 
     @classmethod
     def among(cls, total: int, owners: Iterable[Hashable]) -> "FairBudget":
@@ -67,5 +67,7 @@ class FairBudget:
 
 @lru_cache(maxsize=4_096)
 def _prefixes(path: Path) -> tuple[Path, ...]:
-    """Returns all prefixes of `path`, shortest first. Cached because this is a hot path."""
+    """Returns all prefixes of the (party, user) tuple `path`, shortest first. Cached because this
+    is a hot path.
+    """
     return tuple(path[:depth] for depth in range(len(path) + 1))

@@ -11,7 +11,7 @@ Item = TypeVar("Item")
 
 
 class _Waiting(Generic[Item]):
-    """One owner's queued items and their sizes."""
+    """One producer's queued items and their sizes."""
 
     __slots__ = ("items", "size")
 
@@ -21,10 +21,11 @@ class _Waiting(Generic[Item]):
 
 
 class FairQueue(Generic[Owner, Item]):
-    """A queue that serves the least-served owner next, and each owner's items in order.
+    """A queue that takes turns among producers (owners), and serves each one's items in order.
 
-    Sizes can be in any unit and default to 1. An owner may queue at most `share`. However much one
-    owner adds, another's next item waits for at most one item from each owner.
+    The owner served least so far goes next. Sizes can be in any unit and default to 1. An owner may
+    queue at most `share`. However much one owner adds, another's next item waits for at most one
+    item from each owner.
     """
 
     def __init__(self, share: int) -> None:
@@ -32,14 +33,20 @@ class FairQueue(Generic[Owner, Item]):
         self.size = 0
         self._owners: dict[Owner, _Waiting[Item]] = {}
         self._heap: list[tuple[int, int, Owner, _Waiting[Item]]] = []
-        """The owners with queued items, ordered by how much they were served, then by arrival."""
+        """The producers with queued items, ordered by how much they were served, then by
+        arrival.
+        """
         self._numbers = count()
         self._served = 0
-        """The amount served to the most recent owner. A new owner's count starts at this value."""
+        """The total size served to the producer that was served last. A new producer's count starts
+        here.
+        """
         self._count = 0
 
     def put(self, owner: Owner, item: Item, size: int = 1) -> bool:
-        """Queues `item`. Returns False, changing nothing, if it would exceed the owner's share."""
+        """Queues `item`. Returns False, changing nothing, if it would exceed its producer's share
+        of the queue.
+        """
         own = self._owners.get(owner)
         if size + (own.size if own is not None else 0) > self.share:
             return False
@@ -53,7 +60,7 @@ class FairQueue(Generic[Owner, Item]):
         return True
 
     def take(self) -> tuple[Owner, Item] | None:
-        """Removes and returns the next (owner, item), or None if the queue is empty."""
+        """Removes and returns the next (producer, item), or None if the queue is empty."""
         while self._heap:
             served, _, owner, own = heappop(self._heap)
             if self._owners.get(owner) is not own:

@@ -1,4 +1,4 @@
-"""A size-limited table that, when full, evicts from the owner with the most entries."""
+"""A size-limited table that, when full, evicts from the party with the most entries."""
 
 from collections import OrderedDict
 from collections.abc import Hashable, Iterator
@@ -10,7 +10,8 @@ Value = TypeVar("Value")
 
 
 class FairTable(Generic[Owner, Key, Value]):
-    """A table of at most `entries_max` entries, each of which belongs to an owner.
+    """A table of at most `entries_max` entries, each of which belongs to an owner: the party that
+    added it.
 
     When it is full, the owner with the most entries loses its oldest, so an owner within an equal
     share never loses one. Insertion takes constant time.
@@ -21,11 +22,13 @@ class FairTable(Generic[Owner, Key, Value]):
         self._owners: dict[Owner, OrderedDict[Key, Value]] = {}
         self._count = 0
         self._by_size: dict[int, OrderedDict[Owner, None]] = {}
-        """Owners, grouped by their number of entries."""
+        """The parties with entries in the table, grouped by how many they have."""
         self._largest = 0
 
     def put(self, owner: Owner, key: Key, value: Value) -> Value | None:
-        """Inserts or replaces an entry as the owner's newest. Returns the evicted value, if any."""
+        """Inserts or replaces an entry as the newest of the party `owner`. Returns the evicted
+        value, if any.
+        """
         own = self._owners.setdefault(owner, OrderedDict())
         if key in own:
             own.move_to_end(key)
@@ -46,7 +49,7 @@ class FairTable(Generic[Owner, Key, Value]):
         return None if own is None else own.get(key)
 
     def pop(self, owner: Owner, key: Key) -> Value | None:
-        """Removes and returns the value, or returns None if it is absent."""
+        """Removes and returns an entry's value, or returns None if there is no such entry."""
         own = self._owners.get(owner)
         if own is None or key not in own:
             return None
@@ -69,7 +72,7 @@ class FairTable(Generic[Owner, Key, Value]):
         return self._count
 
     def _resized(self, owner: Owner, before: int, now: int) -> None:
-        """Updates the index of owners by size after `owner` gained or lost an entry."""
+        """Updates the ranking of parties by number of entries, after `owner` gained or lost one."""
         self._count += now - before
         if before:
             same_size = self._by_size[before]

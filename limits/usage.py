@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 
 class Producer(Flag):
-    """The parties that can add entries to a table."""
+    """The parties that can add entries to one of a node's size-limited tables."""
 
     NODE = auto()
     """Only the node itself adds entries."""
@@ -27,7 +27,7 @@ class Usage(NamedTuple):
     limit: int
 
     def document(self) -> dict[str, Any]:
-        """Returns the JSON form used in the node status."""
+        """Returns this usage report as JSON for `medlock status`."""
         producers = [str(each.name).lower() for each in self.filled_by]
         return self._asdict() | {"filled_by": producers}
 

@@ -159,7 +159,9 @@ def open_category_key(
 
 
 def check_seals(seals: Seals) -> Seals:
-    """Returns `seals`. Raises `InvalidMessage` if recipients are repeated or out of order."""
+    """Validates and returns `seals`, a list of sealed keys. Raises `InvalidMessage` if recipients
+    are repeated or out of order.
+    """
     ids = [each.recipient for each in seals.seals]
     if ids != sorted(set(ids)):
         raise InvalidMessage("seals.order", "seals.seals", "recipients must be unique and sorted")
@@ -169,7 +171,7 @@ def check_seals(seals: Seals) -> Seals:
 def matching_seals(
     seals: Sequence[SealedKey], keyring: Sequence[tuple[bytes, PrivateKey]]
 ) -> list[tuple[SealedKey, PrivateKey]]:
-    """Returns the pairs of sealed key and private key that have the same recipient and suite."""
+    """Returns each (sealed key, private key) pair that has the same recipient and cipher suite."""
     return [
         (sealed, key)
         for recipient, key in keyring

@@ -82,7 +82,9 @@ class DataKey(Redacted, frozen=True):
 
     @property
     def commitment(self) -> bytes:
-        """A hash that commits to this key: BLAKE2b-256 of record ‖ version, keyed with the key."""
+        """The key commitment stored on the chain: BLAKE2b-256 of record ‖ version, keyed with the
+        key.
+        """
         named = self.content_id.record + self.content_id.version.to_bytes(8, "big")
         return blake2b(named, key=self.secret, digest_size=32).digest()
 
@@ -160,7 +162,9 @@ class ContentSealer:
         return self._sealed(part)
 
     def finish(self) -> Iterator[bytes]:
-        """Yields the rest of the attachment. Raises `InvalidMessage` if the size was wrong."""
+        """Yields the rest of the attachment. Raises `InvalidMessage` if the content did not have
+        the announced size.
+        """
         if self._seen != self._size:
             raise InvalidMessage(
                 "content.wrong_size", "content", "the content does not have its declared size"

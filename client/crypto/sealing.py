@@ -39,7 +39,9 @@ _X25519_BYTES: Final = 32
 
 PRIVATE_BYTES: Final = 32
 SEALED_BYTES_MAX: Final = 2_048
-"""The size limit of a sealed key. A 32-byte key seals to 80 bytes (suite 1) or 1,168 (suite 2)."""
+"""The size limit of a sealed key. A 32-byte key seals to 80 bytes with X25519, or 1,168 with
+ML-KEM-768 added.
+"""
 
 _SUITES: Final = {
     Suite.X25519: HpkeSuite(KEM.X25519, KDF.HKDF_SHA256, AEAD.AES_256_GCM),
@@ -68,7 +70,7 @@ def new_private_key(suite: Suite, random: Random) -> PrivateKey:
 
 
 def check_private_key(key: PrivateKey, field: str) -> None:
-    """Raises `InvalidMessage` if `key` has an unknown suite or the wrong length."""
+    """Raises `InvalidMessage` if `key` has an unknown cipher suite or the wrong length."""
     if key.suite not in {suite.value for suite in Suite}:
         raise InvalidMessage("key.unknown_suite", f"{field}.suite", "expected suite 1 or 2")
     if len(key.secret) != PRIVATE_BYTES:

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 ELEMENT_STRING_CHARS_MAX: Final = 512
 
 SEPARATOR: Final = "\x1d"
-"""The FNC1 character that scanners send between elements."""
+"""The FNC1 character that scanners send between the fields of a GS1 barcode."""
 
 _SYMBOLOGIES: Final = ("]C1", "]d2", "]Q3", "]e0", "]J1")
 _BRACKETED: Final = re.compile(r"\(([0-9]{2,4})\)")
@@ -50,10 +50,12 @@ _KEYS: Final = (
 )
 """The GS1 keys to look for in a barcode, with their qualifiers. Items come before locations."""
 _LOT_AND_EXPIRY: Final = ("10", "17", "7003")
-"""Application identifiers for an item's lot and expiry, which are validated along with its key."""
+"""Application identifiers for an item's lot and expiry, which are validated along with its GTIN or
+other GS1 key.
+"""
 
 _Elements = list[tuple[str, str, int]]
-"""Parsed elements as (application identifier, value, offset)."""
+"""A barcode's parsed fields, as (application identifier, value, offset)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,7 +139,8 @@ def possible_splits(value: str, this_year: int) -> Iterator[ValueSplit]:
 def read_date(digits: str, this_year: int, where: str = "") -> date:
     """Parses a YYMMDD date, where day 00 means the last day of the month.
 
-    The century puts the year between 49 years before and 50 years after `this_year` (7.12).
+    The century puts the year between 49 years before and 50 years after `this_year` (GS1 General
+    Specifications 7.12).
     """
     if re.fullmatch("[0-9]{6}", digits):
         year = int(digits[:2]) + this_year // 100 * 100
@@ -152,7 +155,7 @@ def read_date(digits: str, this_year: int, where: str = "") -> date:
 
 
 def _expiry(found: _Elements, this_year: int) -> date | None:
-    """Returns the expiry date (AI 17) or the date of the expiry time (AI 7003)."""
+    """Returns the expiry date in a barcode, from application identifier 17 or 7003."""
     days = {
         ai: (read_date if ai == "17" else _read_minute)(value, this_year, f"({ai}) at {offset}")
         for ai, value, offset in found
@@ -192,7 +195,9 @@ def _raw(text: str) -> _Elements:
 
 
 def _bracketed(text: str) -> _Elements:
-    """Parses the `(01)…(21)…` form. Parentheses around an unknown number count as data."""
+    """Parses the `(01)…(21)…` form of a barcode. Parentheses around an unknown application
+    identifier count as data.
+    """
     marks = [mark for mark in _BRACKETED.finditer(text) if str(_known(mark[1])) == mark[0]]
     if not marks or marks[0].start():
         raise InvalidMessage("barcode.unknown_ai", "at 0", "unknown application identifier")

@@ -212,7 +212,9 @@ class _PreHash:
         )
 
     def _typed(self, value: Value, key: str, vocabulary: Vocabulary) -> str:
-        """Serializes a business transaction, source or destination, followed by its type."""
+        """Serializes an event's business transaction, source or destination and its type, for
+        hashing.
+        """
         found = _object(value)
         written = f"{key}={self._identifier(found[key])}"
         return written + (
@@ -256,7 +258,9 @@ class _PreHash:
         return "".join(sorted(written))
 
     def _extension(self, name: str, value: Value) -> list[str]:
-        """Serializes an extension field. Lists become repeated elements, as in XML."""
+        """Serializes an event's extension field for hashing. Lists become repeated elements, as in
+        XML.
+        """
         match value:
             case dict():
                 return [name + self._extensions(value, ())]

@@ -23,7 +23,7 @@ class EventType(StrEnum):
 
 
 class Action(StrEnum):
-    """An event's EPCIS action: ADD, OBSERVE or DELETE (EPCIS 2.0 section 7.3.2)."""
+    """An event's EPCIS action: `ADD`, `OBSERVE` or `DELETE` (EPCIS 2.0 section 7.3.2)."""
 
     ADD = "ADD"
     OBSERVE = "OBSERVE"
@@ -70,7 +70,9 @@ class SensorReport:
 
 @dataclass(frozen=True, slots=True)
 class ErrorDeclaration:
-    """Declares that an earlier event with the same content was wrong (section 7.4.1.2)."""
+    """Declares that an earlier event with the same content was wrong (EPCIS 2.0 section
+    7.4.1.2).
+    """
 
     time_ms: int
     reason: str

@@ -57,7 +57,9 @@ _COUNT_UNITS: Final = frozenset({"C62", "EA", "H87"})
 
 _OWN_STEPS: Final = frozenset({"administering"})
 _OWN_DISPOSITIONS: Final = frozenset({"exported"})
-"""Dispositions that the ledger has rules for but the CBV lacks. They match the end of a URI."""
+"""Medlock's own dispositions (conditions of goods), which GS1's vocabulary lacks. An event uses one
+by giving a URI that ends in it.
+"""
 
 _KINDS: Final[Mapping[EventType, EventKind]] = MappingProxyType(
     {
@@ -82,7 +84,7 @@ def capture_of(
     tag: bytes | None = None,
     hidden: Mapping[str, bytes] = NO_KEYS,
 ) -> SupplyCapture:
-    """Returns the `supply.capture` action for `event`. `named` is the event's key on the ledger.
+    """Returns the `supply.capture` action for `event`. `named` is the event's ledger key.
 
     `content` refers to the encrypted document, `parties` maps GLNs to members, `hidden` maps GTINs
     to the keys that hide their serial numbers, and `tag` is the opaque patient tag of a dispensing.
@@ -198,7 +200,9 @@ def _items(event: Event) -> _Items:
 
 
 def _is_device(event: Event, identifier: Identifier) -> bool:
-    """Returns whether `identifier` is a sensor, which is a GIAI in an association event."""
+    """Returns whether `identifier` is a sensor: a GS1 asset identifier (GIAI) in an
+    AssociationEvent.
+    """
     return event.type is EventType.ASSOCIATION and identifier.kind is Kind.GIAI
 
 
@@ -226,7 +230,9 @@ def _known_term(text: str, words: Collection[str], own: Collection[str]) -> str:
 
 
 def _conditions(event: Event) -> tuple[str, ...]:
-    """Returns the persistent dispositions and sensor alerts that `event` reports."""
+    """Returns the lasting conditions of goods that `event` sets or clears, and its sensor
+    alerts.
+    """
     found = {each for each in event.persistent_set if each in DISPOSITIONS.words}
     found |= {f"{ENDS}{each}" for each in event.persistent_unset if each in DISPOSITIONS.words}
     found |= {each.exception for each in event.sensor_reports} & SENSOR_ALERTS.words
@@ -269,8 +275,9 @@ def _parent(event: Event, hidden: Mapping[str, bytes]) -> str | None:
 def _groups(
     identifiers: Sequence[Identifier], hidden: Mapping[str, bytes], field: str
 ) -> tuple[ItemGroup, ...]:
-    """Groups item names by their common prefix, up to the last slash, to save space on the
-    chain."""
+    """Groups item identifiers by their common prefix, up to the last slash, to save space on the
+    chain.
+    """
     _check_count(identifiers, NAMES_MAX, field, "individual items")
     found = dict[str, set[str]]()
     for identifier in identifiers:
@@ -363,7 +370,9 @@ def _receiver(event: Event, parties: Mapping[str, str]) -> str | None:
 
 
 def _readings(event: Event) -> tuple[Reading, ...]:
-    """Returns an event's temperature readings in time order. Those without a device are merged."""
+    """Returns an event's temperature readings in time order. Readings that name no device are
+    merged.
+    """
     found: list[Reading] = []
     manual: list[Reading] = []
     for report in event.sensor_reports:

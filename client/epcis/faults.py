@@ -17,7 +17,9 @@ _INDEX: Final = re.compile(r"\[([0-9]+)\]")
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """A validation error with a stable `code`, a JSON `pointer` ("" for the root) and a message."""
+    """A validation error with a stable `code`, a JSON `pointer` (`""` for the root) and a
+    message.
+    """
 
     code: str
     pointer: str
@@ -52,7 +54,9 @@ class Faults:
 
 
 def child_pointer(pointer: str, name: str) -> str:
-    """Returns the JSON pointer to the member `name`, replacing an unusual name with `?`."""
+    """Returns the JSON pointer to the field `name`. A name that could leak data is replaced with
+    `?`.
+    """
     return f"{pointer}/{name if _PLAIN_NAME.match(name) else '?'}"
 
 

@@ -18,7 +18,7 @@ from urllib.parse import quote
 from chain.errors import InvalidMessage
 
 SERIAL_CHARS_MAX: Final = 20
-"""Maximum length of a serial number, lot or location extension (AI 21, 10 and 254)."""
+"""Maximum length of a serial number, lot or location extension in a GS1 identifier."""
 
 COMPANY_PREFIX_DIGITS: Final = range(6, 13)
 
@@ -140,7 +140,9 @@ _QUALIFIERS: Final = MappingProxyType(
 """The maximum length and character set of each key qualifier, by application identifier."""
 
 _FINEST: Final = ("235", "21", "254", "8011", "10")
-"""The GS1 qualifiers that become part of an identifier, most specific first."""
+"""The GS1 qualifiers (such as serial number or lot) that an identifier keeps, most specific
+first.
+"""
 
 
 def check_digit(digits: str) -> str:
@@ -196,7 +198,7 @@ def _kind(ai: str, kind: Kind, finest: str) -> Kind:
 
 
 def _split(ai: str, rule: _Rule, value: str, where: str) -> tuple[str, str]:
-    """Validates a key and returns its zero-padded digits and the text that follows them."""
+    """Validates a GS1 key and returns its zero-padded digits and the text that follows them."""
     if ai == "01" and len(value) in _GTIN_DIGITS:
         value = value.zfill(14)
     if len(value) < rule.digits:

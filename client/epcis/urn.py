@@ -32,7 +32,7 @@ class _Layout:
 
     `digits` is the length of the company prefix plus the reference number, or 0 if the reference is
     free text. If `moved`, the key starts with the reference's first digit. `lead` is prepended to
-    the key. `tail` is the last field's application identifier, "+" to append that field to the key,
+    the key. `tail` is the last field's application identifier, `+` to append that field to the key,
     or empty if there is no such field.
     """
 

@@ -27,7 +27,9 @@ EPCS_MAX: Final = 10_000
 """Maximum number of EPCs or quantities in one list of an event."""
 
 ENTRIES_MAX: Final = 256
-"""Maximum length of an event's other lists, such as transactions, sources and certificates."""
+"""Maximum length of an event's lists other than items, such as business transactions and
+sources.
+"""
 
 _COMMON: Final = (
     "@context",
@@ -105,7 +107,7 @@ def read_event(
 
 
 class _Fields:
-    """Reads the optional members of one JSON object by name."""
+    """Reads the optional fields of one JSON object by name."""
 
     def __init__(self, reader: FieldReader, found: dict[str, Value], at: str) -> None:
         self.reader = reader
@@ -153,7 +155,9 @@ class _Fields:
         return tuple(quantity for quantity in read if quantity)
 
     def typed(self, name: str, key: str, vocabulary: Vocabulary) -> tuple[Typed, ...]:
-        """Reads a source, destination or transaction list. Only transactions may omit `type`."""
+        """Reads an event's list of sources, destinations or business transactions. Only the last
+        may omit `type`.
+        """
         read = list[Typed]()
         for value, here in self.reader.items(
             self.found.get(name, []), self.pointer(name), ENTRIES_MAX
@@ -338,7 +342,7 @@ def _ilmd(fields: _Fields) -> tuple[str, date | None]:
 
 
 def _check_kind(faults: Faults, event: Event, at: str) -> None:
-    """Checks the cross-field rules of each event type (sections 7.4.2 to 7.4.6)."""
+    """Checks the cross-field rules of each event type (EPCIS 2.0 sections 7.4.2 to 7.4.6)."""
     match event.type:
         case EventType.OBJECT:
             _check_object(faults, event, at)

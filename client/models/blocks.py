@@ -12,7 +12,7 @@ from client.models.patients import ExplainedExemption
 
 
 class AcceptedTransaction(Record, frozen=True):
-    """A transaction that the node has queued. `status` is always "accepted"."""
+    """A transaction that the node has queued. `status` is always `accepted`."""
 
     id: TransactionId
     status: str
@@ -31,8 +31,9 @@ class CommittedTransaction(Record, frozen=True):
 
 
 class TransactionStatus(Record, frozen=True):
-    """A transaction's `status`: committed, pending or unknown. The remaining fields are null until
-    the transaction is committed."""
+    """A transaction's `status`: `committed`, `pending` or `unknown`. The remaining fields are null
+    until the transaction is committed.
+    """
 
     id: TransactionId
     status: str
@@ -42,7 +43,9 @@ class TransactionStatus(Record, frozen=True):
 
 
 class TransactionReceipt(Record, frozen=True):
-    """A receipt in its canonical encoding. The MessagePack response is the receipt alone."""
+    """A receipt in its canonical encoding. A client that asks for MessagePack gets only those
+    bytes.
+    """
 
     id: TransactionId
     receipt: bytes
@@ -132,7 +135,7 @@ class PatientAlertEvent(Record, frozen=True):
 
 class GoodsAlertEvent(Record, frozen=True):
     """A notification about a supply chain action. If the ledger rejected the action, `kind` starts
-    with "rejected." and `code` gives the reason.
+    with `rejected.` and `code` gives the reason.
 
     `subject` is the ID of a recall, suspect report or verification. `things` are the affected
     items, lots and products.

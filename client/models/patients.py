@@ -165,8 +165,9 @@ class ExplainedDecision(Record, frozen=True):
 
 
 class MergeNotice(Record, frozen=True):
-    """A notice that `organization` merged this patient into a duplicate. New records are stored
-    under the other pseudonym and sealed to its keys."""
+    """A notice that `organization` merged this patient with a duplicate registration. New records
+    are stored under the other pseudonym and sealed to its keys.
+    """
 
     organization: MemberId
     merged_ms: Milliseconds

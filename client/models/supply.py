@@ -152,7 +152,7 @@ class Verdict(Record, frozen=True):
 
     The item is `dispensable` if there are no `findings`. `reasons` explains any quality holds.
     `id`, `lot` and `expires_ms` are the ledger's values, or null if unknown. `not_compared` lists
-    the label fields ("lot", "expiry") that were missing from the scan and so were not checked.
+    the label fields (`lot`, `expiry`) that were missing from the scan and so were not checked.
     `current` is false while the node is disconnected or catching up, and so could miss a recall.
     """
 
@@ -182,8 +182,8 @@ class Holder(Record, frozen=True):
     quality `holds`.
 
     The goods are at `organization`, in transit from there to `receiver`, or were used up there
-    (`fate` is dispensed, destroyed and so on). `held` is the part of `amount` that the custodian
-    has flagged, for example as damaged.
+    (`fate` is `dispensed`, `destroyed` and so on). `held` is the part of `amount` that the
+    custodian has flagged, for example as damaged.
     """
 
     organization: MemberId
@@ -240,8 +240,9 @@ class RecallProgress(Record, frozen=True):
     """The progress of a recall at an organization that has or had some of the goods.
 
     `held` totals the goods in its custody or in transit to it, and `dispensed` those that it fully
-    dispensed. Totals are per unit, and the unit "" counts pieces. `dispensings` counts the times
-    that a patient received any of the goods. `acknowledgement` is null until it reports back.
+    dispensed. Totals are per unit, and the unit `""` counts pieces. `dispensings` counts the times
+    that a patient received any of the goods. `acknowledgement` is null until it confirms the
+    recall.
     """
 
     organization: MemberId
@@ -270,7 +271,8 @@ class DerivedLots(Record, frozen=True):
 
 class RecallDetails(Record, frozen=True):
     """A recall and its progress. `outcomes` lists lots that are recalled because they were made
-    from recalled goods, up to a limit. `cut` is true if there were too many lots or units."""
+    from recalled goods, up to a limit. `cut` is true if lots or units were omitted.
+    """
 
     id: SupplyId
     recall: RecallEntry
@@ -295,8 +297,9 @@ class Dispensing(Record, frozen=True):
 
 
 class RejectedAttempt(Record, frozen=True):
-    """A rejected transaction that is kept on the chain as evidence. `kind` is "rejected." followed
-    by the kind of action, `code` names the broken rule, and `things` are the affected goods."""
+    """A rejected transaction that is kept on the chain as evidence. `kind` is `rejected.` followed
+    by the kind of action, `code` names the broken rule, and `things` are the affected goods.
+    """
 
     transaction: TransactionId
     height: Height

@@ -81,7 +81,9 @@ class Cosigning(Record, frozen=True):
 
 
 def fingerprint(card: GenesisPrincipal) -> str:
-    """Returns a 16-character fingerprint that two people compare to verify the card's keys."""
+    """Returns a 16-character fingerprint that two people compare to verify the public keys on a
+    card.
+    """
     key = card.encryption_key
     parts = (b"medlock keys", card.id, card.signing_key, bytes([key.suite % 256]), key.public)
     digest = sha256(b"".join(parts)).digest()[:FINGERPRINT_BYTES]
@@ -89,7 +91,9 @@ def fingerprint(card: GenesisPrincipal) -> str:
 
 
 def fits(cosigning: Cosigning, card: GenesisPrincipal, action: CosignedAction) -> bool:
-    """Returns whether the action to co-sign has the session's purpose and the keys on `card`."""
+    """Returns whether an action to co-sign is of the type that the co-signing session was opened
+    for, and has the co-signer's public keys from `card`.
+    """
     if action.__struct_config__.tag != cosigning.purpose:
         return False
     keys = (card.signing_key, card.encryption_key)
@@ -127,12 +131,13 @@ class CosigningApi:
         raise ApiError("api.timeout", "the other device did not respond in time", "start again")
 
     async def post(self, step: Literal["card", "draft", "signature"], document: Record) -> None:
-        """Sends this device's next step to the session: a card, a draft transaction or a
-        signature."""
+        """Sends this device's next step to the co-signing session: its public keys, a draft
+        transaction or a signature.
+        """
         await self._api.post_json(f"{self._path}/{step}", to_document(document))
 
     async def cancel(self) -> None:
-        """Cancels the session for both devices."""
+        """Cancels the co-signing session for both devices."""
         await self._api.post_json(f"{self._path}/cancel")
 
 

@@ -29,7 +29,7 @@ def with_pending_keys(wallet: Wallet, random: Random) -> Wallet:
 
 
 def pending_card(wallet: Wallet) -> GenesisPrincipal:
-    """Returns the public keys that `with_pending_keys` added last."""
+    """Returns a wallet's newest public keys that are not registered on the ledger yet."""
     signing_key = SigningKey(wallet.pending_signing_seeds[-1])
     encryption_key = wallet.encryption_keys[-1]
     return GenesisPrincipal(
@@ -58,7 +58,9 @@ def activate_pending_keys(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
 
 
 def activate_organization_key(wallet: Wallet, current: EncryptionKey) -> Wallet:
-    """Returns `wallet` with the organization key that matches the public key `current` first."""
+    """Returns `wallet` with the organization key whose public key is `current` as the active
+    one.
+    """
     return replace(wallet, organization_keys=_move_to_front(current, wallet.organization_keys))
 
 

@@ -88,7 +88,8 @@ class Wallet(Redacted, frozen=True):
     def current_key(self, owner: bytes, category: bytes | None = None) -> CategoryKey | None:
         """Returns the wallet's newest key for writing `owner`'s records in `category`, or None.
 
-        `category` defaults to the general category, which is the first non-event category added.
+        `category` defaults to the general category, the first one added that is not for supply
+        chain events.
         """
         ours = [
             key

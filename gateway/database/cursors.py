@@ -4,12 +4,14 @@ from gateway.database.database import Database, Rows
 
 
 def height(rows: Rows, name: str) -> int:
-    """Returns the last height that consumer `name` has processed, or 0 for a new consumer."""
+    """Returns the last height that the block consumer `name` has processed, or 0 for a new
+    consumer.
+    """
     return rows.value("SELECT height FROM cursor WHERE name = ?", (name,)) or 0
 
 
 def advance(rows: Rows, name: str, height: int) -> None:
-    """Records that consumer `name` has processed `height`. The cursor never moves backward."""
+    """Records that the block consumer `name` has processed `height`. A lower height is ignored."""
     rows.run(
         "INSERT INTO cursor VALUES (?, ?) ON CONFLICT (name) "
         "DO UPDATE SET height = excluded.height WHERE cursor.height < excluded.height",
@@ -18,12 +20,14 @@ def advance(rows: Rows, name: str, height: int) -> None:
 
 
 def rewind(rows: Rows, name: str) -> None:
-    """Makes consumer `name` start again from the first block."""
+    """Makes the block consumer `name` start again from the first block."""
     rows.run("DELETE FROM cursor WHERE name = ?", (name,))
 
 
 class Cursors:
-    """Reads and updates the last processed height of block consumers, one transaction per call."""
+    """Reads and updates the last processed height of block consumers, each call in its own database
+    transaction.
+    """
 
     def __init__(self, database: Database) -> None:
         self._database = database

@@ -27,8 +27,9 @@ _COUNT_COMMIT: Final = (
 
 
 class Rows(ABC):
-    """Runs statements in one transaction. In SQL, `?` is always a placeholder for an argument: a
-    64-bit integer, a string without NUL, bytes, or None."""
+    """Runs statements in one database transaction. In SQL, `?` is always a placeholder for an
+    argument: a 64-bit integer, a string without NUL, bytes, or None.
+    """
 
     @abstractmethod
     def all(self, sql: str, arguments: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
@@ -58,26 +59,26 @@ class Connection(Rows):
     deadline_s: float | None = None
     """The `time.monotonic` time at which statements are interrupted."""
     changed = False
-    """Whether the transaction has changed a row."""
+    """Whether the open database transaction has changed a row."""
 
     @abstractmethod
     def begin(self, *, writes: bool) -> None:
-        """Starts a transaction. Only one transaction with `writes` runs at a time."""
+        """Starts a database transaction. Only one transaction with `writes` runs at a time."""
 
     @abstractmethod
     def commit(self) -> None:
-        """Commits the transaction durably."""
+        """Commits the open database transaction durably."""
 
     @abstractmethod
     def rollback(self) -> None:
-        """Rolls back the open transaction, if any."""
+        """Rolls back the open database transaction, if any."""
 
     @abstractmethod
     def close(self) -> None:
         """Disconnects and rolls back any open transaction."""
 
     def check_deadline(self) -> None:
-        """Raises `TooCostly` if the deadline has passed."""
+        """Raises `TooCostly` if the time limit for the current statements has passed."""
         if self.is_past_deadline():
             raise TooCostly
 
@@ -104,11 +105,14 @@ class Database(ABC):
         self.problem: DatabaseProblem | None = None
         """The most recent database error, or None once the database has recovered."""
         self.is_stopping = False
-        """A flag that is set when the node begins to stop, so that waits for the server end
-        early."""
+        """A flag that is set when the node begins to stop, so that waits for the database server
+        end early.
+        """
         self._is_write_failing = False
         self._undos: list[Callable[[], None]] = []
-        """The functions that undo writes whose commit failed but may have taken effect."""
+        """The functions that undo database writes that reported an error but may have taken
+        effect.
+        """
         self._schemas = {_CORE.name: _CORE}
         self._prepared = 0
         self._instance: int | None = None
@@ -185,7 +189,7 @@ class Database(ABC):
         """Wipes deleted rows from the disk, if the engine can. Call it outside a transaction."""
 
     def is_unreachable(self) -> bool:
-        """Returns whether the last attempt to reach the server failed."""
+        """Returns whether the last attempt to reach the database server failed."""
         problem = self.problem
         return problem is not None and problem.code == "database.unreachable"
 
@@ -195,18 +199,18 @@ class Database(ABC):
             rows.run(_COUNT_COMMIT)
 
     def ping(self) -> None:
-        """Runs an empty read to find out whether the server still responds."""
+        """Runs an empty read to find out whether the database server still responds."""
         with self.reading():
             pass
 
     def explain_problem(self) -> tuple[str, str] | None:
-        """Returns the cause and fix of the current problem, or None. Does not block."""
+        """Returns the cause and fix of the current database error, or None. Does not block."""
         if (problem := self.problem) is None:
             return None
         return f"{problem.description} ({problem.code})", problem.fix
 
     def status(self) -> dict[str, Any]:
-        """Returns the engine and current problem for `medlock status`. Does not block."""
+        """Returns the database engine and current error for `medlock status`. Does not block."""
         problem = self.problem
         shown = problem and {"code": problem.code, "cause": problem.description, "fix": problem.fix}
         return {"engine": self.engine, "problem": shown}
@@ -345,9 +349,10 @@ class Database(ABC):
             raise
 
     def _succeeded(self, *, changed: bool) -> None:
-        """Clears `problem` if a successful transaction shows that the database has recovered. A
-        corruption error is never cleared. A failed write is cleared only by a successful one,
-        because a server that is full or waits for a standby still serves reads."""
+        """Clears the recorded error if a successful transaction shows that the database has
+        recovered. A corruption error is never cleared. A failed write is cleared only by a
+        successful one, because a server that is full or waits for a standby still serves reads.
+        """
         problem = self.problem
         if problem is None or problem.code == "database.damaged":
             return

@@ -53,7 +53,7 @@ class EncryptedMap:
             )
 
     def add(self, name: bytes, content: bytes) -> None:
-        """Durably adds the new `name`. If this fails, a commit that took effect is undone."""
+        """Durably adds an entry under the new key `name`. If this raises, the entry is not kept."""
         with self._database.writing(undo=partial(self.remove, name)):
             self.put(name, content)
 

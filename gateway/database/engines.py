@@ -9,9 +9,9 @@ from gateway.database.keys import Keys
 from gateway.database.sqlite import DATABASE_FILE, SqliteDatabase
 
 RESPONSE_S: Final = 30.0
-"""How long PostgreSQL may take for one statement or commit before it counts as unreachable."""
+"""How long PostgreSQL may take for one statement or `COMMIT` before it counts as unreachable."""
 STOPPING_RESPONSE_S: Final = 1.0
-"""How long PostgreSQL may take for one statement or commit while the node is stopping."""
+"""How long PostgreSQL may take for one SQL statement while the node is stopping."""
 
 
 class PostgresqlDatabase(Database):

@@ -57,7 +57,7 @@ PROBLEMS: Final = {
     "database.not_utf8": ("does not use UTF-8", "create it with `createdb --encoding UTF8`"),
     "database.closed": ("is closed because the node is stopping", "start the node again"),
 }
-"""The description and the operator's fix for each problem code."""
+"""The description and the operator's fix for each kind of database error, by error code."""
 
 
 class DatabaseProblem(Busy):

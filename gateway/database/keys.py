@@ -16,7 +16,7 @@ _NONCE_BYTES: Final = bindings.crypto_aead_xchacha20poly1305_ietf_NPUBBYTES
 class Keys:
     """Hashes and encrypts database values with keys derived from the vault key.
 
-    Its first `SECRET_BYTES` protect the database, and its last `SECRET_BYTES` determine IDs.
+    The first half of the vault key protects the database. IDs are derived from the second half.
     """
 
     def __init__(self, secret: bytes) -> None:
@@ -29,12 +29,13 @@ class Keys:
         return blake2b(key=self._secret, person=purpose, digest_size=32).digest()
 
     def derive_for_ids(self, purpose: bytes) -> bytes:
-        """Returns a key for `purpose`, derived from the part of the vault key that determines
-        IDs."""
+        """Returns a key for deriving IDs for `purpose`. Rotating the vault key does not change
+        it.
+        """
         return blake2b(key=self._id_secret, person=purpose, digest_size=32).digest()
 
     def tag(self, *parts: bytes | str) -> bytes:
-        """Returns a 16-byte keyed hash of `parts`. ("ab", "c") and ("a", "bc") hash differently."""
+        """Returns a 16-byte keyed hash of `parts`. (`ab`, `c`) and (`a`, `bc`) hash differently."""
         state = self._hash.copy()
         state.update(_joined(parts))
         return state.digest()

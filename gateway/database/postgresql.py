@@ -55,7 +55,7 @@ _PROBLEMS: Final = {
     "57": "database.unreachable",
     "58": "database.not_writable",
 }
-"""Problem codes by SQLSTATE or SQLSTATE class (PostgreSQL manual, appendix A)."""
+"""Medlock's database error codes, by SQLSTATE or SQLSTATE class (PostgreSQL manual, appendix A)."""
 
 
 class _TimedConnection(psycopg.Connection[Any]):
@@ -68,7 +68,9 @@ class _TimedConnection(psycopg.Connection[Any]):
         return super().wait(self._timed(gen), *arguments, **options)
 
     def _timed(self, exchange: PQGen[T]) -> PQGen[T]:
-        """Runs `exchange`, which the driver resumes ten times a second while it waits."""
+        """Runs `exchange`, the driver's generator for one request, and disconnects if it times
+        out.
+        """
         started_s = time.monotonic()
         try:
             wanted = next(exchange)

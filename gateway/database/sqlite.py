@@ -20,7 +20,7 @@ LOCK_WAIT_MS: Final = 2_000
 PURGE_WAIT_MS: Final = 10_000
 """How long `purge` may block writers while it waits for open read transactions to finish."""
 LOG_PAGES: Final = 4_096
-"""The size of the write-ahead log, in pages, that triggers a checkpoint."""
+"""The size of the write-ahead log, in pages, that triggers a SQLite checkpoint."""
 LOG_OVERRUN: Final = 16
 """The multiple of `LOG_PAGES` at which the writer waits for readers and empties the write-ahead
 log. Overlapping reads could otherwise make the log grow without limit."""
@@ -126,7 +126,7 @@ class _FileConnection(_Connection):
             self.raw.set_busy_timeout(LOCK_WAIT_MS)
 
     def checkpoint(self, mode: str) -> bool:
-        """Runs a checkpoint. Returns False if another connection blocked it."""
+        """Runs a SQLite checkpoint. Returns False if another connection blocked it."""
         self.all("PRAGMA schema_version")  # The first read opens the log.
         with overwriting(self.raw):
             return not self.value(f"PRAGMA wal_checkpoint({mode})")

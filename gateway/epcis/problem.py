@@ -76,7 +76,7 @@ def parameter_problem(code: str, detail: str, field: str, fix: str = "") -> Epci
 
 
 def not_found(what: str, field: str) -> EpcisProblem:
-    """Returns a 404 error. `what` is a resource type such as "event", never request text."""
+    """Returns a 404 error. `what` is a resource type such as `event`, never request text."""
     return EpcisProblem(
         404, "NoSuchNameException", f"epcis.no_such_{what}", f"no such {what}", field=field
     )

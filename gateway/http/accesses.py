@@ -86,7 +86,9 @@ class FlaggedAccess(Record, frozen=True):
 
 
 class GivenKeys(Record, frozen=True):
-    """A patient activation or key recovery, with the signer's `name` if known."""
+    """A registration of a patient's first keys, or a key recovery, with the signer's `name` if
+    known.
+    """
 
     given: GivenKeysEntry
     name: str | None

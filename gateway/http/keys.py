@@ -22,7 +22,7 @@ KEY_ROUTES: Final = Router()
 
 
 class StaffName(Record, frozen=True):
-    """A staff member's name, from DIR/staff.toml or the identity provider."""
+    """A staff member's name, from the node's `staff.toml` or the identity provider."""
 
     id: PrincipalId
     name: str

@@ -64,14 +64,16 @@ class StaffSession(Record, frozen=True):
 
 
 class RenewLease(Record, frozen=True):
-    """A request to keep a session's key valid. `kind` must not change within a session."""
+    """A request to keep a staff session's signing key valid. `kind`, the staff role, must not
+    change within a session.
+    """
 
     session: _Secret
     kind: LeasedKind
 
 
 class LeaseDocument(Record, frozen=True):
-    """Confirms that the session's key can sign as `principal` for the next `valid_ms` ms."""
+    """Confirms that a staff session's key can sign as `principal` for the next `valid_ms` ms."""
 
     principal: PrincipalId
     valid_ms: Milliseconds

@@ -31,13 +31,17 @@ from storage.errors import AttachmentErased, AttachmentMissing
 _LOG: Final = logging.getLogger("medlock.gateway")
 CANDIDATES_MAX: Final = 5_000
 DISPENSINGS_MAX: Final = 50
-"""The most dispensing events per page. Each must be checked against every patient name."""
+"""The most dispensing events per page. Each must be checked against every patient ID in the
+request.
+"""
 _BODY_BYTES_MAX: Final = 1 << 20
 RECALL_ROUTES: Final = Router()
 
 
 class Candidates(Redacted, frozen=True):
-    """The site's local patient identifiers, exactly as they were given when dispensing."""
+    """A pharmacy's own IDs of the patients to check for recalled goods, as given when
+    dispensing.
+    """
 
     patients: Annotated[
         tuple[Annotated[str, Meta(min_length=1, max_length=256)], ...],

@@ -48,14 +48,16 @@ class AwaitedKeys:
         self._grant_timeout_s = grant_timeout_s
 
     async def has_all(self, names: Sequence[CategoryName]) -> bool:
-        """Returns whether all the named keys are available without waiting."""
+        """Returns whether all the given category keys are available without waiting."""
         for name in dict.fromkeys(names):
             if not isinstance(await self._find(name), CategoryKey):
                 return False
         return True
 
     async def keys(self, wanted: Sequence[WantedKey]) -> Found:
-        """Returns each wanted key by name, or the error that explains why it is unavailable."""
+        """Returns each wanted category key by its key name, or the error that explains why it is
+        unavailable.
+        """
         height = tip_height(self._backend)
         found: Found = {}
         awaited: list[CategoryName] = []

@@ -60,7 +60,9 @@ class ConsentExpiry:
         self._database = database
         self._is_resumed = False
         self._soonest_ms: int | None = 0
-        """A time before which no consent expires, or None. It is updated under the write lock."""
+        """A time before which no consent expires, or None. It is updated under the database's write
+        lock.
+        """
 
     def wants(self, block: FollowedBlock) -> bool:
         soonest_ms = self._soonest_ms
@@ -98,7 +100,9 @@ class ConsentExpiry:
         self._is_resumed = True
 
     def _assigned(self, height: int, failed: int) -> list[ConsentEnd]:
-        """Returns a page of the consent expiries due at `height`, after the first `failed` ones."""
+        """Returns a page of the consent expiries to process at `height`, skipping the first
+        `failed` ones.
+        """
         with self._database.reading() as rows:
             found = []
             for at_ms, sealed, *tags in rows.all(
@@ -128,7 +132,9 @@ class ConsentExpiry:
             )
 
     async def watch(self, names: Iterable[CategoryName]) -> None:
-        """Schedules a rotation for when the next consent that covers each named key expires."""
+        """Schedules a rotation of each given category key for when the next consent that covers it
+        expires.
+        """
         if ends := await self._submitter.backend.in_thread(partial(self._next_expiries, names)):
             await self._submitter.backend.in_thread(partial(self._store, ends))
 

@@ -42,7 +42,9 @@ class Inheritance:
         self._chain_id = submitter.network.chain_id
 
     def authors(self, state: StateReader) -> dict[bytes, str]:
-        """Maps owner ID to member ID for each former member whose keys we inherited."""
+        """Maps owner ID to member ID for each former member whose keys this organization
+        inherited.
+        """
         found = queries.predecessors(state, self._submitter.member)
         return {organization_owner(each): each for each in found}
 
@@ -87,7 +89,9 @@ class Inheritance:
                 _LOG.info("verified and accepted the key handover from %s", member)
 
     def _acceptable(self, offer: HandoverOffer) -> str | None:
-        """Returns the offering member if `offer` is addressed to us, still pending and valid."""
+        """Returns the departing member if the key handover `offer` is for this organization,
+        pending and valid.
+        """
         state = decoded(self._submitter.backend.store.state)
         proposal = governance_queries.proposal(state, offer.proposal)
         latest = HANDOVER.get(state, offer.proposal)
@@ -116,7 +120,9 @@ class Inheritance:
         return None
 
     def _keys_of(self, member: str) -> tuple[PrivateKey, ...]:
-        """Returns the private keys of `member`, which its successors have handed down to us."""
+        """Returns the private keys of the former `member`, inherited directly or through its
+        successors.
+        """
         if member == self._submitter.member:
             return self._submitter.wallet.organization_keys
         left = former_member(decoded(self._submitter.backend.store.state), member)

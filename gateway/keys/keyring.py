@@ -34,11 +34,12 @@ class Keyring:
         self._foreign_seals: OrderedDict[bytes, None] = OrderedDict()
 
     def kept(self, name: CategoryName) -> CategoryKey | None:
-        """Returns the key if it is in the vault, without searching the chain. Blocking."""
+        """Returns a category key if it is in the vault, without searching the chain. Blocking."""
         return self._vault.category_key(name)
 
     async def find(self, name: CategoryName) -> CategoryKey | None:
-        """Returns a category key, or None if it is not sealed to us or not yet downloaded.
+        """Returns a category key, or None if it is not sealed to this organization or not yet
+        downloaded.
 
         It searches the vault, then the key's original sealed copies, then key grants. Raises
         `Tampered` if a seal addressed to this organization cannot be decrypted.
@@ -46,15 +47,16 @@ class Keyring:
         return await self._submitter.backend.in_thread(lambda: self.search(name))
 
     def is_fetched(self, name: CategoryName) -> bool:
-        """Returns whether the attachment with the sealed copies of key `name` is downloaded. If it
-        is not, `find` may return None now and succeed later. Blocking."""
+        """Returns whether the attachment with the sealed copies of the category key `name` is
+        downloaded. If it is not, `find` may return None now and succeed later. Blocking.
+        """
         backend = self._submitter.backend
         place = (name.owner, name.category, name.author, name.epoch)
         epoch, attachments = patient_queries.epoch(backend.store.state, *place), backend.attachments
         return epoch is None or attachments.has(epoch.seals) or attachments.erased(epoch.seals)
 
     def recipients(self, name: CategoryName) -> frozenset[bytes] | None:
-        """Returns the original recipients of key `name`, or None if unknown. Blocking."""
+        """Returns who the category key `name` was first sealed to, or None if unknown. Blocking."""
         epoch = patient_queries.epoch(
             self._submitter.backend.store.state, name.owner, name.category, name.author, name.epoch
         )
@@ -92,7 +94,7 @@ class Keyring:
 
     def keep(self, *keys: CategoryKey, general: bool = False) -> None:
         """Caches committed keys in the vault, except those of erased patients or categories.
-        `general` marks them as keys of their owners' default categories. Blocking.
+        `general` marks them as keys of their owners' general categories. Blocking.
 
         Database errors are ignored, because the keys can be recovered from the chain.
         """

@@ -101,7 +101,9 @@ class KeyResealer:
             await self._reseal_all(name.owner, [name])
 
     def _first_epochs(self, block: FollowedBlock) -> list[CategoryName]:
-        """Returns the name of our first key in each category that `block` creates."""
+        """Returns the key name of this organization's first key in each category that `block`
+        creates.
+        """
         return [
             CategoryName(action.owner, action.category, self._submitter.owner, FIRST_EPOCH)
             for action in (each.action for each in block.actions)
@@ -198,7 +200,9 @@ class KeyResealer:
 
 
 async def complete_recoveries(submitter: Submitter) -> None:
-    """Calls `complete_due_recoveries` on a timer, because an idle network produces no blocks."""
+    """Completes due patient key recoveries on a timer, because an idle network produces no
+    blocks.
+    """
     while True:
         await asyncio.sleep(RECOVERY_POLL_S)
         await complete_due_recoveries(submitter)

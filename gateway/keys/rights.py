@@ -35,7 +35,9 @@ _EPOCH_BYTES: Final = 4
 
 
 class GrantedKey(NamedTuple):
-    """A grant of one epoch of a category key to `reader`. `entry` cites the consent or access."""
+    """A grant of one epoch of a category key to `reader`. `entry` says which consent or access
+    justified it.
+    """
 
     epoch: int
     reader: bytes
@@ -135,8 +137,10 @@ def has_epoch_ended(state: DecodedState, name: CategoryName, at_ms: int) -> bool
 
 
 def may_be_sealed_to_old_key(state: DecodedState, name: CategoryName) -> bool:
-    """Returns whether a category was created so soon after its patient's key change that its key
-    may be sealed to the old one. A sealed key does not show which key it was sealed to."""
+    """Returns whether a category was created so soon after its patient got new keys that its
+    category key may be sealed to the patient's old key. The ciphertext does not show which key was
+    used.
+    """
     changed = changed_ms(state, name.owner) if name.epoch == FIRST_EPOCH else 0
     validity_ms = queries.highest_parameters_in(decoded(state)).validity_ms_max
     return 0 < changed < _opened_ms(state, name) <= changed + validity_ms
@@ -150,7 +154,7 @@ def is_category_erased(state: DecodedState, owner: bytes, category: bytes) -> bo
 def current_name(
     state: DecodedState, owner: bytes, category: bytes, author: bytes
 ) -> CategoryName | None:
-    """Returns the name of the category key's latest epoch, even if that epoch has ended."""
+    """Returns the key name for the latest epoch of a category key, even if that epoch has ended."""
     entry = CATEGORY.get(state, owner, category, author)
     return None if entry is None else CategoryName(owner, category, author, entry.epoch)
 
@@ -185,8 +189,8 @@ def all_grants(state: DecodedState, name: CategoryName) -> list[GrantedKey]:
 
 
 def has_lapsed(state: DecodedState, name: CategoryName, at_ms: int) -> bool:
-    """Returns whether a reader who received key `name` has since lost access, so that the key must
-    be rotated before the next write.
+    """Returns whether a reader who received the category key `name` has since lost access, so that
+    the key must be rotated before the next write.
 
     Only the consent or emergency behind the original grant counts. A reader who is still permitted
     for another reason receives the new key with their next access.

@@ -140,7 +140,8 @@ class KeyRotator:
     async def ready(self, names: Sequence[CategoryName]) -> list[CategoryKey]:
         """Returns the current write key for each category in `names`, rotating it first if needed.
 
-        Each category must already have a key of ours. Raises `Rejected`, `NoQuorum` or `Busy`.
+        This organization must already have a key in each category. Raises `Rejected`, `NoQuorum` or
+        `Busy`.
         """
         backend = self._submitter.backend
         overdue, current = await backend.in_thread(lambda: self._inspect(names))
@@ -172,8 +173,9 @@ class KeyRotator:
         )
 
     async def rotate(self, names: Sequence[CategoryName], *, force: bool = False) -> None:
-        """Rotates those of the named keys that are no longer safe for writing, or all of them if
-        `force` is true. Raises `NoQuorum` or `Busy`."""
+        """Rotates those of the given category keys that are no longer safe for writing, or all of
+        them if `force` is true. Raises `NoQuorum` or `Busy`.
+        """
         for start in range(0, len(names), TRANSACTION_ROTATIONS_MAX):
             await self._rotate(names[start : start + TRANSACTION_ROTATIONS_MAX], force=force)
 
@@ -216,7 +218,9 @@ class KeyRotator:
             return overdue, current
 
     async def _commit(self, overdue: Sequence[OverdueRotation]) -> bool:
-        """Commits the rotations. Returns False if the ledger rejected them as outdated."""
+        """Submits key rotations to the chain. Returns False if the ledger rejected them as
+        outdated.
+        """
         builder = self._submitter.builder()
 
         def seal() -> list[CategoryKey]:

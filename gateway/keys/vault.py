@@ -49,9 +49,11 @@ _NUMBER: Final = 0
 _SIMILARITY: Final = 1
 VAULT_KEY: Final = "gateway.key"
 KEY_BYTES: Final = 2 * SECRET_BYTES
-"""The vault key consists of the database secret and the ID secret (`gateway.database.keys`)."""
+"""The vault key's size in bytes. One half encrypts the database, and IDs derive from the other."""
 PURPOSE_PREFIX: Final = b"for "
-"""Separates the subkeys of `Vault.derive` from the ones that the database uses itself."""
+"""A label prefix that keeps subkeys derived for other components distinct from the database's
+own.
+"""
 _FILE_BYTES_MAX: Final = 4_096
 _WALLET_BYTES_MAX: Final = 64 << 20
 
@@ -88,8 +90,9 @@ class Vault(Cursors):
         return next((key for key in found if key.name == name), None)
 
     def current_key(self, owner: bytes) -> CategoryKey | None:
-        """Returns our newest key for the general (default) category of `owner`, or None. In a
-        rebuilt vault, that is the category of this organization's Patient records."""
+        """Returns this organization's newest key for the general category of `owner`, or None. In a
+        rebuilt vault, that is the category of this organization's Patient records.
+        """
         with self.database.reading():
             first = self._category_keys("owner = ? AND general = 1", self._tag(owner))[:1]
             categories = {key.name.category for key in first} or {
@@ -105,7 +108,9 @@ class Vault(Cursors):
         return max(ours, key=lambda key: key.name.epoch, default=None)
 
     def store_write_keys(self, *keys: CategoryKey) -> None:
-        """Stores keys for writing. An owner's first stored key sets its default category."""
+        """Stores category keys for new records. An owner's first stored key sets its general
+        category.
+        """
         with self.database.writing() as rows:
             for key in keys:
                 name = key.name
@@ -113,7 +118,9 @@ class Vault(Cursors):
                 self._store_key(rows, key, general=general)
 
     def store_recovered_keys(self, *keys: CategoryKey) -> None:
-        """Stores keys recovered from the chain, without changing any owner's default category."""
+        """Stores category keys recovered from the chain, without changing any owner's general
+        category.
+        """
         with self.database.writing() as rows:
             for key in keys:
                 self._store_key(rows, key, general=False)
@@ -176,16 +183,20 @@ class Vault(Cursors):
                 rows.many("INSERT INTO person_term VALUES (?, ?, ?)", terms)
 
     def entry(self, record: bytes) -> PatientEntry | None:
-        """Returns the stored entry for a Patient record by any author, or None."""
+        """Returns the stored demographics of a Patient record by any author, or None."""
         found = self._entries("SELECT tag, sealed FROM person WHERE tag = ?", self._tag(record))
         return next((each for each in found if each.record == record), None)
 
     def patients_of(self, owner: bytes) -> tuple[tuple[bytes, Demographics], ...]:
-        """Returns the ID and demographics of each Patient record that we wrote for `owner`."""
+        """Returns the ID and demographics of each Patient record that this organization wrote for
+        `owner`.
+        """
         return tuple((each.record, each.person) for each in self._own_entries(owner))
 
     def patients_with_number(self, number: str) -> tuple[tuple[bytes, Demographics], ...]:
-        """Returns the ID and demographics of our Patient records with the identifier `number`."""
+        """Returns the ID and demographics of this organization's Patient records with the
+        identifier `number`.
+        """
         found = self._entries(
             "SELECT tag, sealed FROM person_term JOIN person USING (tag) "
             "WHERE kind = ? AND term = ?",
@@ -200,7 +211,9 @@ class Vault(Cursors):
         )
 
     def shared_numbers(self) -> tuple[str, ...]:
-        """Returns the identifiers that appear in more than one of our Patient records."""
+        """Returns the identifiers that appear in more than one of this organization's Patient
+        records.
+        """
         return tuple(
             number
             for term, entries in self._shared_terms(_NUMBER)
@@ -209,7 +222,9 @@ class Vault(Cursors):
         )
 
     def similar_patients(self) -> tuple[tuple[bytes, ...], ...]:
-        """Returns groups of our Patient records with the same family name, birth date and sex."""
+        """Returns groups of this organization's Patient records with the same family name, birth
+        date and sex.
+        """
         return tuple(
             tuple(each.record for each in group) for _, group in self._shared_terms(_SIMILARITY)
         )
@@ -246,8 +261,9 @@ class Vault(Cursors):
     def forget(
         self, owner: bytes, category: bytes | None = None, record: bytes | None = None
     ) -> None:
-        """Deletes the rows for `record`, for `category`, or for all of `owner` if neither is given.
-        Idempotent. Call `Database.purge` afterward to remove remnants from the disk."""
+        """Deletes the vault's rows for `record`, for `category`, or for all of `owner` if neither
+        is given. Idempotent. Call `Database.purge` afterward to remove remnants from the disk.
+        """
         assert category is None or record is None, "pass a category or a record, not both"
         scope, tags = "owner = ?", [self._tag(owner)]
         if record is not None:

@@ -40,7 +40,9 @@ LEEWAY_S: Final = 60.0
 
 @dataclass(frozen=True, slots=True)
 class OidcSettings:
-    """The [oidc] table of node.toml. `roles` maps each staff kind to its `roles_claim` values."""
+    """The [oidc] table of node.toml. `roles` maps each kind of staff to the provider's role names
+    that grant it.
+    """
 
     issuer: str
     client_id: str
@@ -62,7 +64,9 @@ class ProviderError(Exception):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Person:
-    """A user authenticated by the provider. `kinds` is empty if they have no configured role."""
+    """A user authenticated by the provider. `kinds` lists the staff roles that they may use, if
+    any.
+    """
 
     subject: str
     name: str | None
@@ -239,7 +243,7 @@ class Provider:
 
 
 def _claim(claims: Mapping[str, Any], name: str) -> Any:
-    """Returns the claim with this name or dotted path ("realm_access.roles"), or None."""
+    """Returns the claim with this name or dotted path (`realm_access.roles`), or None."""
     found: Any = claims
     for part in [name] if name in claims else name.split("."):
         found = found.get(part) if isinstance(found, dict) else None

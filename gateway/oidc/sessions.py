@@ -26,10 +26,12 @@ from limits.table import FairTable
 from limits.usage import Producer, Usage
 
 LEASE_MS: Final = LEASE_MS_MAX - 30_000
-"""How long the ledger accepts a session's key: the maximum, minus a margin for clock skew."""
+"""How long the ledger accepts a staff session's key: the ledger's limit, minus a margin for clock
+skew.
+"""
 TICKET_MS: Final = 600_000
 SESSION_MS: Final = 14 * 3_600_000
-"""Maximum session duration, chosen to outlast a hospital shift."""
+"""Maximum duration of a staff session, chosen to outlast a hospital shift."""
 SESSIONS_MAX: Final = 8_192
 SECRET_BYTES: Final = 48
 """Length in bytes of a sign-in ticket and of a session token."""
@@ -42,7 +44,7 @@ class NoRole(Exception):  # noqa: N818 - what it is
 
 
 class Lease(NamedTuple):
-    """Confirms that the session's key can sign as `principal` for the next `valid_ms` ms."""
+    """Confirms that a staff session's key can sign as `principal` for the next `valid_ms` ms."""
 
     principal: bytes
     valid_ms: int
@@ -54,9 +56,13 @@ class _Session:
     signing_key: bytes
     ends_ms: int
     lease: KeyLease | None = None
-    """The latest authorization of the session's key, which may not be committed yet."""
+    """The latest action that extends the validity of the session's signing key, which may not be
+    committed yet.
+    """
     changing: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Allows one token refresh at a time. Providers end a session if a token is used twice."""
+    """A lock that allows one token refresh at a time. Providers end a session if a token is used
+    twice.
+    """
 
 
 class StaffSessions:
@@ -85,7 +91,9 @@ class StaffSessions:
     async def finish(
         self, redirect: str, ticket: bytes, state: str, code: str, signing_key: bytes
     ) -> tuple[bytes, Person]:
-        """Creates a session for `signing_key` and returns its token and user. Raises `NoRole`."""
+        """Creates a staff session for `signing_key` and returns its token and user. Raises
+        `NoRole`.
+        """
         now_ms = self._submitter.clock.wall_ms()
         expected, nonce, verifier = self._derive_secrets(ticket)
         is_ours = state.isascii() and hmac.compare_digest(state, expected)
@@ -115,7 +123,7 @@ class StaffSessions:
             return Lease(principal, await self._remaining_ms(principal, session.signing_key))
 
     async def end(self, token: bytes) -> None:
-        """Ends the session, if it exists, and revokes its signing key on the ledger."""
+        """Ends a staff session, if it exists, and revokes its signing key on the ledger."""
         session = self._sessions.pop(*_table_key(token))
         if session is not None:
             async with session.changing:

@@ -25,11 +25,11 @@ from node.backend import Busy
 COMMIT_S: Final = 5.0
 """How long a read waits for its access to be committed."""
 WAITING_MAX: Final = 4_096
-"""Maximum number of accesses waiting to be logged."""
+"""Maximum number of record accesses waiting to be logged on the chain."""
 BATCH_WEIGHT_SHARE: Final = 2
 """A batch of accesses may use at most 1/`BATCH_WEIGHT_SHARE` of a transaction's weight limit."""
 BATCH_WEIGHT_MAX: Final = 1_024
-"""The most state writes in one batch of accesses. Other readers wait while it commits."""
+"""The most state writes in one batch of accesses. Other readers wait until it is on the chain."""
 _FRAME_BYTES: Final = 1_024
 """The bytes reserved in a transaction for everything other than its actions."""
 
@@ -74,7 +74,7 @@ class AccessLogger:
         self._commit_s = commit_s
         self._waiting: list[_Entry] = []
         self._quota = FairBudget(WAITING_MAX)
-        """Per-reader quota for accesses that are waiting or being committed."""
+        """Limits how many accesses per reader can be waiting to be logged on the chain."""
         self._is_sending = False
 
     async def log(self, claims: Sequence[AccessClaim]) -> tuple[Outcome, ...]:
@@ -113,7 +113,9 @@ class AccessLogger:
         return tuple(_outcome(entry) for entry in call.entries)
 
     async def _send_next(self) -> None:
-        """Sends one batch of waiting accesses, then wakes their callers and the next sender."""
+        """Sends one batch of waiting accesses, then wakes their callers and the caller that will
+        send the next batch.
+        """
         self._is_sending = True
         batch = self._take()
         try:

@@ -38,7 +38,7 @@ class Sealed:
 
 
 def name_of(record: bytes, entry: RecordEntry) -> CategoryName:
-    """Returns the name of the category key that encrypts a record version."""
+    """Returns the key name of the category key that encrypts a record version."""
     assert entry.content is not None, "a retracted version has no key"
     return category_name(record, entry, entry.content)
 

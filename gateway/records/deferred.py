@@ -39,7 +39,9 @@ class Lines(Protocol):
         ...
 
     def committed(self, head: bytes) -> None:
-        """Records that the lines up to the one with the hash `head` are on the chain."""
+        """Records that the local log's lines up to the one with the hash `head` are on the
+        chain.
+        """
         ...
 
 

@@ -25,7 +25,7 @@ from node.backend import Backend
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 HASHES_MAX: Final = 65_536
-"""Page size for listing the attachments that an erasure covers."""
+"""How many of the attachments that an erasure covers are listed at a time."""
 CHUNK_HASHES_MAX: Final = 128
 """Maximum number of attachments overwritten per call, because the store is locked meanwhile."""
 
@@ -34,7 +34,9 @@ Forget = Callable[[bytes, bytes | None, bytes | None], None]
 
 
 class Eraser:
-    """A block consumer that executes erasures. Its `forget` hooks clear the vault and the index."""
+    """A block consumer that executes erasures. It calls `forget` callbacks to clear the vault and
+    the index.
+    """
 
     name = "erasure"
     kinds: frozenset[type[Action]] = frozenset({ErasureApprove, RecordMove})
@@ -75,7 +77,7 @@ class Eraser:
             await self._backend.in_thread(self._database.purge)
 
     async def _delete_moved(self, record: bytes) -> None:
-        """Deletes the old copy of a record that was moved to a new ID."""
+        """Deletes the old copy of a record that was moved to another patient."""
 
         def contents() -> tuple[bytes, ...]:
             state = decoded(self._backend.store.state)
@@ -124,8 +126,9 @@ class Eraser:
 
     async def _attest(self, submitter: Submitter, erasure: bytes) -> None:
         def is_required() -> bool:
-            """Returns whether this member must attest the erasure, which it need not if it joined
-            later."""
+            """Returns whether this member must confirm the erasure on the chain. Members that
+            joined later need not.
+            """
             listed = patient_queries.attestations(self._backend.store.state, erasure)
             return (submitter.member, None) in listed
 

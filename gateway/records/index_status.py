@@ -17,8 +17,9 @@ from node.backend import Backend, Busy
 WAIT_S: Final = 10.0
 POLL_S: Final = 0.01
 FIRST_LIVE: Final = "first live block"
-"""The name of the stored height from which the record index follows new blocks. Earlier blocks are
-indexed as part of a rebuild."""
+"""The database key that stores the height from which the record index follows new blocks. Earlier
+blocks are indexed as part of a rebuild.
+"""
 EVENTS_FIRST_LIVE: Final = "first live block of events"
 
 
@@ -28,7 +29,9 @@ class IndexStatus:
     def __init__(
         self, backend: Backend, database: Database, indexed: Callable[[], int], first_live: str
     ) -> None:
-        """`indexed()` returns the index's height. `first_live` names its stored starting height."""
+        """`indexed()` returns the index's height. `first_live` is the database key of the height at
+        which it began to follow new blocks.
+        """
         self._backend = backend
         self._database = database
         self._cursors = Cursors(database)
@@ -40,8 +43,9 @@ class IndexStatus:
         self._missed_at = 0
 
     async def start(self) -> None:
-        """Records how far the index must get before it is complete. Waits until the node has caught
-        up, because the missing blocks may contain this gateway's earlier writes."""
+        """Records how far the search index must get before it is complete. Waits until the node has
+        caught up, because the missing blocks may contain this gateway's earlier writes.
+        """
         first = await run_with_retries(
             self._backend, partial(self._cursors.cursor, self._first_live)
         )
@@ -56,7 +60,7 @@ class IndexStatus:
             )
 
     def awaited_height(self) -> int:
-        """Returns the height that the index must reach before waiting requests proceed."""
+        """Returns the height that the search index must reach before waiting requests proceed."""
         return max(self._missed_at, self._or_tip(self._started_at))
 
     def note_missed_write(self) -> None:
@@ -75,7 +79,7 @@ class IndexStatus:
         )
 
     async def wait_until_current(self) -> None:
-        """Waits until the index has every block up to the current tip."""
+        """Waits until the search index has every block up to the current tip."""
         await self._wait_for(tip_height(self._backend))
 
     async def _wait_for(self, height: int) -> None:

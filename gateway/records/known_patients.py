@@ -103,7 +103,9 @@ class KnownPatients:
         return same[0]
 
     def records_of(self, person: Demographics) -> list[bytes]:
-        """Returns the sorted IDs of the Patient records under the pseudonym matching `person`."""
+        """Returns the sorted IDs of the Patient records of the known patient who matches
+        `person`.
+        """
         patient = self.recognize(person)
         return sorted(
             {
@@ -115,7 +117,9 @@ class KnownPatients:
         )
 
     def holders(self, number: str) -> set[bytes] | None:
-        """Returns the pseudonyms with this identifier, or None if its system is not configured."""
+        """Returns the pseudonyms with this patient number, or None if its issuer is not
+        configured.
+        """
         if not issued_by((number,), self._systems):
             return None
         return {patient for patient, _ in self._with_number(self._state(), number)}
@@ -152,7 +156,9 @@ class KnownPatients:
             raise AnotherPerson(elements)
 
     def has_number(self, record: bytes, system: str, value: str) -> bool:
-        """Returns whether Patient `record` has this identifier. Only configured systems count."""
+        """Returns whether Patient `record` has this patient number. Only configured issuers
+        count.
+        """
         entry = self._vault.entry(record)
         if entry is None:
             return False

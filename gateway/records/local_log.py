@@ -82,7 +82,7 @@ class LocalLog:
     detected, the error is stored in `problem` and raised by `append` and `pending`."""
 
     def __init__(self, folder: Path, key: bytes, disk: Disk | None = None) -> None:
-        """Opens or creates the log in `folder` (DIR/gateway). `key` is used to detect tampering."""
+        """Opens or creates the local log in `folder`. `key` is used to detect tampering."""
         self._disk = disk or RealDisk()
         self._folder = folder
         self._path = folder / LOG_FILE
@@ -91,7 +91,7 @@ class LocalLog:
         self._base = EMPTY
         self._lines: list[_Line] = []
         self._quota = FairBudget(FILE_BYTES_MAX)
-        """Per-reader quota for space in the file."""
+        """Limits the space that each reader's lines may take in the local log."""
         self._bytes = _HEADER.size
         self._committed = 0
         self._mark: HighWaterMark | None = None
@@ -194,7 +194,7 @@ class LocalLog:
         self._reset_if_committed()
 
     def _reset_if_committed(self) -> None:
-        """Starts a new file once every line is committed."""
+        """Starts a new local log file once all of its lines are on the chain."""
         if self.problem is None and self._lines and self._committed == len(self._lines):
             self._rebase(LocalLogEntry(self._head, self._entries))
 
@@ -263,8 +263,9 @@ class LocalLog:
         self._advance_mark()
 
     def _check_mark(self, durable: int) -> None:
-        """Verifies the log's first `durable` lines against the MAC that was saved when they
-        synced."""
+        """Verifies the local log's first `durable` lines against the MAC saved when they were
+        written to disk.
+        """
         if durable == 0 and not self._lines:
             return  # Nothing was ever deferred here, though the chain may have an earlier log.
         position = durable - self._base.entries
@@ -278,7 +279,7 @@ class LocalLog:
             raise LocalLogBroken(max(durable, 1), "this line or an earlier one was modified")
 
     def _check_file(self) -> None:
-        """Marks the log as broken if the file differs from what this process wrote."""
+        """Marks the local log as broken if the file differs from what this process wrote."""
         if self.problem is not None:
             return
         raw = self._raw_file()
@@ -379,7 +380,9 @@ def _line(action: AccessLog, accessed_ms: int, previous: bytes) -> _Line:
 
 
 def _read_line(raw: bytes, start: int, previous: bytes) -> _Line | None:
-    """Returns the line at `start`, or None if it is incomplete or does not chain to `previous`."""
+    """Returns the local log's line at `start`, or None if it is incomplete or its hash does not
+    follow from the `previous` hash.
+    """
     size = int.from_bytes(raw[start : start + _SIZE_BYTES], "big")
     body = start + _SIZE_BYTES
     end = body + size + _HEAD_BYTES

@@ -74,7 +74,7 @@ class _Record:
     versions: tuple[RecordEntry, ...]
 
     def sealed(self) -> Iterator[RecordEntry]:
-        """Yields the versions that are not retracted."""
+        """Yields the record's versions that have content, skipping retracted ones."""
         return (each for each in self.versions if not each.retracted)
 
 
@@ -252,7 +252,9 @@ class PatientRepairs:
             )
 
     def _destination(self, new: bytes, old: bytes, category: bytes) -> Destination:
-        """Returns the other patient's category that corresponds to `category`."""
+        """Returns the category into which records from `category` move when two patients are
+        separated.
+        """
         patient, other = owner_of(old), owner_of(new)
         general = self._vault.current_key(patient)
         if general is not None and general.name.category == category:

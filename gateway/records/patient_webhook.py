@@ -34,7 +34,7 @@ RESPONSE_TIMEOUT_S: Final = 10.0
 RETRY_S_MIN: Final = 0.5
 RETRY_S_MAX: Final = 300.0
 AGE_MS_MAX: Final = 3 * 24 * 3_600_000
-"""Blocks older than this trigger no notification, which avoids a flood after an outage."""
+"""Blocks older than this trigger no patient notification, which avoids a flood after an outage."""
 
 
 class PatientWebhook:
@@ -54,7 +54,7 @@ class PatientWebhook:
         return bool(block.actions) and age_ms < AGE_MS_MAX
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Sends one notification for `block`, retrying until it is accepted or too old."""
+        """Sends one webhook notification for `block`, retrying until it is accepted or too old."""
         patients = await self._submitter.backend.in_thread(
             lambda: set(self._affected_patients(block))
         )

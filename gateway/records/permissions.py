@@ -52,7 +52,7 @@ class Group:
 
     @property
     def permit(self) -> bool:
-        """Whether every record in the group may be read."""
+        """Whether every record of this owner, category and author may be read."""
         return self.decision is None or self.decision.permit
 
 
@@ -150,7 +150,9 @@ class Permissions:
         return Group(owner, category, author, decision, per_record)
 
     def _has_data_period(self, target: Target) -> bool:
-        """Returns whether an active consent with a data period may permit part of the group."""
+        """Returns whether an active consent with a data period may permit some records of this
+        category and author.
+        """
         for grantee in (self._actor.principal, organization_owner(self._member)):
             listed = ACTIVE_CONSENTS.get(self._state, target.patient, grantee)
             for consent in listed.consents if listed is not None else ():
@@ -268,7 +270,9 @@ def _cited(decision: Decision | None) -> Basis | None:
 
 
 def _error_for_groups(groups: Collection[Group]) -> ReadError:
-    """Returns the most informative error for denied groups, preferring one that cites consents."""
+    """Returns the most informative error for a patient whose records are all denied, preferring one
+    that cites consents.
+    """
     decisions = [each.decision for each in groups if each.decision is not None]
     decisions.sort(key=lambda each: (each.why == "scope.erased", -len(each.considered)))
     return _error_for(decisions[0])

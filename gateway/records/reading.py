@@ -216,8 +216,9 @@ class AuditedReader:
     def _apply_size_limit(
         self, plans: Sequence[ReadPlan | ReadError]
     ) -> list[ReadPlan | ReadError]:
-        """Replaces reads that exceed the size limit with `TooLarge`, so that they are not
-        logged."""
+        """Replaces reads that exceed the limit for decrypting in memory with `TooLarge`, so that
+        they are not logged.
+        """
         remaining = WHOLE_BYTES_MAX
         fitting: list[ReadPlan | ReadError] = []
         for plan in plans:
@@ -366,8 +367,9 @@ def _plan_or_error(
 def _claims(
     requester: Requester, plans: Sequence[ReadPlan]
 ) -> list[tuple[AccessClaim, Sequence[ReadPlan]]]:
-    """Groups `plans` into access log entries: one per patient and basis for up to 128 records, and
-    one per category and author that is read as a whole."""
+    """Groups the permitted reads in `plans` into access log entries: one per patient and basis for
+    up to 128 records, and one per category and author that is read as a whole.
+    """
     grouped: dict[tuple[object, ...], list[ReadPlan]] = {}
     for plan in plans:
         assert plan.basis is not None, "a read that is logged must have a basis"
@@ -399,7 +401,9 @@ def _claim(requester: Requester, part: Sequence[ReadPlan]) -> AccessClaim:
 
 
 def _join_chunks(chunks: Iterator[bytes]) -> bytes:
-    """Joins the next chunks into about 1 MiB. Returns empty bytes at the end of the stream."""
+    """Joins a stream's next decrypted chunks into about 1 MiB. Returns empty bytes at the end of
+    the stream.
+    """
     gathered = bytearray()
     for plaintext in chunks:
         gathered += plaintext

@@ -78,7 +78,7 @@ class IndexItem:
 
 
 def index_item(record: bytes, entry: RecordEntry, content: bytes) -> IndexItem:
-    """Returns the index item for a record version and its decrypted `content`."""
+    """Returns the data to index for a record version and its decrypted `content`."""
     assert entry.content is not None, "a decrypted record version must have content"
     return IndexItem(
         record,
@@ -123,7 +123,7 @@ class RecordIndex:
         self._being_written: set[bytes] = set()
         self._written = asyncio.Condition()
         self.conditional = Turns()
-        """The lock that serializes FHIR conditional creates, to prevent duplicates."""
+        """The lock that makes FHIR conditional creates run one at a time, to prevent duplicates."""
 
     def _prepare(self) -> None:
         """Clears the index if it was built with different indexing rules or another time zone."""
@@ -256,7 +256,9 @@ class RecordIndex:
         self._withdraw_outdated(rows, [each for each in records if not is_being_updated(each)])
 
     def _withdraw_outdated(self, rows: Rows, records: Sequence[bytes]) -> None:
-        """Hides replaced versions from searches, even if we cannot read the new version."""
+        """Hides replaced versions from searches, even if the gateway cannot read the new
+        version.
+        """
         indexed = self._index.known(rows, records)
         with self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)

@@ -23,11 +23,11 @@ BATCH_RECORDS: Final = 64
 LAG_S: Final = 0.05
 """Seconds to wait before indexing a new block, so that waiting requests get the CPU first."""
 SENDERS_MAX: Final = 65_536
-"""Size of the cache that maps senders to their organizations."""
+"""Size of the cache that maps transaction senders to their organizations."""
 THROTTLE_FACTOR: Final = 20
 """Background indexing pauses between batches, so that it runs 1/`THROTTLE_FACTOR` of the time."""
 THROTTLED_S_MAX: Final = CONSUMER_STALLED_S / 3
-"""How long one block is throttled, so that the pauses do not make the index look stalled."""
+"""The longest total pause while indexing one block, so that the index does not look stalled."""
 
 Change: TypeAlias = RecordPut | RecordAmend | RecordRetract
 
@@ -42,7 +42,9 @@ class RecordIndexUpdater:
     def __init__(
         self, record_index: RecordIndex, backend: Backend, member: str, awaited: Callable[[], int]
     ) -> None:
-        """Creates an updater for `member`. Blocks up to height `awaited()` are not throttled."""
+        """Creates an index updater for `member`. It indexes blocks up to height `awaited()` without
+        pausing, because requests are waiting for them.
+        """
         self._record_index = record_index
         self._backend = backend
         self._member = member

@@ -42,9 +42,10 @@ _ID: Final = re.compile(r"[0-9a-f]{32}\Z")
 
 
 class StaffNames:
-    """Staff names by principal ID, from DIR/staff.toml or else from the identity provider
+    """Staff names by principal ID, from the node's `staff.toml` or else from the identity provider
     (`signed_in`). The file is optional and is reloaded when it changes. An invalid or unreadable
-    file is ignored, and the reason is logged once."""
+    file is ignored, and the reason is logged once.
+    """
 
     def __init__(self, path: Path, signed_in: EncryptedMap) -> None:
         self._signed_in = signed_in
@@ -130,7 +131,9 @@ class ReaderIntroducer:
         return any(type(each.action) in self.kinds for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Sends each patient the encrypted names of our staff who read their records in `block`."""
+        """Sends each patient the encrypted names of this organization's staff who read their
+        records in `block`.
+        """
         due = await self._submitter.backend.in_thread(lambda: self._find_pending(block))
         for start in range(0, len(due), TRANSACTION_NAMES_MAX):
             part = due[start : start + TRANSACTION_NAMES_MAX]
@@ -170,7 +173,9 @@ class ReaderIntroducer:
         )
 
     async def _introduce(self, due: Sequence[_Introduction]) -> bool:
-        """Commits the sealed reader names. Returns False if the ledger rejected them."""
+        """Submits staff names, sealed to the patient, to the chain. Returns False if the ledger
+        rejected them.
+        """
         builder = self._submitter.builder()
 
         def seal() -> None:

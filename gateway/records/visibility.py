@@ -95,7 +95,9 @@ AFFECTED_PATIENTS: Final[Mapping[type[Action], Callable[[Any], tuple[bytes, ...]
         }
     )
 )
-"""Maps each action type that can change staff access to the patients that it affects."""
+"""Maps each action type that can change staff permissions to a function that returns the patients
+that it affects.
+"""
 
 ID_SHIFT: Final = 20
 """The number of bits by which a write time is shifted left to form a search index row id."""
@@ -130,9 +132,9 @@ Outdate: TypeAlias = Callable[[Rows, Sequence[bytes]], None]
 class RowFilter:
     """The SQL filter that restricts a search to the index rows that one requester may see.
 
-    `purpose` is the bit for the purpose of use, or 0 to hide everything. `reader` identifies the
-    requester if a consent names them, and is otherwise 0. `incomplete` is true if records are
-    hidden pending an access decision.
+    `purpose` is the purpose of use as one bit of a mask, or 0 to hide everything. `reader` is a
+    number for the requester if a consent names them, and otherwise 0. `incomplete` is true if some
+    records are hidden because their permissions have not been computed yet.
     """
 
     purpose: int
@@ -176,7 +178,7 @@ class _Decisions:
     failed: bool = False
 
     def is_open(self, group: GroupKey) -> bool:
-        """Returns whether every reader may see all of `group` for every purpose."""
+        """Returns whether every reader may see all records in `group` for every purpose."""
         return all(
             self.permitted.get((group, reader, *ALWAYS[0])) == _EVERY_PURPOSE
             for reader in self.undecided
@@ -421,8 +423,9 @@ class Visibility:
         wanted: Callable[[], dict[bytes, int]],
         cost_max: int,
     ) -> _Decisions:
-        """Computes the access decisions of the `wanted` readers, within a work limit. Errors
-        deny."""
+        """Computes the access decisions of the `wanted` readers, within a work limit. Any error
+        results in denied access.
+        """
         member, at_ms = self._submitter.member, self._submitter.next_block_ms()
         try:
             decided = _Decisions(wanted())
@@ -472,7 +475,9 @@ class Visibility:
 
 
 def _schedule_affected(rows: Rows, state: DecodedState, actions: Sequence[Action]) -> bool:
-    """Schedules updates for the patients affected by `actions`. Returns whether any is indexed."""
+    """Schedules permission updates for the patients affected by `actions`. Returns whether any is
+    indexed.
+    """
     named = {patient for each in actions for patient in AFFECTED_PATIENTS[type(each)](each)}
     indexed = [
         each

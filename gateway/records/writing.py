@@ -40,9 +40,10 @@ T = TypeVar("T")
 
 
 class Destination(NamedTuple):
-    """The owner and category to write a record to. A `category` of None is the owner's default, or
-    general, category. For the organization's own categories, `readers` lists the members that get
-    the key (None: all)."""
+    """The owner and category to write a record to. A `category` of None is the owner's general
+    category. For the organization's own categories, `readers` lists the members that get the key
+    (None: all).
+    """
 
     owner: bytes
     category: bytes | None = None
@@ -73,10 +74,12 @@ class Draft:
         self._new: dict[bytes, tuple[Recipient, ...]] = {}
         """The key recipients for each new patient's categories."""
         self.fresh: list[CategoryKey] = []
-        """The keys of the default categories of the patients that this transaction registers."""
+        """The keys of the general categories of the patients that this transaction registers."""
 
     def register(self, patient: NewPatient, author: Recipient) -> None:
-        """Registers a new patient and creates a default category that this draft can write to."""
+        """Registers a new patient and creates a general category that this transaction can write
+        to.
+        """
         wallet = patient.demo_wallet
         if wallet is None:
             key = self.builder.register_without_keys(patient.principal, author)
@@ -88,7 +91,9 @@ class Draft:
         self._keys[Destination(patient.principal)] = key
 
     def key(self, destination: Destination) -> CategoryKey:
-        """Returns the key for `destination`. For a new patient, it may create the category."""
+        """Returns the category key for `destination`, creating the category if the patient is
+        new.
+        """
         if destination not in self._keys:
             owner, category, _ = destination
             self._keys[destination] = self.builder.open_category(owner, self._new[owner], category)
@@ -155,7 +160,7 @@ class RecordWriter:
         self._renewed: dict[Destination, frozenset[str]] = {}
 
     async def key_for(self, owner: bytes, category: bytes | None = None) -> CategoryKey:
-        """Returns the current write key for `category` (None for the default category) of `owner`,
+        """Returns the current write key for `category` (None for the general category) of `owner`,
         first creating the category or rotating its key if necessary.
 
         Raises `Rejected` (such as `owner.unknown` or `scope.erased`), `NoQuorum` or `Busy`.
@@ -211,7 +216,7 @@ class RecordWriter:
         return NewPatient(wallet.principal, wallet)
 
     async def put(self, owner: bytes, content: bytes) -> Written[bytes]:
-        """Writes a record to the default category of `owner`. The result's `outcome` is its ID."""
+        """Writes a record to the general category of `owner`. The result's `outcome` is its ID."""
         destination = Destination(owner)
         return await self.write([destination], lambda draft: draft.put(destination, content))
 
@@ -314,13 +319,16 @@ class RecordWriter:
         }
 
     async def _names_of(self, destinations: Sequence[Destination]) -> list[CategoryName]:
-        """Returns the key name for each destination, creating its category if necessary."""
+        """Returns the key name for each (owner, category) to write to, creating its category if
+        necessary.
+        """
         in_thread = self._submitter.backend.in_thread
         names: dict[Destination, CategoryName] = {}
 
         def look() -> dict[Destination, _PendingOpen]:
-            """Resolves destinations to key names, and returns the categories that must be created
-            first: at most one per owner, because two destinations may resolve to the same category.
+            """Resolves each (owner, category) to a key name, and returns the categories that must
+            be created first: at most one per owner, because two destinations may resolve to the
+            same category.
             """
             closed: dict[bytes, tuple[Destination, _PendingOpen]] = {}
             for each in destinations:
@@ -373,8 +381,10 @@ class RecordWriter:
         return _PendingOpen(category, _recipients(state, destination, submitter))
 
     def _general(self, state: DecodedState, owner: bytes) -> bytes | None:
-        """Returns the default category of `owner`, or None if it is ambiguous. Falls back to the
-        one that the patient's hospital uses, so that consents for it also cover our records."""
+        """Returns the general category of `owner`, or None if it is ambiguous. Falls back to the
+        one that the patient's hospital uses, so that consents for it also cover this organization's
+        records.
+        """
         kept = self._vault.current_key(owner)
         if kept is not None:
             return kept.name.category
@@ -393,7 +403,7 @@ class RecordWriter:
 
 
 class _PendingOpen(NamedTuple):
-    """A category that needs its first key, or a new key to replace the one named by `ended`."""
+    """A category that needs its first key, or a new key to replace the retired key `ended`."""
 
     category: bytes | None
     recipients: tuple[Recipient, ...]

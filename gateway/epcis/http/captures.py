@@ -23,7 +23,7 @@ LIMIT_HEADERS: Final = {
 }
 
 _NAME: Final = struct.Struct(">QQ")
-"""Converts between a 16-byte job ID and the two integers that a pagination token stores."""
+"""Converts between a 16-byte capture job ID and the two integers that a pagination token stores."""
 
 
 async def capture(context: RequestContext) -> web.Response:

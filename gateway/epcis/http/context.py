@@ -38,7 +38,7 @@ VERSION_HEADERS: Final = {
     "GS1-CBV-Version": VERSION,
     "GS1-Extensions": f"{MEDLOCK_PREFIX}={MEDLOCK_NAMESPACE}",
 }
-"""Headers included in every response that has a body."""
+"""The EPCIS and CBV version headers, included in every response that has a body."""
 EPC_FORMAT_DEFAULT: Final[EpcFormat] = "Always_GS1_Digital_Link"
 """The EPC format used without a `GS1-EPC-Format` header, per the standard's OpenAPI document."""
 PATIENT_HEADER: Final = "Medlock-Patient"

@@ -22,7 +22,7 @@ async def search(context: RequestContext) -> web.Response:
 
 
 def below(top: TopLevel) -> Handler:
-    """Returns the handler for a path such as `GET /bizSteps/{bizStep}/events`."""
+    """Returns the handler for an event search under a path such as `/bizSteps/{bizStep}/events`."""
 
     async def respond(context: RequestContext) -> web.Response:
         query = await context.in_thread(lambda: from_url(context.query, context.query_context))
@@ -51,7 +51,9 @@ async def one(context: RequestContext) -> web.Response:
 
 
 def paged(query: Query, context: RequestContext) -> Query:
-    """Returns a named query, with the page size and token from the request URL applied."""
+    """Returns the stored query that the URL names, with the page size and token from the request
+    URL applied.
+    """
     token = dict(context.query).get("nextPageToken")
     return replace(query, per_page=per_page(context), token=token)
 

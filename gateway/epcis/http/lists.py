@@ -114,7 +114,9 @@ def member(top: TopLevel) -> Handler:
 
 
 async def known(context: RequestContext, top: TopLevel) -> OneOf:
-    """Returns a criterion for the path's value, such as a business step. Raises 404 if unknown."""
+    """Returns a query condition for the value in the URL path, such as one business step. Raises
+    `EpcisProblem` (404) if the value is unknown.
+    """
     name = canonical_name(context, top)
     index = context.gateway.supply.index
     if name not in top.standard and not await context.in_thread(
@@ -125,7 +127,7 @@ async def known(context: RequestContext, top: TopLevel) -> OneOf:
 
 
 def canonical_name(context: RequestContext, top: TopLevel) -> str:
-    """Returns the item, location or term in the URL path, in the form that the index uses."""
+    """Returns the canonical name of the item, location or vocabulary term in the URL path."""
     text: str = context.call.arguments[top.parameter]
     expanded = names.expanded(text, context.prefixes)
     if top.has_identifiers:
@@ -145,7 +147,9 @@ def canonical_name(context: RequestContext, top: TopLevel) -> str:
 
 
 def per_page(context: RequestContext) -> int:
-    """Returns the requested page size. Raises a 400 for any non-pagination parameter."""
+    """Returns the requested page size. Raises `EpcisProblem` (400) for any non-pagination
+    parameter.
+    """
     seen: set[str] = set()
     page = PAGE_DEFAULT
     for index, (name, text) in enumerate(context.query):

@@ -131,7 +131,7 @@ async def _send_new(
     sent: int,
     controls: Controls,
 ) -> int:
-    """Sends all results after event number `sent` and returns the last event number searched."""
+    """Sends the query's results after event number `sent`. Returns the last number searched."""
     supply = context.gateway.supply
     bound, empty = supply.indexer.progress.settled, True
     while True:

@@ -23,7 +23,9 @@ def make(context: RequestContext, numbers: Numbers) -> str:
 
 
 def read(context: RequestContext, text: str, count: int) -> Numbers:
-    """Decodes a page token into `count` integers. Raises a 400 if it is not for this query."""
+    """Decodes a page token into `count` integers. Raises `EpcisProblem` (400) if it was issued for
+    another query.
+    """
     body = open_page(text, context.gateway.supply.token_key, *_token_context(context))
     numbers = () if body is None else msgspec.msgpack.decode(body, type=Numbers)
     if len(numbers) != count:
@@ -44,7 +46,7 @@ async def release(context: RequestContext) -> web.Response:
 
 
 def next_link(context: RequestContext, numbers: Numbers | None) -> dict[str, str]:
-    """Returns the `Link` header for the next page, or no header on the last one (§12.5)."""
+    """Returns the `Link` header for the next page, or no header on the last page (§12.5)."""
     if numbers is None:
         return {}
     url = context.request.rel_url.update_query(nextPageToken=make(context, numbers))

@@ -30,8 +30,9 @@ class Criterion(Protocol):
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """The (field, value) pairs to look up in the index, of which every matching event has at
-        least one. None if the index cannot narrow the search."""
+        """The (field, value) pairs to look up in the event index, of which every matching event has
+        at least one. None if the index cannot narrow the search.
+        """
         ...
 
 
@@ -54,8 +55,10 @@ class OneOf:
 
 @dataclass(frozen=True, slots=True)
 class Pattern:
-    """An EPC pattern (`urn:epc:idpat:`) for all items of a product or company. `expression` matches
-    canonical item names. `product` is the product's name, or None for a wider pattern."""
+    """An EPC pattern (`urn:epc:idpat:`) for all items of a product or company. `expression` is a
+    regex for identifiers such as `01/GTIN/21/SERIAL`. `product` is `01/GTIN`, or None if the
+    pattern covers several products.
+    """
 
     expression: re.Pattern[str]
     product: str | None
@@ -78,7 +81,9 @@ class Matching:
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """The (field, value) pairs to look up in the index. A company-wide pattern has no value."""
+        """The (field, value) pairs to look up in the event index. For a pattern that covers a whole
+        company, the value is empty, which matches any.
+        """
         wanted = [(facet, value) for facet in self.facets for value in self.values]
         for facet in self.facets:
             for pattern in self.patterns:
@@ -103,7 +108,9 @@ class Within:
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """The (field, value) pairs to look up in the index, for the locations and sublocations."""
+        """The (field, value) pairs to look up in the event index, for the locations and
+        sublocations.
+        """
         facets = (self.facet, PRODUCT + self.facet)
         return frozenset((facet, each) for facet in facets for each in self.values)
 
@@ -141,7 +148,9 @@ class Compared:
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """The pairs to look up in the index: exact numbers for equality, or else just the field."""
+        """The (field, value) pairs to look up in the event index. Only a test for equality has
+        values; other comparisons look up every event that has the field.
+        """
         if self.comparison == "EQ" and not self.timed:
             return frozenset((self.facet, number_text(Decimal(bound))) for bound in self.bounds)
         return frozenset({(self.facet, "")})

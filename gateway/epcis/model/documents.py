@@ -20,7 +20,7 @@ SIMPLE_EVENT_QUERY: Final = "SimpleEventQuery"
 MEDLOCK_PREFIX: Final = "medlock"
 MEDLOCK_NAMESPACE: Final = "urn:medlock:epcis:"
 DIFFERS: Final = f"{MEDLOCK_PREFIX}:differsFromLedger"
-"""The extension field that lists the result events whose documents contradict the ledger."""
+"""The name of the response field that lists events whose documents contradict the ledger."""
 
 Document = dict[str, Value]
 EpcFormat = Literal[
@@ -105,7 +105,7 @@ def collection(values: Sequence[str], prefixes: Mapping[str, str] | None = None)
 
 
 class _Contexts:
-    """Merges the `@context` of several events, as long as they do not conflict."""
+    """Merges the JSON-LD `@context` of several events into one, as long as they do not conflict."""
 
     def __init__(self) -> None:
         self._addresses: dict[str, None] = {CONTEXT: None}
@@ -115,7 +115,9 @@ class _Contexts:
         self._terms[prefix] = iri
 
     def add_event(self, shown: ResultEvent, epc_format: EpcFormat) -> Document:
-        """Moves an event's `@context` into the shared one if they agree, and returns the event."""
+        """Moves an event's `@context` to the response's top level unless they conflict. Returns the
+        event.
+        """
         event: Document = {name: value for name, value in shown.event.items() if name != "@context"}
         event["recordTime"] = instant(shown.recorded_ms)
         own = shown.event.get("@context")

@@ -35,7 +35,7 @@ Scope = Literal[
 ANY_EPC: Final = ("epc", "parentID", "inputEPC", "outputEPC")
 ANY_EPC_CLASS: Final = ("epcClass", "inputEPCClass", "outputEPCClass")
 PRODUCT: Final = "product of "
-"""Name prefix of the derived index fields that store each item's product, for pattern queries."""
+"""The prefix of the event index fields that store each item's product, for EPC pattern queries."""
 AMOUNTS: Final = ("value", "minValue", "maxValue", "meanValue", "sDev", "percValue")
 """The sensor report fields that are measured in the report's unit."""
 DEPTH_MAX: Final = 32
@@ -79,7 +79,7 @@ VOCABULARIES: Final[Mapping[str, Vocabulary]] = {
     "exception": vocabulary.SENSOR_ALERTS,
     "component": vocabulary.COMPONENTS,
 }
-"""The standard vocabulary for each searchable field. Event types and actions have none."""
+"""The standard vocabulary for each searchable field. The `type` and `action` fields have none."""
 _SENSOR_TIMES: Final = ("time", "startTime", "endTime")
 
 
@@ -341,7 +341,9 @@ class _Walk:
 
 
 def class_of(name: str) -> str:
-    """Returns the GS1 key that an item name starts with, such as `01/GTIN`, or its URI scheme."""
+    """Returns the GS1 key that an item's identifier starts with, such as `01/GTIN`, or its URI
+    scheme.
+    """
     parts = name.split("/")
     return "/".join(parts[:2]) if parts[0].isdigit() else name.partition(":")[0]
 

@@ -1,6 +1,6 @@
 """Parses SimpleEventQuery parameters (EPCIS 2.0 §8.2.7.1).
 
-Parameters come from a URL, where "|" separates values, or from the JSON of a named query.
+Parameters come from a URL, where `|` separates values, or from the JSON of a named query.
 """
 
 import dataclasses
@@ -168,9 +168,10 @@ ANY_TIME: Final = Times()
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """A parsed query, which matches the events that meet all `criteria`. `order_by` is "eventTime",
-    "recordTime", a user-defined field, or None for chain order. Results beyond `limit` are dropped,
-    whereas exceeding `max_event_count` is an error."""
+    """A parsed query, which matches the events that meet all `criteria`. `order_by` is `eventTime`,
+    `recordTime`, a user-defined field, or None for chain order. Results beyond `limit` are dropped,
+    whereas exceeding `max_event_count` is an error.
+    """
 
     criteria: tuple[Criterion, ...] = ()
     event_times: Times = ANY_TIME
@@ -186,14 +187,18 @@ class Query:
         return replace(self, criteria=(*self.criteria, *criteria))
 
     def since(self, recorded_ms: int) -> "Query":
-        """Returns this query restricted to events recorded at or after `recorded_ms`."""
+        """Returns a copy of this query that is restricted to events recorded at or after
+        `recorded_ms`.
+        """
         earliest = max(recorded_ms, self.record_times.from_ms or 0)
         return replace(self, record_times=Times(earliest, self.record_times.until_ms))
 
 
 @dataclass(frozen=True, slots=True)
 class QueryContext:
-    """The inputs for parsing a query: its prefixes, and the current year for barcode dates."""
+    """The inputs for parsing a query: its JSON-LD prefixes, and the current year for barcode
+    dates.
+    """
 
     this_year: int
     prefixes: Prefixes = dataclasses.field(default_factory=lambda: names.STANDARD_PREFIXES)
@@ -531,7 +536,7 @@ _PATTERNS: Final[Mapping[str, tuple[str, str]]] = MappingProxyType(
         "gdti": ("{}", "253"),
     }
 )
-"""Maps each EPC URN scheme to a regex template for matching names, and its GS1 identifier."""
+"""Maps each EPC URN scheme to a regex template for its canonical names and to its GS1 key type."""
 
 
 def _of_product(text: str, field: str) -> Pattern:

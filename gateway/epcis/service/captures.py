@@ -42,7 +42,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 RUNNING_BYTES_MAX: Final = 256 << 20
 """Memory limit for the events of all unfinished jobs."""
 JOB_BYTES_MIN: Final = 1 << 20
-"""The least memory that a job is charged against the quota, which limits the number of jobs."""
+"""The least memory charged for a capture job, so that a caller's quota also limits their number."""
 RETRY_S_MIN: Final = 0.2
 RETRY_S_MAX: Final = 10.0
 _ACTION: Final = re.compile(r"actions\[(\d+)\]\.?")
@@ -70,10 +70,10 @@ class Captures:
         self._caller_locks: dict[bytes, asyncio.Lock] = {}
         self._queue: asyncio.Queue[Job] = asyncio.Queue()
         self._quota = FairBudget(RUNNING_BYTES_MAX)
-        """Per-caller memory quota for unfinished jobs."""
+        """The memory that each caller's unfinished capture jobs may use."""
 
     def resume(self, unfinished: Sequence[Job]) -> None:
-        """Queues the jobs that were unfinished at the last shutdown."""
+        """Queues the capture jobs that were unfinished at the last shutdown."""
         for job in unfinished:
             self._quota.take((job.caller,), _size(job))
             self._queue.put_nowait(job)
@@ -219,8 +219,9 @@ class Captures:
         await self._indexer.add([Committed(sender, each.key, binding) for each in written.outcome])
 
     async def _corrected(self, events: Sequence[PendingEvent]) -> dict[PendingEvent, bytes]:
-        """Looks up the ledger key of the event that each error declaration corrects. This is needed
-        only for events restricted to their parties, whose keys depend on the encryption key used.
+        """Maps each error declaration in `events` to the ledger key of the event that it corrects.
+        Only events restricted to their parties need this, because their ledger keys change with
+        each epoch.
         """
 
         async def declares(document: bytes) -> bool:
@@ -241,7 +242,9 @@ class Captures:
         return await self._backend.in_thread(lambda: list(map(self._composer.destination, events)))
 
     async def _uncommitted(self, events: Sequence[PendingEvent]) -> list[PendingEvent]:
-        """Returns the events that are not on the chain yet. Raises a 409 for a conflicting ID."""
+        """Returns the events that are not on the chain yet. Raises `EpcisProblem` (409) if a
+        different event has the same ID.
+        """
         destinations = await self._destinations(events)
         return [
             each
@@ -324,7 +327,9 @@ _UNEXPECTED: Final = JobError(
 
 
 def _event_at(field: str, events: Sequence[PendingEvent]) -> tuple[int | None, str]:
-    """Returns the position in the request of the event that `field` points to, and `field`."""
+    """Returns which of the request's events the error path `field` points to, together with
+    `field`.
+    """
     found = re.match(r"/epcisBody/eventList/(\d+)", field)
     if found is not None:
         return int(found[1]), field
@@ -334,7 +339,9 @@ def _event_at(field: str, events: Sequence[PendingEvent]) -> tuple[int | None, s
 def _renumbered(
     error: Rejected | InvalidMessage, events: Sequence[PendingEvent]
 ) -> Rejected | InvalidMessage:
-    """Rewrites an error's field from a transaction path to a JSON pointer into the request."""
+    """Rewrites an error's field from a path such as `actions[2].items` to a JSON pointer into the
+    request.
+    """
     found = _ACTION.match(error.field)
     if found is None or int(found[1]) >= len(events):
         return error

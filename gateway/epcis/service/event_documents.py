@@ -55,7 +55,7 @@ class Missing(NamedTuple):
 
 
 class EventDocuments:
-    """Reads event documents from this node's own store."""
+    """Reads and decrypts EPCIS event documents from this node's own disk."""
 
     def __init__(self, submitter: Submitter, keyring: Keyring) -> None:
         self._backend = submitter.backend

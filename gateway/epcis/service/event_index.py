@@ -57,7 +57,7 @@ SCHEMA: Final = Schema(
 
 
 class Listing(NamedTuple):
-    """The index rows for one event, as built by `EventIndex.listing`."""
+    """The rows that one event has in the event index."""
 
     number: int
     event_ms: int
@@ -68,7 +68,7 @@ class Listing(NamedTuple):
 
 
 class Position(NamedTuple):
-    """The sort key and number of the last event before a page."""
+    """The sort key and number of the last event on the previous page of results."""
 
     key: int
     number: int
@@ -100,8 +100,9 @@ class EventIndex:
     def listing(
         self, number: int, event: Event, event_ms: int, recorded_ms: int, *, differs: bool
     ) -> Listing:
-        """Returns the index rows for `event`. The number and times come from the ledger, and
-        `differs` is true if the document contradicts the ledger."""
+        """Returns the event index's rows for `event`. The number and times come from the ledger,
+        and `differs` is true if the document contradicts the ledger.
+        """
         words = tuple(
             (self._database.keys.number("event word", facet, name), facet, raw)
             for facet, name, written in list_members(event)
@@ -168,7 +169,9 @@ class EventIndex:
         self, facet: str, standard: Collection[str], skipped: int, count_max: int
     ) -> list[str]:
         """Returns a sorted page of the values of the field `facet`, including the `standard` ones.
-        Locations are spelled as first captured, and terms have no prefix. Raises `TooCostly`."""
+        Locations keep the notation of their first capture, and terms are short (`shipping`). Raises
+        `TooCostly`.
+        """
         with self._database.reading(QUERY_S_MAX) as rows:
             found = rows.all(
                 "SELECT written FROM (SELECT written FROM event_word WHERE facet = ? "
@@ -218,7 +221,9 @@ class EventIndex:
 
 
 class _Planner:
-    """Plans a search by counting rows, because the tables have no planner statistics."""
+    """Chooses the SQL for an event search by counting rows, because the tables have no planner
+    statistics.
+    """
 
     def __init__(
         self, rows: Rows, query: Query, position: Position | None, bound: int | None

@@ -45,7 +45,9 @@ class EventIndexer:
         self._index = index
         self._differs = differs
         self.progress = Progress()
-        """How far events have been indexed. Subscribers receive only the events up to `settled`."""
+        """How far events have been indexed. Subscribers receive events only up to the first one
+        that is still downloading.
+        """
         self._progressed = asyncio.Condition()
 
     async def load(self) -> None:
@@ -67,8 +69,9 @@ class EventIndexer:
         await self._add_absent(numbers, seen=())
 
     async def rebuild(self) -> int:
-        """Reindexes every event and returns the size of the index. Nothing is deleted first, so
-        queries and subscribers miss no events during the rebuild or after a crash."""
+        """Reindexes every event and returns the number of indexed events. Nothing is deleted first,
+        so queries and subscribers miss no events during the rebuild or after a crash.
+        """
         await self.load()
         for part in _parts(0, self.progress.seen):
             await self._add(part, seen=())
@@ -82,7 +85,7 @@ class EventIndexer:
         return self.progress.settled
 
     async def run(self) -> None:
-        """Retries the events that could not be decrypted yet, until canceled."""
+        """Retries indexing the events that could not be decrypted yet, until canceled."""
         while True:
             async with self._progressed:
                 await self._progressed.wait_for(lambda: self.progress.settled < self.progress.seen)
@@ -102,7 +105,9 @@ class EventIndexer:
         await self._add(await self._backend.in_thread(lambda: self._index.absent(numbers)), seen)
 
     async def _add(self, numbers: Sequence[int], seen: Sequence[int]) -> None:
-        """Indexes the events with these `numbers`, and records those in `seen` as examined."""
+        """Indexes the events with these `numbers`, and saves indexing progress up to those in
+        `seen`.
+        """
         listings: dict[int, Listing] = {}
         awaited: set[int] = set()
 

@@ -18,16 +18,18 @@ from ledger.schema.supply_fields import DispenseTag
 
 JOB_ID_BYTES: Final = 16
 EVENTS_MAX: Final = 1_000
-"""Maximum number of events in one job."""
+"""Maximum number of events in one capture job."""
 DOCUMENTS_BYTES_MAX: Final = 8 << 20
-"""Maximum total size of a job's events, each including its JSON-LD contexts."""
+"""Maximum total size of a capture job's events, each including its JSON-LD contexts."""
 ERRORS_MAX: Final = 1_000
 JOB_BYTES_MAX: Final = 12 << 20
 
 Behaviour = Literal["rollback", "proceed"]
 JobId = Annotated[bytes, Meta(min_length=JOB_ID_BYTES, max_length=JOB_ID_BYTES)]
 JOBS_KEPT_MAX: Final = 10_000
-"""Maximum number of finished jobs kept. The caller with the most jobs loses their oldest first."""
+"""Maximum number of finished capture jobs kept. The caller with the most jobs loses their oldest
+first.
+"""
 SCHEMA: Final = Schema(
     "capture jobs",
     1,
@@ -138,8 +140,9 @@ class JobStore:
         self._keys = database.keys
 
     def add(self, job: Job) -> None:
-        """Durably adds a new job. If this fails, a commit that took effect is undone, because
-        nothing would run the job."""
+        """Durably adds a new capture job. If this raises, the job is not kept, since nothing would
+        run it.
+        """
 
         def remove() -> None:
             with self._database.writing() as rows:
@@ -169,15 +172,17 @@ class JobStore:
                 rows.run("DELETE FROM capture_job WHERE number = ?", (kept[0][1],))
 
     def running(self) -> list[Job]:
-        """Returns the unfinished jobs in the order in which they were accepted."""
+        """Returns the unfinished capture jobs in the order in which they were accepted."""
         return self._select("running = 1 ORDER BY number + 0")
 
     def get(self, caller: bytes, name: bytes) -> Job | None:
-        """Returns the job with the ID `name`, or None if it does not belong to `caller`."""
+        """Returns the capture job with the ID `name`, or None if it does not belong to `caller`."""
         return next((each for each in self._select("id = ?", name) if each.caller == caller), None)
 
     def page(self, caller: bytes, after: tuple[int, bytes] | None, count_max: int) -> list[Job]:
-        """Returns a page of the caller's jobs, newest first. `after` is a (time, job ID) cursor."""
+        """Returns a page of the caller's capture jobs, newest first. `after` is a (time, job ID)
+        cursor.
+        """
         return self._select(
             "caller = ? AND (created_ms, id) < (?, ?) ORDER BY created_ms DESC, id DESC LIMIT ?",
             self._keys.tag(_CONTEXT, caller),

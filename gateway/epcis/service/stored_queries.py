@@ -75,7 +75,9 @@ class Subscription(Redacted, frozen=True):
         return replace(self, sent=sent, notified_ms=notified_ms)
 
     def to_json(self) -> dict[str, Value]:
-        """Returns the subscription's API representation, without its signature token."""
+        """Returns the subscription's API representation, without the secret that signs its
+        deliveries.
+        """
         found: dict[str, Value] = {
             "subscriptionID": self.id.hex(),
             "queryName": self.query,

@@ -95,7 +95,7 @@ class Subscriptions:
         *,
         hosts: Collection[str],
     ) -> None:
-        """Creates the service. Webhooks may only target `hosts`."""
+        """Creates the subscription service. Webhooks may only target `hosts`."""
         self._submitter = submitter
         self._backend = submitter.backend
         self._events = events
@@ -279,7 +279,7 @@ class Subscriptions:
                 await asyncio.sleep(RETRY_S_MAX)
 
     async def _send_new(self, session: aiohttp.ClientSession, name: bytes) -> None:
-        """Delivers all of the query's results after the last delivered event."""
+        """Delivers all of a subscription's results after the last delivered event."""
         empty, maximum = True, SENT_EVENTS_MAX
         while (subscription := self._subscriptions.get(name)) is not None:
             query = self._queries.find(subscription.query)
@@ -374,7 +374,9 @@ class Subscriptions:
 
     @asynccontextmanager
     async def _connection(self, caller: bytes) -> AsyncIterator[None]:
-        """Reserves a connection from the quota of `caller`, so slow receivers delay no one else."""
+        """Reserves a webhook connection from the quota of `caller`, so slow receivers delay no one
+        else.
+        """
         path = (caller,)
         async with self._disconnected:
             await self._disconnected.wait_for(lambda: self._connections.available(path) > 0)

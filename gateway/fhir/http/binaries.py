@@ -43,9 +43,11 @@ from storage.attachments import AttachmentWriter
 from storage.errors import QuotaExceeded
 
 SECURITY_CONTEXT: Final = "X-Security-Context"
-"""The header that names the patient of a raw upload, as "Patient/…" (FHIR R4 §2.16.2)."""
+"""The header that names the patient of a raw upload, as `Patient/…` (FHIR R4 §2.16.2)."""
 COMMIT_S: Final = 60.0
-"""The commit timeout for a raw upload, in seconds. A quorum must receive the attachment first."""
+"""How long a raw Binary upload may take to be committed, in seconds. This includes sending the
+attachment to a quorum.
+"""
 _MEDIA_TYPE: Final = re.compile(
     r"[\w.+-]{1,100}/[\w.+-]{1,100}(;\s?[\w-]{1,40}=[\w.:+-]{1,60}){0,4}\Z"
 )
@@ -70,7 +72,7 @@ class _Uploaded:
 
 
 async def create(context: RequestContext) -> web.Response:
-    """Handles `POST Binary`."""
+    """Handles `POST Binary`, which stores raw bytes or a FHIR Binary resource as a record."""
     check_query(context)
     media_type = context.request.headers.get("Content-Type", "").strip()
     if media_type.partition(";")[0].strip().lower() in JSON_TYPES:
@@ -277,7 +279,9 @@ async def _created(
 
 
 async def read(context: RequestContext) -> web.StreamResponse:
-    """Handles read and vread of a Binary. Returns raw bytes unless the client asks for FHIR."""
+    """Handles read and versioned read of a Binary. Returns raw bytes unless the client asks for
+    FHIR.
+    """
     version = version_in_path(context)
     record = await resolve_record(context, "Binary", str(context.call.arguments["id"]))
     stream = await context.gateway.reader.stream(context.requester, record, version)

@@ -1,6 +1,6 @@
 """Splits a streamed Binary resource into its media type, its data and its other JSON fields.
 
-Canonical JSON sorts fields by name, so a Binary almost always starts with "contentType" and "data".
+Canonical JSON sorts fields by name, so a Binary almost always starts with `contentType` and `data`.
 Any other Binary is read into memory. This module knows nothing about HTTP.
 """
 

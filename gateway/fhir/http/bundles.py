@@ -38,7 +38,7 @@ _INTERACTIONS: Final[dict[str, Interaction]] = {
 
 
 async def bundle(context: RequestContext) -> Resource:
-    """Handles `POST` to the base URL."""
+    """Handles `POST` to the FHIR base URL by executing a transaction or batch bundle."""
     check_query(context)
     value = await context.resource("Bundle")
     parsed = await context.in_thread(lambda: read_bundle(value))
@@ -73,7 +73,7 @@ async def _transaction(context: RequestContext, parsed: BundleRequest) -> list[E
 
 
 def _for_bundle(error: FhirProblem) -> FhirProblem:
-    """Returns a copy of `error` in which every issue has "Bundle" as its location."""
+    """Returns a copy of `error` in which every issue has `Bundle` as its error location."""
     issues = (replace(each, expression=("Bundle",)) for each in error.issues)
     return FhirProblem(error.status, *issues, headers=error.headers)
 
@@ -155,7 +155,9 @@ async def _read(context: RequestContext, entry: Entry) -> EntryResponse:
 def _interaction(
     context: RequestContext, entry: Entry
 ) -> tuple[ReadInteraction, Mapping[str, str]]:
-    """Returns the read interaction and path parameters for an entry's URL. Checks token scopes."""
+    """Returns the read-only FHIR interaction and path parameters for an entry's URL. Checks token
+    scopes.
+    """
     assert entry.request is not None, "a validated bundle entry must have a request"
     place, path = entry.request_expression("url"), entry.request.path
     method = "POST" if entry.request.method == "POST" else "GET"

@@ -1,4 +1,4 @@
-"""Client-assigned ids: `PUT Patient/p-17` creates a resource with "p-17" as an alias.
+"""Client-assigned ids: `PUT Patient/p-17` creates a resource with `p-17` as an alias.
 
 The record still gets a ledger id, which ends in a keyed hash of the type and the alias. Nothing
 extra is stored, and the alias is not visible on the chain. It is valid only at this gateway, for

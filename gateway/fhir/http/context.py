@@ -161,11 +161,11 @@ class RequestContext:
             yield view
 
     def may(self, permissions: str, resource_type: str) -> bool:
-        """Returns whether the token's scopes grant `permissions` (such as "rs") on the type."""
+        """Returns whether the caller's scopes grant `permissions` (such as `rs`) on the type."""
         return self.call.authenticated.has_fhir_scope(permissions, resource_type)
 
     def require(self, permissions: str, resource_type: str, expression: str) -> None:
-        """Raises `FhirProblem` (403) unless the token's scopes grant `permissions` on the type."""
+        """Raises `FhirProblem` (403) unless the caller's scopes grant `permissions` on the type."""
         if not self.may(permissions, resource_type):
             raise problem(
                 403,

@@ -159,7 +159,7 @@ def _of_problem(found: Problem) -> FhirProblem:
 
 
 def _place(found: Problem) -> str:
-    """Returns the error's location in the request, as "http.<name>" (FHIR R4 §2.28.9.1)."""
+    """Returns the error's location in the request, as `http.<name>` (FHIR R4 §2.28.9.1)."""
     kind, _, name = found.field.partition(".")
     if kind in {"header", "path", "query"} and name:
         return f"http.{name}"
@@ -167,7 +167,7 @@ def _place(found: Problem) -> str:
 
 
 def _with_expression(error: FhirProblem) -> FhirProblem:
-    """Returns `error` with "http.body" as the location of each issue that has none."""
+    """Returns `error` with `http.body` as the location of each issue that has none."""
     if all(each.expression for each in error.issues):
         return error
     issues = (

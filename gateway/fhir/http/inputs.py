@@ -31,7 +31,9 @@ class Inputs:
 
     @staticmethod
     async def of(context: RequestContext, known: Collection[str]) -> "Inputs":
-        """Reads parameters from the URL and a Parameters body, rejecting names not in `known`."""
+        """Reads an operation's parameters from the URL and a posted Parameters resource, rejecting
+        names not in `known`.
+        """
         pairs = context.query
         if context.has_body:
             sent = (await context.resource("Parameters")).get("parameter", [])
@@ -50,7 +52,7 @@ class Inputs:
         return Inputs(context, values)
 
     def instant(self, name: str) -> int | None:
-        """Parses parameter `name` as an instant in Unix ms. A space is read as an unescaped "+"."""
+        """Parses parameter `name` as an instant in Unix ms. A space is read as an unescaped `+`."""
         if name not in self.values:
             return None
         at_ms = to_milliseconds(self.values[name].replace(" ", "+"))
@@ -81,7 +83,7 @@ class Inputs:
         return open_position(self.values[PAGE], *self._binding()) if PAGE in self.values else None
 
     def links(self, following: Position | None) -> list[Value]:
-        """Returns the Bundle's "self" link, plus a "next" link if given the cursor `following`."""
+        """Returns the Bundle's `self` link, plus a `next` link if given the cursor `following`."""
         pages = {"self": self.values.get(PAGE)}
         if following is not None:
             pages["next"] = seal_position(following, *self._binding())

@@ -88,7 +88,9 @@ class LedgerFound:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Candidate:
-    """A resource that a search may match. `key` starts with the patient's pseudonym."""
+    """A Consent, AuditEvent or Provenance that a search may match. `key` starts with the patient's
+    pseudonym.
+    """
 
     key: bytes
     resource: Resource
@@ -292,7 +294,9 @@ async def find(context: RequestContext, query: Query, position: Position | None)
 
 
 def _check_simple(query: Query) -> None:
-    """Raises `FhirProblem` for chains and includes that ledger resources do not support."""
+    """Raises `FhirProblem` for chained parameters and `_include` values that Consent, AuditEvent
+    and Provenance searches do not support.
+    """
     text = "only _include without :iterate is supported for this type"
     if any(each.iterate for each in query.includes):
         raise _unsupported(text, "_include:iterate")
@@ -368,7 +372,7 @@ def _check_audit(context: RequestContext, query: Query) -> None:
 
 
 def _staff_accesses(builder: _ResourceBuilder, view: View, query: Query) -> Iterator[_Candidate]:
-    """Yields the accesses by our organization's staff within the query's date range."""
+    """Yields the accesses by this organization's staff within the query's date range."""
     from_ms, until_ms = _time_of(query)
     following: int | None = 0
     while following is not None:

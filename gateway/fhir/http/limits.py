@@ -10,12 +10,12 @@ EVERYTHING_RECORDS_MAX: Final = 10_000
 LEDGER_SCAN_MAX: Final = 5_000
 """The most consents or access log entries that one search examines."""
 HISTORY_VERSIONS_MAX: Final = 100
-"""The most versions on one page of history."""
+"""The most record versions on one page of a FHIR `_history` response."""
 BINARY_BYTES_MAX: Final = 256 << 20
 """The maximum size of a Binary in bytes. The consortium's limit for attachments may be lower."""
 CHUNK_BYTES: Final = 1 << 16
-"""The most bytes of a stream written at a time."""
+"""The most bytes of a streamed response written at a time."""
 CHUNK_S_MAX: Final = 30.0
-"""The timeout for sending or receiving one chunk of a stream."""
+"""The timeout for sending or receiving one chunk of a streamed Binary."""
 GZIP_BYTES_MIN: Final = 1_024
 """The smallest response that is worth compressing."""

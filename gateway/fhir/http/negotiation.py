@@ -21,7 +21,7 @@ JSON_TYPES: Final = (FHIR_JSON, "application/json")
 PURPOSE_HEADER: Final = "Purpose-Of-Use"
 DEFAULT_PURPOSE: Final[Purpose] = "TREAT"
 FORMATS: Final = frozenset({"json", "application/json", FHIR_JSON, "application/fhir json"})
-"""The accepted `_format` values. One has a space, because many clients do not escape "+"."""
+"""The accepted `_format` values. One has a space, because many clients do not escape `+`."""
 _ACCEPTED: Final = frozenset({*JSON_TYPES, "application/*", "*/*"})
 ReturnPreference = Literal["minimal", "representation", "OperationOutcome"]
 
@@ -123,7 +123,7 @@ def purpose_of(request: web.Request) -> Purpose:
 
 
 def if_match(request: web.Request) -> int | None:
-    """Returns the version in `If-Match`, or None if the header is missing or "*"."""
+    """Returns the version in `If-Match`, or None if the header is missing or `*`."""
     found = _versions(request, "If-Match")
     if found is None:
         return None

@@ -72,12 +72,13 @@ class PatientEntries:
         self._pseudonyms: dict[int, bytes] = {}
         self._new: set[bytes] = set()
         self._numbered: dict[Hashable, dict[tuple[bytes, Demographics], None]] = {}
-        """The patients seen in earlier bundle entries, with their demographics, by patient
-        number."""
+        """The Patients in the bundle entries processed so far, with their demographics, by patient
+        number.
+        """
 
     @property
     def people(self) -> Sequence[Demographics]:
-        """The demographics of every Patient in the transaction."""
+        """The demographics of every Patient in the FHIR transaction bundle."""
         return tuple(self._people.values())
 
     def person(self, owner: bytes) -> bytes | None:
@@ -93,8 +94,9 @@ class PatientEntries:
         return (*known, *self._entries_by_number.get(number, ()))
 
     def duplicate_of(self, entry: Entry) -> tuple[str, bool] | None:
-        """Looks for a stored Patient that the entry duplicates, in the category it would be stored
-        in. Returns its id and whether the caller may update it, or None."""
+        """Looks for a stored Patient that a bundle entry duplicates, in the category that the entry
+        would be stored in. Returns its id and whether the caller may update it, or None.
+        """
         person = self._people[entry.index]
         try:
             records = self._gateway.known_patients.records_of(person)
@@ -114,7 +116,9 @@ class PatientEntries:
         return None
 
     def assign(self, entry: Entry) -> bytes:
-        """Returns the pseudonym for the entry's Patient: an existing one if known, or a new one."""
+        """Returns the pseudonym for a bundle entry's Patient: an existing one if known, or a new
+        one.
+        """
         person = self._people[entry.index]
         numbers = self._gateway.known_patients.numbers(person)
         before = [each for number in numbers for each in self._numbered.get(number, ())]

@@ -43,7 +43,9 @@ _OF_PEOPLE: Final = frozenset({"birthdate", "family", "given", "identifier", "na
 _NAMING: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
     {"Patient": _OF_PEOPLE, "RelatedPerson": _OF_PEOPLE}
 )
-"""The search parameters that identify a person, by type. Other types have only `identifier`."""
+"""The search parameters that identify a person, by resource type. Other types have only
+`identifier`.
+"""
 _NAMING_MODIFIERS: Final = frozenset({"", "exact"})
 _SELECTING: Final = ("_has:", ID.name)
 """The search parameters with a leading underscore that filter results, and so are logged."""
@@ -180,7 +182,7 @@ def _is_by_id(wanted: Filter) -> bool:
 
 
 def _filters(resource_type: str, criterion: Criterion) -> Iterator[tuple[str, Filter]]:
-    """Yields the filter at the end of each chain in `criterion`, with the type it applies to."""
+    """Yields the last condition of each chained search in `criterion`, with its resource type."""
     match criterion:
         case Filter():
             yield resource_type, criterion

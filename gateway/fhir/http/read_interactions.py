@@ -12,7 +12,7 @@ from gateway.fhir.http.context import RequestContext, Resource
 class ReadInteraction:
     """A read-only interaction at `path`, relative to the FHIR base.
 
-    `permissions` lists the SMART permissions (such as "rs") needed on `resource_type`, which
+    `permissions` lists the SMART permissions (such as `rs`) needed on `resource_type`, which
     defaults to the type in the path. If it is empty, the handler `work` checks scopes itself.
     """
 
@@ -36,7 +36,9 @@ class ReadInteraction:
 
 
 def _search(search: ReadInteraction) -> tuple[ReadInteraction, ReadInteraction]:
-    """Returns the GET variant of a search, and the variant that posts a form to `_search`."""
+    """Returns the GET variant of a FHIR search route, and the variant that posts a form to
+    `_search`.
+    """
     path = f"{search.path.removesuffix('/*')}/_search"
     return (
         replace(search, name=f"{search.name}ByUrl", aliases=(path,)),
@@ -45,7 +47,9 @@ def _search(search: ReadInteraction) -> tuple[ReadInteraction, ReadInteraction]:
 
 
 def _operation(operation: ReadInteraction) -> tuple[ReadInteraction, ReadInteraction]:
-    """Returns the GET variant of an operation, and the variant that posts Parameters."""
+    """Returns the GET variant of a FHIR operation's route, and the variant that posts
+    Parameters.
+    """
     return operation, replace(operation, name=f"{operation.name}ByPost", method="POST")
 
 

@@ -1,4 +1,4 @@
-"""The read and vread interactions (FHIR R4 §3.1.0.2, §3.1.0.3).
+"""The read and versioned read interactions (FHIR R4 §3.1.0.2, §3.1.0.3).
 
 Nothing is returned, not even 304 Not Modified, until the ledger has permitted the access and it is
 logged on the chain.
@@ -121,7 +121,9 @@ async def read_version(
 
 
 async def resolved_id(context: RequestContext, resource_type: str, fhir_id: str) -> str:
-    """Resolves a client-assigned id to its ledger id, waiting for indexing to finish first."""
+    """Resolves a client-assigned id to its ledger id, after waiting for the record index to catch
+    up.
+    """
     if not is_client_id(fhir_id):
         return fhir_id
     await context.gateway.index_status.wait_until_complete()

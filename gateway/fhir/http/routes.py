@@ -113,7 +113,9 @@ def _read_route(interaction: ReadInteraction) -> Route:
 
 
 def _with_conditional(route: Route) -> tuple[Route, Route]:
-    """Returns `route` and its conditional variant, which selects the resource by a search."""
+    """Returns `route` and a variant of it that selects the resource by a search instead of an
+    id.
+    """
     path = route.path.removesuffix("/{id}")
     return route, replace(
         route,

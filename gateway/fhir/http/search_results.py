@@ -78,7 +78,7 @@ def scope_of(query: Query) -> Scope:
 
 
 def _ids(criterion: Criterion) -> Iterable[tuple[str, str]]:
-    """Yields (type, id) for each id that a search criterion names. The type is "" for `_id`."""
+    """Yields (type, id) for each id that a search criterion names. The type is `""` for `_id`."""
     if not isinstance(criterion, Filter) or criterion.modifier:
         return
     for operand in criterion.operands:
@@ -93,7 +93,9 @@ def _ids(criterion: Criterion) -> Iterable[tuple[str, str]]:
 
 
 def check_scopes(context: RequestContext, query: Query) -> None:
-    """Raises `FhirProblem` (403) unless the token may search every type that `query` uses."""
+    """Raises `FhirProblem` (403) unless the caller's access token may search every type that
+    `query` uses.
+    """
     context.require("s", query.type, "http.type")
     for criterion in query.criteria:
         for resource_type, parameter in parameters(criterion, query.type):

@@ -43,7 +43,7 @@ async def search_type(context: RequestContext) -> Resource:
 
 
 async def search_system(context: RequestContext) -> Resource:
-    """Handles a search of the types in `_type`, or of all types that the token may search."""
+    """Handles a search of the types in `_type`, or of all types that the caller may search."""
     types, pairs = _without_types(await context.form())
     return await search(context, types or searchable_types(context), pairs)
 
@@ -76,8 +76,9 @@ def _patient_parameter(resource_type: str) -> str:
 
 
 def searchable_types(context: RequestContext, parameter: str = "_id") -> list[str]:
-    """Returns the resource types that support the search `parameter` and that the token may search,
-    excluding `LEDGER_TYPES`. Raises `FhirProblem` (403) if there are none."""
+    """Returns the resource types that support the search `parameter` and that the caller may
+    search, except Consent, AuditEvent and Provenance. Raises `FhirProblem` (403) if there are none.
+    """
     types = [
         name
         for name, support in SUPPORTED.items()
@@ -217,7 +218,9 @@ def _links(
 
 
 def _url(context: RequestContext, query: Query, page: str | None) -> str:
-    """Returns the search URL for the token `page`, leaving out parameters that were ignored."""
+    """Returns the search URL for the page token `page`, leaving out parameters that were
+    ignored.
+    """
     pairs = [*query.used] if page is None else [*query.used, (PAGE, page)]
     url = context.base if query.types else f"{context.base}/{query.type}"
     return f"{url}?{urlencode(pairs, quote_via=quote, safe=',:|/')}" if pairs else url
@@ -293,7 +296,9 @@ async def ledger_includes(
 def _named(
     context: RequestContext, view: View, includes: Sequence[Include], resource: Resource
 ) -> Iterator[bytes]:
-    """Yields the ids of the visible records that `resource` refers to through `includes`."""
+    """Yields the ids of the visible records that `resource` refers to through the `_include`
+    parameters.
+    """
     references = extract(resource).references
     for include in includes:
         names = references if include.parameter is None else (include.parameter.name,)

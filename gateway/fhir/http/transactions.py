@@ -58,7 +58,9 @@ class StepResult:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Change:
-    """A pending write of one record version. `destination` is None for a delete."""
+    """A pending write of one record version. `destination`, its owner and category, is None for a
+    delete.
+    """
 
     step: Step
     record: bytes
@@ -272,8 +274,9 @@ class TransactionWriter:
         return _Change(step, record, entry.version + 1, destination, canonical(step.resource))
 
     def _existing_record(self, state: DecodedState, step: Step) -> tuple[bytes, RecordEntry]:
-        """Returns the id and ledger entry of the record that `step` updates or deletes. Raises
-        `FhirProblem` unless it exists and our organization wrote it."""
+        """Returns the id and ledger entry of the record that the planned `step` updates or deletes.
+        Raises `FhirProblem` unless it exists and this organization wrote it.
+        """
         assert step.id is not None, "an update or delete must have a resource id"
         record = self._record_of(step)
         entry = None if record is None else queries.record(state, record)
@@ -339,8 +342,9 @@ class TransactionWriter:
         return StepResult(step, 201, fhir_id, stored.version, stored.updated_ms, stored.resource)
 
     def _update_index(self, changes: Sequence[_Change], updated_ms: int) -> None:
-        """Adds committed changes to the vault and the record index. Failures are only logged,
-        because the data can be recovered from the chain."""
+        """Adds committed records to the vault and the record index. Failures are only logged,
+        because the data can be recovered from the chain.
+        """
         gateway = self._gateway
         try:
             deleted = [each.record for each in changes if each.step.action == "delete"]
@@ -406,8 +410,9 @@ def _written_result(change: _Change, updated_ms: int) -> StepResult:
 
 
 def _unwritten_result(step: Step) -> StepResult:
-    """Returns the result of a step that writes nothing: a conditional create that found a match, a
-    repeated delete, or a read, which is executed elsewhere."""
+    """Returns the result of a bundle entry that writes nothing: a conditional create that found a
+    match, a repeated delete, or a read, which is executed elsewhere.
+    """
     return StepResult(step, 204 if step.action == "delete" else 200, step.id)
 
 

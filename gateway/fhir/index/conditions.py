@@ -57,7 +57,7 @@ class _Lookup(NamedTuple):
 
 
 class Conditions:
-    """Builds the SQL conditions for one query."""
+    """Builds the SQL conditions for one FHIR search."""
 
     def __init__(self, statements: Statements) -> None:
         self._sql = statements
@@ -277,7 +277,9 @@ class Conditions:
                 yield from (number for number, its in self._by_id(code) if its == resource_type)
 
     def _by_id(self, name: str) -> list[tuple[int, str]]:
-        """Returns (row id, type) for each visible resource with this FHIR id or pseudonym."""
+        """Returns (index row id, resource type) for each resource with this FHIR id or pseudonym
+        that the reader may see.
+        """
         if name not in self._named:
             sql, keys = self._sql, [self._keys.fhir_id(name)]
             if OWNER_HEX.match(name):

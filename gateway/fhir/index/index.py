@@ -37,8 +37,9 @@ _SEALED: Final = b"index entry"
 
 
 class IndexedRecord(NamedTuple):
-    """A record in the index. `type` is "" if it is not a FHIR resource. `searchable` is false for
-    such a record, and for one that was deleted or amended since it was indexed."""
+    """A record in the index. `type` is `""` if it is not a FHIR resource. `searchable` is false for
+    such a record, and for one that was deleted or amended since it was indexed.
+    """
 
     id: int
     version: int
@@ -56,7 +57,9 @@ class PastVersion(NamedTuple):
 
 
 class Index:
-    """The FHIR search index of one organization. `keyed` overrides the hash function for values."""
+    """The FHIR search index of one organization. `keyed` replaces the function that hashes stored
+    values.
+    """
 
     def __init__(self, database: Database, organization: bytes, keyed: Hash | None = None) -> None:
         database.declare(SCHEMA)
@@ -85,7 +88,9 @@ class Index:
         return found
 
     def with_suffix(self, rows: Rows, suffix: bytes) -> list[bytes]:
-        """Returns our organization's records, including deleted ones, whose id ends in `suffix`."""
+        """Returns this organization's records, including deleted ones, whose id ends in
+        `suffix`.
+        """
         select = f"SELECT record FROM resource WHERE {SUFFIX} = ? AND author = ?"
         return [record for (record,) in rows.all(select, (suffix, self._organization))]
 
@@ -103,7 +108,7 @@ class Index:
         return [self.entry(rows, number) for (number,) in found]
 
     def unpack(self, stored: bytes) -> Entry:
-        """Decodes a value of the `entries.entry` column."""
+        """Decodes a resource's search values from the form in which the index stores them."""
         if self.database.engine == "postgresql":
             stored = self.database.keys.open(stored, _SEALED)
         return decode_trusted(zlib.decompress(stored))
@@ -119,7 +124,7 @@ class Index:
     def add(self, rows: Rows, listings: Iterable[SearchItem], groups: Mapping[Group, int]) -> None:
         """Indexes the given record versions, replacing older ones.
 
-        `groups` maps each item's access group to its number in the `grp` column. Raises
+        `groups` maps each item's (owner, category, author) to its permission group. Raises
         `InvalidMessage` if an item's search values were extracted under different indexing rules.
         """
         latest = {each.record: each for each in listings}
@@ -152,7 +157,9 @@ class Index:
             _insert(rows, table, values)
 
     def _numbered(self, rows: Rows, listings: Iterable[SearchItem]) -> dict[int, SearchItem]:
-        """Assigns an unused row id to each item to be indexed, and returns the items by id."""
+        """Assigns an unused row id to each record to be indexed, and returns the records by row
+        id.
+        """
         numbered: dict[int, SearchItem] = {}
         wanted = [(self.keys.place(each.record, each.updated_ms), each) for each in listings]
         while wanted:
@@ -167,7 +174,7 @@ class Index:
         return dict(sorted(numbered.items()))
 
     def withdraw(self, rows: Rows, known: IndexedRecord) -> None:
-        """Removes a record from search results, but keeps its row in the `resource` table."""
+        """Removes a record from search results, but remembers that it was indexed."""
         if not known.searchable:
             return
         rows.many("DELETE FROM terms WHERE key = ? AND id = ?", self._terms(rows, known.id))
@@ -195,13 +202,13 @@ class Index:
         )
 
     def remove(self, rows: Rows, records: Sequence[bytes]) -> None:
-        """Deletes all rows of `records`, ignoring those that are not indexed."""
+        """Deletes all search index rows of `records`, ignoring those that are not indexed."""
         for record, known in self.known(rows, records).items():
             self._delete(rows, known)
             rows.run("DELETE FROM history WHERE record = ?", (record,))
 
     def remove_owner(self, rows: Rows, owner: bytes, category: bytes | None = None) -> None:
-        """Deletes all rows of an owner's records, optionally in one category only."""
+        """Deletes all search index rows of an owner's records, optionally in one category only."""
         found = rows.all(
             "SELECT record, category FROM resource WHERE record BETWEEN ? AND ?", records_of(owner)
         )

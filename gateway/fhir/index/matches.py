@@ -24,9 +24,13 @@ from gateway.fhir.model.search.text import fold
 PROBED_ROWS_MAX: Final = 10_000
 """The most rows counted when estimating how many resources match a criterion."""
 SHORT_ROWS: Final = 200
-"""A criterion with at most this many matches is selective enough to drive the search."""
+"""A search starts from a criterion that has at most this many matches, and checks the others per
+row.
+"""
 SORTED_ENTRIES_MAX: Final = 10_000
-"""The most matches that are sorted in memory, which hashed values such as codes require."""
+"""The most matches that a search sorts in memory. SQL cannot sort by hashed values such as
+codes.
+"""
 _ENTRIES_PER_STATEMENT: Final = 200
 
 
@@ -96,7 +100,7 @@ class Matches:
 
     @property
     def select(self) -> str:
-        """The statement that selects the `id` of every match."""
+        """The SQL statement that selects the row id of every search match."""
         return " UNION ALL ".join(each.select for each in self._whole.values())
 
     def newest_ms(self) -> int:
@@ -117,8 +121,9 @@ class Matches:
 
     @property
     def _offset(self) -> int:
-        """The matches to skip when paging by offset, because the last page's final match is
-        gone."""
+        """How many matches to skip, if the previous page's last match is gone and cannot mark the
+        position.
+        """
         return 0 if self._position is None else self._position.offset - 1
 
     def _walk(self, count: int, after: int | None, *, descending: bool) -> list[int]:
@@ -224,7 +229,9 @@ def id_at(sql: Statements, position: Position) -> int:
 
 
 def _flat(criteria: Iterable[Criterion]) -> Iterator[Criterion]:
-    """Yields the criteria, splitting composite ones into simple filters where that is possible."""
+    """Yields a search's criteria, splitting composite ones into simple filters where that is
+    possible.
+    """
     for each in criteria:
         if isinstance(each, Composite) and len(each.alternatives) == 1:
             yield from each.alternatives[0]
@@ -233,7 +240,7 @@ def _flat(criteria: Iterable[Criterion]) -> Iterator[Criterion]:
 
 
 def _rank(criterion: Criterion) -> int:
-    """Returns a sort key that puts cheap, selective criteria first."""
+    """Returns a sort key that puts cheap, selective search criteria first."""
     if not isinstance(criterion, Filter) or criterion.modifier in {"not", "text", "contains"}:
         return 3
     if criterion.parameter is ID or criterion.parameter.kind == "reference":

@@ -1,7 +1,7 @@
 """The tables of the search index, and the rows that a resource has in them.
 
 A row `id` is a version's timestamp plus 20 bits of a keyed hash of its record id, so rows sort by
-time. The access group (`grp`) is repeated across tables so that permission checks need no join.
+time. The permission group (`grp`) is repeated across tables so that permission checks need no join.
 Codes, identifiers, references and parameter names are stored as keyed hashes.
 """
 
@@ -118,7 +118,9 @@ class Keys:
         self._hash = keyed
 
     def place(self, record: bytes, updated_ms: int) -> int:
-        """Returns the preferred row id for a record version. Another record may already have it."""
+        """Returns the row id to try first for a record version. It may collide with another
+        record's.
+        """
         return first_id(updated_ms) | self._hash("place", record) >> (63 - TIME_SHIFT)
 
     def type(self, resource_type: str) -> int:
@@ -143,11 +145,13 @@ class Keys:
         return self._hash("word", text) if text else 0
 
     def literal(self, resource_type: str, name: str) -> int:
-        """Returns the hash of the reference "resource_type/name". The type is "" for a URI."""
+        """Returns the index hash of the reference `resource_type/name`. The type is empty for a
+        URI.
+        """
         return self._hash("literal", resource_type, name)
 
     def compartment(self, owner: bytes) -> int:
-        """Returns the hash that links all of a patient's records to their Patient resources."""
+        """Returns the index hash that stands for any reference to the patient `owner`."""
         return self._hash("compartment", owner)
 
     def fhir_id(self, name: str) -> int:
@@ -155,7 +159,9 @@ class Keys:
         return self._hash("id", name)
 
     def chosen(self, resource_type: str, own_id: str, owner: bytes, author: bytes) -> int:
-        """Returns the hash of a resource id that its author assigned. The type is "" for a UUID."""
+        """Returns the hash of a resource id that its author assigned. The type is `""` for a
+        UUID.
+        """
         return self._hash("chosen", resource_type, own_id, owner, author)
 
 
@@ -167,7 +173,7 @@ class Indexed(NamedTuple):
     fhir_id: str | None
     entry: Entry
     organization: bytes
-    """The organization that owns the index."""
+    """The organization whose gateway keeps this search index."""
     public: bool
 
 
@@ -177,7 +183,7 @@ def first_id(at_ms: int) -> int:
 
 
 def records_of(owner: bytes) -> tuple[bytes, bytes]:
-    """Returns the bounds of an owner's record ids, for use with `BETWEEN`."""
+    """Returns the lowest and highest possible record ids of an owner, for use with `BETWEEN`."""
     return owner, owner + b"\xff" * 64
 
 
@@ -197,18 +203,22 @@ def sortable(number: Decimal) -> str:
 
 @lru_cache(maxsize=256)
 def places(resource_type: str) -> Mapping[str, int]:
-    """Maps a type's search parameters to their digit positions in the `has` column, from 1."""
+    """Maps each search parameter of a resource type to its position, from 1, in the digit string
+    that records which parameters have a value.
+    """
     return {name: place for place, name in enumerate(sorted(parameters_of(resource_type)), 1)}
 
 
 def has(entry: Entry) -> str:
-    """Returns a digit for each search parameter of the type: 1 if the resource has a value."""
+    """Returns a digit for each search parameter of the resource's type: `1` if it has a value, else
+    `0`.
+    """
     present = entry.present()
     return "".join(["1" if name in present else "0" for name in places(entry.type)])
 
 
 def rows_of(keys: Keys, resource: Indexed) -> dict[str, set[Values]]:
-    """Returns a resource's index rows by table name, without the `id` and `grp` columns."""
+    """Returns a resource's index rows by table name, without their row id and permission group."""
     entry = resource.entry
     return {
         "terms": terms_of(keys, entry),

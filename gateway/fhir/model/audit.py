@@ -84,7 +84,9 @@ def audit_event(
 def _agents(
     entry: AccessEntry, actor: Party, observer: Member, signer: Party | None
 ) -> tuple[Resource, ...]:
-    """Returns the reader, their organization, and the principal who signed for them."""
+    """Returns the AuditEvent agents: the reader, their organization, and the principal who signed
+    for them.
+    """
     reason: list[Value] = [concept(ACT_REASON, entry.purpose)]
     agents: list[Resource] = [
         {"who": reference_to(actor), "requestor": True, "purposeOfUse": reason}

@@ -30,8 +30,8 @@ _READING: Final = ("GET", "HEAD")
 class Request:
     """A parsed Bundle.entry.request.
 
-    `type` and `id` are the first two URL segments, and `rest` any further ones ("_history/2").
-    `query` is the text after "?". `if_match` is the version that the client expects. `based_on` is
+    `type` and `id` are the first two URL segments, and `rest` any further ones (`_history/2`).
+    `query` is the text after `?`. `if_match` is the version that the client expects. `based_on` is
     the version that a patch was applied to. `own_id` is the target's client-assigned id. For a
     conditional update, `claimed_id` is the body's `id`, resolved to a ledger id.
     """
@@ -51,7 +51,7 @@ class Request:
 
     @property
     def path(self) -> str:
-        """The URL path relative to the base, such as "/Patient/1", or "" for the base itself."""
+        """The URL path relative to the base, such as `/Patient/1`, or `""` for the base itself."""
         return "".join(f"/{each}" for each in (self.type, self.id, self.rest) if each)
 
     @property
@@ -84,7 +84,7 @@ class Entry:
 
     @property
     def expression(self) -> str:
-        """The entry's FHIRPath, such as "Bundle.entry[3]"."""
+        """The entry's FHIRPath, such as `Bundle.entry[3]`."""
         return f"Bundle.entry[{self.index}]"
 
     @property
@@ -93,7 +93,7 @@ class Entry:
         return f"{self.expression}.resource"
 
     def request_expression(self, element: str) -> str:
-        """Returns the FHIRPath to report for issues with a request element such as "ifMatch"."""
+        """Returns the FHIRPath to report for issues with a request element such as `ifMatch`."""
         return f"{self.expression}.request.{element}"
 
     def __repr__(self) -> str:
@@ -124,7 +124,7 @@ class SingleWrite(Entry):
 
 @dataclass(frozen=True, slots=True)
 class BundleRequest:
-    """A parsed transaction or batch."""
+    """A parsed FHIR transaction or batch bundle."""
 
     kind: Kind
     entries: tuple[Entry, ...]
@@ -158,7 +158,7 @@ class EntryResponse:
 
 
 def read_bundle(value: Resource) -> BundleRequest:
-    """Parses a transaction or batch.
+    """Parses a FHIR transaction or batch bundle.
 
     Raises `FhirProblem` for any other resource, for more than `ENTRIES_MAX` entries (413), or with
     all the issues of an invalid transaction (400, or 422 if only its resources are invalid).
@@ -192,12 +192,12 @@ def response_bundle(kind: Kind, responses: Sequence[EntryResponse]) -> Resource:
 
 
 def location(resource_type: str, fhir_id: str, version: int) -> str:
-    """Returns the versioned URL of a resource, relative to the base."""
+    """Returns the versioned URL of a resource, relative to the FHIR base URL."""
     return f"{resource_type}/{fhir_id}/_history/{version}"
 
 
 def condition_in(text: str | None, resource_type: str) -> str | None:
-    """Returns the query in If-None-Exist, which clients may prefix with "?", "Type?" or a URL."""
+    """Returns the query in If-None-Exist, which clients may prefix with `?`, `Type?` or a URL."""
     url, mark, query = (text or "").partition("?")
     is_url = mark and "=" not in url and url.rpartition("/")[2] in {"", resource_type}
     return query if is_url else text
@@ -322,7 +322,9 @@ _METHODS: Final[dict[str, Method]] = {name: name for name in get_args(Method)}
 
 
 def _request_issue(request: Request, place: str) -> Issue | None:
-    """Returns an issue if the URL or a condition does not suit the method (FHIR R4 §3.1.0.11)."""
+    """Returns an issue if the URL or a condition of a bundle entry does not suit its HTTP method
+    (FHIR R4 §3.1.0.11).
+    """
     named, given = request.id is not None, request.query is not None
     plain = (
         request.type.isalpha() and not request.rest and (not named or ID.match(request.id or ""))
@@ -340,7 +342,7 @@ def _request_issue(request: Request, place: str) -> Issue | None:
 
 
 def _resource_issues(request: Request, resource: Value, place: str) -> Iterator[Issue]:
-    """Yields an issue for each way in which the resource contradicts the request."""
+    """Yields an issue for each way in which a bundle entry's resource contradicts its request."""
     here = f"{place}.resource"
     if request.method not in _WITH_RESOURCE:
         if resource is not None:

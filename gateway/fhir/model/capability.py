@@ -41,7 +41,7 @@ def capability_statement(  # noqa: PLR0913 - one argument per fact about the nod
     """Returns the CapabilityStatement for the gateway at URL `base`, running Medlock `version`.
 
     `search` has each type's search parameters. `includes` and `reverse_includes` have the values
-    that `_include` and `_revinclude` accept, such as "Observation:subject".
+    that `_include` and `_revinclude` accept, such as `Observation:subject`.
     """
     resources: list[Value] = [
         _resource(

@@ -48,12 +48,16 @@ def with_answer(
 
 
 def with_reports(resource: Resource, reports: Sequence[Report]) -> Resource:
-    """Returns the Goal with one extension added for each progress report, in order."""
+    """Returns the Goal with one extension added for each progress report on the ledger, in
+    order.
+    """
     return _extended(resource, *(_report(each) for each in reports))
 
 
 def without_ledger_extensions(resource: Resource) -> Resource:
-    """Removes the extensions that `with_answer` and `with_reports` add."""
+    """Removes the extensions that reads add from the ledger: patient responses and progress
+    reports.
+    """
     found = resource.get("extension")
     if not isinstance(found, list):
         return resource

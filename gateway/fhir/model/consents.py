@@ -73,7 +73,9 @@ _ACCEPTED: Final = frozenset(
         "verification",
     }
 )
-"""The elements allowed in a posted Consent. The chain records the performer, verifier and date."""
+"""The elements allowed in a posted Consent. The ledger supplies its own performer, verifier and
+date.
+"""
 _PROVISION_ACCEPTED: Final = frozenset(
     {"actor", "dataPeriod", "id", "period", "purpose", "securityLabel", "type"}
 )
@@ -276,7 +278,7 @@ class _ConsentReader:
         return found
 
     def grantee(self) -> bytes | None:
-        """Returns the grantee's clinician id or organization owner id."""
+        """Returns the ID of the clinician or organization that the Consent applies to."""
         actors = self.terms.get("actor")
         if not isinstance(actors, list) or len(actors) != 1:
             self.add_issue("Consent.provision.actor", "expected exactly one actor")

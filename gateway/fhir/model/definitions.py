@@ -13,7 +13,7 @@ from gateway.fhir.model.supported import KNOWN_TYPES
 class Element(Struct, frozen=True):
     """One JSON field of a FHIR type. `kind` is the field's own FHIR type.
 
-    For a choice element such as value[x], `choice` is the base name ("value"). `targets` are the
+    For a choice element such as value[x], `choice` is the base name (`value`). `targets` are the
     types that a Reference may point to; empty means any.
     """
 
@@ -27,7 +27,7 @@ class Element(Struct, frozen=True):
 
     @property
     def path(self) -> str:
-        """The element's name in FHIRPath, which for a choice such as valueString is "value"."""
+        """The element's name in FHIRPath, which for a choice such as valueString is `value`."""
         return self.choice or self.name
 
 
@@ -50,7 +50,7 @@ def resource_definition(name: str) -> Definition | None:
 
 
 def type_definition(name: str) -> Definition:
-    """Returns the definition of a resource, data type or backbone element such as "ClaimItem"."""
+    """Returns the definition of a resource, data type or backbone element such as `ClaimItem`."""
     return _definitions()[name]
 
 

@@ -29,7 +29,7 @@ _Number = Annotated[str, Meta(max_length=NUMBER_CHARACTERS_MAX)]
 class Demographics(Redacted, frozen=True):
     """The details that distinguish one person from another. Missing details are empty.
 
-    `numbers` are the current patient numbers and `former` the past ones, each as "issuer|value".
+    `numbers` are the current patient numbers and `former` the past ones, each as `issuer|value`.
     """
 
     numbers: Annotated[tuple[_Number, ...], Meta(max_length=NUMBERS_MAX)]

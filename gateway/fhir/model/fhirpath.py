@@ -106,7 +106,7 @@ def _unit(quantity: dict[str, Value]) -> tuple[Value, Value]:
 
 
 def _sum(left: Items, right: Items) -> Items:
-    """Implements FHIRPath addition for integers, which is all that the invariants need."""
+    """Implements FHIRPath addition for integers, which is all that FHIR's validation rules need."""
     return [Number(str(sum(int(each.text) for each in left + right if isinstance(each, Number))))]
 
 

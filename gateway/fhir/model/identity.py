@@ -1,7 +1,7 @@
 """Converts between ledger ids and FHIR ids. Each `to_…` parser returns None for invalid text.
 
 A FHIR id has 1 to 64 characters from A-Z a-z 0-9 - . (FHIR R4 §2.24.0.1). A record id is exactly 64
-hex digits. Other ledger ids use unpadded base64, with "-" and "." in place of "+" and "/". Only the
+hex digits. Other ledger ids use unpadded base64, with `-` and `.` in place of `+` and `/`. Only the
 canonical form of each id is accepted.
 """
 
@@ -85,7 +85,7 @@ def to_access(text: str) -> bytes | None:
 
 
 def provenance_id(record: bytes, version: int) -> str:
-    """Returns the Provenance id for a record's version: 43 characters, ".", then the version."""
+    """Returns the Provenance id for a record's version: 43 characters, `.`, then the version."""
     assert len(record) == RECORD_BYTES
     return f"{_to_base64(record)}.{version}"
 

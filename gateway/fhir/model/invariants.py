@@ -1,4 +1,5 @@
-"""Checks the FHIR R4 invariants of severity "error", and reports them under their R4 keys.
+"""Checks the FHIR R4 invariants of severity `error`, and reports them under their IDs in the
+standard, such as `dom-3`.
 
 Most are generated. Those that look outside their own element are written by hand here, because
 HL7's expressions for them would take quadratic time.

@@ -14,7 +14,7 @@ from gateway.fhir.model.identity import pseudonym
 Resource: TypeAlias = dict[str, Value]
 
 MEMBER: Final = "urn:medlock:organization"
-"""The identifier system for consortium members, such as "hospital-a"."""
+"""The identifier system for consortium members, such as `hospital-a`."""
 PRINCIPAL: Final = "urn:medlock:principal"
 """The identifier system for people, devices and services on the chain (32 hex digits)."""
 RECORD: Final = "urn:medlock:record"
@@ -94,7 +94,7 @@ def concept(system: str, code: str, display: str = "") -> Resource:
 
 
 def extension(name: str, **value: Value) -> Resource:
-    """Returns a Medlock extension. Pass its value as a keyword, such as valueCode="accept"."""
+    """Returns a Medlock extension. Pass its value as a keyword, such as `valueCode="accept"`."""
     return {"url": EXTENSION + name, **value}
 
 
@@ -104,5 +104,5 @@ def extensions(name: str, *parts: Resource) -> Resource:
 
 
 def part(name: str, **value: Value) -> Resource:
-    """Returns one part of a complex extension."""
+    """Returns one nested extension for use inside a complex FHIR extension."""
     return {"url": name, **value}

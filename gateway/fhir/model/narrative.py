@@ -86,7 +86,7 @@ class _Reader:
 
 
 def fault(div: str) -> tuple[str, str] | None:
-    """Returns (invariant key, message) if the XHTML in `div` is invalid, or None."""
+    """Returns (FHIR rule ID, message) if the XHTML in `div` is invalid, or None."""
     reader = _Reader()
     parser = expat.ParserCreate()
     parser.StartElementHandler = reader.start

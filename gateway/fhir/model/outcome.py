@@ -126,7 +126,7 @@ class Issue:
     """One OperationOutcome.issue.
 
     `reason` is Medlock's stable code, `text` the message, and `fix` the remedy. `expression` has
-    FHIRPaths such as "Patient.gender" or "Bundle.entry[3].resource.birthDate".
+    FHIRPaths such as `Patient.gender` or `Bundle.entry[3].resource.birthDate`.
     """
 
     code: IssueType
@@ -172,7 +172,8 @@ class FhirProblem(Exception):  # noqa: N818 - named like the API's `Problem`
 
     def inside(self, place: str) -> "FhirProblem":
         """Returns a copy with its error locations moved under `place`. For example,
-        "Patient.gender" becomes "Bundle.entry[3].resource.gender"."""
+        `Patient.gender` becomes `Bundle.entry[3].resource.gender`.
+        """
         issues = (
             replace(each, expression=tuple(_moved(x, place) for x in each.expression) or (place,))
             for each in self.issues

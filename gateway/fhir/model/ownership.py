@@ -45,7 +45,7 @@ Owner = NewPatient | KnownPatient | OwnOrganization
 
 
 class People(Protocol):
-    """Looks up a hospital's patients."""
+    """The patient lookups that are needed to decide whose record a FHIR resource is."""
 
     def person(self, owner: bytes) -> bytes | None:
         """Returns the patient's current pseudonym, or None if `owner` is an organization."""
@@ -239,7 +239,7 @@ class Ownership:
         return {self._person(self._owner(each)): each for each in found}
 
     def _follow_references(self) -> None:
-        """Gives each resource the same owner as the record it refers to, transitively."""
+        """Gives each resource the same owner as the record that it refers to, transitively."""
         waiting: defaultdict[int | None, list[int]] = defaultdict(list)
         ready = self._open()
         for index in ready:
@@ -328,7 +328,9 @@ def _type(entry: Entry) -> str:
 
 
 def _is_shared(entry: Entry) -> bool:
-    """Returns whether the entry may match an existing resource of a type that patients share."""
+    """Returns whether a bundle entry is a PUT or conditional create of a type that an organization
+    can own, and so may match a resource that is used for several patients.
+    """
     request = entry.request
     assert request is not None, "a validated bundle entry must have a request"
     findable = request.if_none_exist is not None or request.method == "PUT"

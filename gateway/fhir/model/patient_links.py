@@ -30,7 +30,7 @@ def with_links(resource: Resource, links: Iterable[PatientLink]) -> Resource:
 
 
 def without_links(resource: Resource) -> Resource:
-    """Removes the links that `with_links` adds."""
+    """Removes from a Patient the links that reads add for merges recorded on the chain."""
     links = resource.get("link")
     if not isinstance(links, list):
         return resource

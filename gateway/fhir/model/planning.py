@@ -24,7 +24,9 @@ LOOKUPS_MAX: Final = 3_000
 """The most distinct searches that one bundle's conditional requests and references may use."""
 
 Action = Literal["create", "update", "delete", "keep", "read"]
-"""What a transaction does with an entry. `keep` means that a conditional create found a match."""
+"""What a FHIR transaction does with a bundle entry. `keep` means that a conditional create found a
+match.
+"""
 
 _ORDER: Final[Mapping[str, int]] = {"DELETE": 0, "POST": 1, "PUT": 2, "GET": 3, "HEAD": 3}
 
@@ -65,7 +67,9 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The steps in processing order, and the references whose targets the caller must verify."""
+    """The plan for a FHIR transaction: its steps in processing order, and the references whose
+    targets the caller must verify.
+    """
 
     steps: tuple[Step, ...]
     external: tuple[ExternalReference, ...]
@@ -117,12 +121,13 @@ class _Planning:
     conflicts: list[Issue] = field(default_factory=list)
     actions: dict[int, tuple[Action, str | None]] = field(default_factory=dict)
     targets: dict[str, Target] = field(default_factory=dict)
-    """The "Type/id" that replaces references to each bundle entry, by the entry's fullUrl."""
+    """The `Type/id` that replaces references to each bundle entry, by the entry's fullUrl."""
     names: dict[str, int] = field(default_factory=dict)
-    """Maps each name by which a bundle entry can be referenced (fullUrl, "Type/id") to its
-    index."""
+    """Maps each name by which a bundle entry can be referenced (fullUrl, `Type/id`) to its
+    index.
+    """
     shared: set[str] = field(default_factory=set)
-    """Each "Type/id" that several entries use, and that therefore identifies none of them."""
+    """Each `Type/id` that several entries use, and that therefore identifies none of them."""
     by_index: dict[int, Entry] = field(default_factory=dict)
     external: dict[ExternalReference, None] = field(default_factory=dict)
 
@@ -195,7 +200,9 @@ class _Planning:
         return matches[0] if matches else None
 
     def check_overlaps(self) -> None:
-        """Checks that no resource is changed twice in one transaction (FHIR R4 §3.1.0.11.2)."""
+        """Checks that no resource is changed twice in one FHIR transaction (FHIR R4
+        §3.1.0.11.2).
+        """
         seen: set[tuple[str, str]] = set()
         conditions: set[Lookup] = set()
         for entry in self.entries:
@@ -228,7 +235,9 @@ class _Planning:
                 self.names[name] = entry.index
 
     def publish(self, ids: Mapping[int, str]) -> None:
-        """Records the final "Type/id" of each entry, so that references to it can be rewritten."""
+        """Records the final `Type/id` of each bundle entry, so that references to it can be
+        rewritten.
+        """
         for name, index in self.names.items():
             fhir_id = ids.get(index, self.actions[index][1])
             resource = self.by_index[index].resource
@@ -237,7 +246,7 @@ class _Planning:
                 self.targets[name] = Target(f"{kind}/{fhir_id}", kind)
 
     def entry_of(self, reference: str, source: Entry) -> int | None:
-        """Returns the index of the entry that `reference` points to (FHIR R4 §2.36.4.1)."""
+        """Returns the index of the bundle entry that `reference` points to (FHIR R4 §2.36.4.1)."""
         for name in _candidate_names(reference, source):
             if name in self.names:
                 return self.names[name]
@@ -249,7 +258,9 @@ class _Planning:
                 yield entry
 
     def recognize(self, arriving: Sequence[Entry]) -> None:
-        """Turns the create of a Patient who already exists into an update of that resource."""
+        """Turns a bundle entry that creates an already stored Patient into an update of that
+        resource.
+        """
         planned = set(self.actions.values())
         for entry in arriving:
             assert entry.request is not None
@@ -357,7 +368,7 @@ def _conditions(entry: Entry) -> Iterator[Lookup]:
 
 
 def _candidate_names(reference: str, source: Entry) -> Iterator[str]:
-    """Yields each fullUrl or "Type/id" that a reference in the entry `source` could mean."""
+    """Yields each fullUrl or `Type/id` that a reference in the entry `source` could mean."""
     bare = split_suffix(reference)[0].partition("/_history/")[0]
     if form_of(bare) is not Form.RELATIVE:
         yield bare

@@ -1,8 +1,8 @@
 """Parses and finds literal references (FHIR R4 §2.3.0.1), including contained (§2.20.3) and
 conditional ones (§3.1.0.11.1).
 
-This module does not use type definitions. Any string member named `reference` counts, at any depth,
-including in extensions and contained resources.
+This module does not use type definitions. Any JSON string field named `reference` counts, at any
+depth, including in extensions and contained resources.
 """
 
 import re

@@ -3,7 +3,7 @@
 A server that assigns ids must update Reference, uri, url, oid, uuid and canonical elements, and
 links and images in narratives (FHIR R4 §3.1.0.11.2). Type definitions identify these, so a string
 that only looks like a URN, such as an Identifier's value, is left alone. Numbers keep their text,
-and members keep their order.
+and JSON fields keep their order.
 """
 
 import re
@@ -140,14 +140,15 @@ def rewrite(resource: Resource, path: str, replace: Replace) -> tuple[Resource, 
 
 
 def split_suffix(text: str) -> tuple[str, str]:
-    """Splits a URI from its suffix: a "#" fragment, or the "|" version of a canonical."""
+    """Splits a URI from its suffix: a `#` fragment, or the `|` version of a canonical."""
     found = _SUFFIX.search(text)
     return (text, "") if found is None else (text[: found.start()], text[found.start() :])
 
 
 def by_table(targets: Mapping[str, Target], text: str) -> Target | None:
-    """Looks up the replacement for a URL in a table, keeping its "#" or "|" suffix. None if
-    absent."""
+    """Looks up the replacement for a URL in a table, keeping its `#` or `|` suffix. None if
+    absent.
+    """
     name, suffix = split_suffix(text)
     found = targets.get(name)
     return None if found is None else Target(found.text + suffix, found.type)

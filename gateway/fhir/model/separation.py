@@ -81,7 +81,9 @@ def _decide(
     known: Mapping[str | bytes, set[bool]],
     names: Callable[[StoredRecord], Iterable[str | bytes]],
 ) -> None:
-    """Assigns each undecided record to one of the two people, if its `names` point to only one."""
+    """Assigns each record to one of the two people being separated, if all the identifiers that
+    `names` returns for it belong to that person.
+    """
     for each in records:
         found = {side for name in names(each) for side in known.get(name, ())}
         if len(found) == 1:

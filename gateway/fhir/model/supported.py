@@ -34,7 +34,7 @@ class Support:
 
     @property
     def conditional(self) -> bool:
-        """Whether conditional create, update and delete are supported."""
+        """Whether conditional create, update and delete (by search instead of id) are supported."""
         return self.allows("update") and self.allows("search-type")
 
 

@@ -37,8 +37,9 @@ _CODES_NAMED_MAX: Final = 40
 _UNREAD: Final = frozenset(
     {"fhir.wrong_json_type", "fhir.no_type", "fhir.unknown_type", "fhir.nested_contained"}
 )
-"""The validation errors after which a value is not examined, and so may be of any size. Invariants
-are skipped for the objects that contain such a value."""
+"""The errors that stop validation of a value, which may therefore be of any size. FHIR invariants
+are skipped for the objects that contain such a value.
+"""
 
 Resource = dict[str, Value]
 
@@ -140,7 +141,7 @@ def validate_envelope(bundle: Resource) -> tuple[Issue, ...]:
 
 
 _PLACEHOLDER: Final[Value] = {"resourceType": "Basic", "code": {"text": "the resource"}}
-"""A valid placeholder for an entry's resource, which is validated separately."""
+"""A valid placeholder for a bundle entry's resource, which is validated separately."""
 
 
 def wrong_type(resource: Resource, expected: str | None) -> Issue | None:

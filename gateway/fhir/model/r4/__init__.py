@@ -1,7 +1,7 @@
 """HL7's FHIR R4 (4.0.1) definitions for the gateway's resource types.
 
 `scripts/definitions` generates the JSON files in this package (ADR 0046). A backbone element's type
-is named after its path, so "Patient.contact" is PatientContact.
+is named after its path, so `Patient.contact` is PatientContact.
 """
 
 from importlib.resources import files
@@ -31,7 +31,8 @@ class Path(Struct, frozen=True, omit_defaults=True):
 
 class Pair(Struct, frozen=True, omit_defaults=True):
     """The two search parameters that make up a composite one, in query order. Both must match in
-    the same repetition of the element `within`, where "" is the resource itself."""
+    the same repetition of the element `within`, where `""` is the resource itself.
+    """
 
     names: tuple[str, str]
     within: str = ""
@@ -58,8 +59,9 @@ class Parameter(Struct, frozen=True, omit_defaults=True):
 
 class ResourceType(Struct, frozen=True):
     """The definition of a resource type. `mandatory` and `summary` list its required and summary
-    fields. `choices` maps a field such as "valueString" to its base name, "value". `compartment`
-    lists the search parameters that put a resource in a patient's compartment."""
+    fields. `choices` maps a field such as `valueString` to its base name, `value`. `compartment`
+    lists the search parameters that put a resource in a patient's compartment.
+    """
 
     mandatory: frozenset[str]
     summary: frozenset[str]
@@ -69,7 +71,7 @@ class ResourceType(Struct, frozen=True):
 
 
 class Invariant(Struct, frozen=True, omit_defaults=True):
-    """A FHIR constraint of severity "error". `element` names the child to report, if any."""
+    """A FHIR constraint of severity `error`. `element` names the child to report, if any."""
 
     key: str
     text: str

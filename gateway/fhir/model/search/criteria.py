@@ -12,7 +12,9 @@ Modifier: TypeAlias = Literal["", "exact", "contains", "not", "text", "identifie
 
 
 class TokenOperand(NamedTuple):
-    """A token to search for. None matches any `system` or `code`; "" means no system."""
+    """A FHIR search token, which is a code with its code system. None matches any `system` or
+    `code`; `""` means no system.
+    """
 
     system: str | None
     code: str | None
@@ -26,7 +28,7 @@ class TextOperand(NamedTuple):
 
 
 class DateOperand(NamedTuple):
-    """A date range to search for. For the "ap" (approximately) prefix, it is already widened."""
+    """A date range to search for. For the `ap` (approximately) prefix, it is already widened."""
 
     prefix: Prefix
     range: DateRange
@@ -42,7 +44,7 @@ class NumberOperand(NamedTuple):
 
 
 class ReferenceOperand(NamedTuple):
-    """A reference to search for. If `type` is "", `name` is a URI or an id of any type."""
+    """A reference to search for. If `type` is `""`, `name` is a URI or an id of any type."""
 
     type: str
     name: str
@@ -53,7 +55,9 @@ Operand: TypeAlias = TokenOperand | TextOperand | DateOperand | NumberOperand | 
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """A search criterion that matches if one of the parameter's values matches an operand."""
+    """A search criterion that matches if one of the parameter's values matches a value in the
+    query.
+    """
 
     parameter: Parameter
     modifier: Modifier
@@ -105,7 +109,8 @@ class SortKey(NamedTuple):
 
 class Include(NamedTuple):
     """An `_include` or `_revinclude`. `parameter` is the reference (None for all) that leads from
-    resources of type `source` to those of type `target` ("" for any)."""
+    resources of type `source` to those of type `target` (`""` for any).
+    """
 
     source: str
     parameter: Parameter | None

@@ -15,11 +15,13 @@ from gateway.fhir.model.search.parameters import TABLE_EDITION
 ENTRY_BYTES_MAX: Final = 65_536
 
 Token: TypeAlias = tuple[str, str]
-"""An indexed token: (system, case-folded code). The system is "" if there is none."""
+"""An indexed code or identifier: (system, case-folded code). The system is `""` if there is
+none.
+"""
 Reference: TypeAlias = tuple[str, str]
-"""(type, id) for a relative reference, or ("", text) for a URN, absolute URL or canonical."""
+"""(type, id) for a relative reference, or (`""`, text) for a URN, absolute URL or canonical."""
 Quantity: TypeAlias = tuple[str, str, str, str, str]
-"""An indexed quantity: (low, high, system, code, unit). A bound is a decimal, or "" if open."""
+"""An indexed quantity: (low, high, system, code, unit). A bound is a decimal, or `""` if open."""
 
 
 class Entry(Record, frozen=True, gc=False):
@@ -44,7 +46,9 @@ class Entry(Record, frozen=True, gc=False):
     cut: tuple[str, ...]
 
     def present(self) -> set[str]:
-        """Returns the parameters whose element the resource has (`:missing=false`)."""
+        """Returns the search parameters for which the resource has an element
+        (`:missing=false`).
+        """
         values = (self.tokens, self.dates, self.strings, self.references, self.quantities)
         return set(self.bare).union(self.identifiers, *values)
 

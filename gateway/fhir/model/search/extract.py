@@ -42,7 +42,9 @@ _T = TypeVar("_T")
 _Code = tuple[str | None, str]
 
 VALUES_MAX: Final = 256
-"""The most values of one kind indexed per parameter. The rest are dropped."""
+"""The most values of one data type that are indexed per search parameter of a resource. The rest
+are dropped.
+"""
 CODE_CHARACTERS_MAX: Final = 512
 _VALUES_CUT: Final = (VALUES_MAX, 64, 16, 4, 1, 0)
 _NAME_CHARACTERS_MAX: Final = 64
@@ -313,7 +315,7 @@ def _dates(values: tuple[Value, ...], zone: tzinfo) -> Iterator[tuple[int, int]]
 
 
 def _date(value: Value, zone: tzinfo) -> Iterator[tuple[int, int]]:
-    """Yields the ranges of a date, dateTime, instant, Period or Timing."""
+    """Yields the time ranges of a date, dateTime, instant, Period or Timing."""
     if isinstance(value, str):
         found = parse_date(value, zone)
         if found is not None:
@@ -376,7 +378,7 @@ def _quantities(values: tuple[Value, ...]) -> Iterator[Quantity]:
 
 
 def _decimal(value: Value) -> str:
-    """Returns a JSON number as text for the index, or "" if it cannot be indexed."""
+    """Returns a JSON number as text for the index, or `""` if it cannot be indexed."""
     if isinstance(value, Number) and parse_number(value.text) is not None:
         return value.text
     return ""

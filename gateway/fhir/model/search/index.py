@@ -6,7 +6,7 @@ from typing import Final, NamedTuple, TypeAlias
 from ledger.ids import OWNER_BYTES
 
 INCLUDED_MAX: Final = 1_000
-"""The most included resources on one page."""
+"""The most resources that `_include` and `_revinclude` add to one page of results."""
 
 Group: TypeAlias = tuple[bytes, bytes, bytes]
 """Identifies records that share their permissions: (owner, category, author), 16 bytes each."""

@@ -16,7 +16,9 @@ from gateway.fhir.model.r4 import Kind as Kind  # noqa: PLC0414 - exported
 from gateway.fhir.model.r4 import Parameter as Parameter  # noqa: PLC0414 - exported
 
 _EXTRACTION: Final = 2
-"""The version of the extraction rules. Increment it whenever they change."""
+"""The version of the rules that extract search values from resources. Increment it whenever they
+change.
+"""
 TABLE_EDITION: Final = crc32(TEXT, _EXTRACTION)
 """A checksum of the indexing rules. Index entries with a different one are rebuilt."""
 
@@ -25,7 +27,7 @@ LAST_UPDATED: Final = Parameter("_lastUpdated", "date")
 """The `_lastUpdated` search parameter. Like `_id`, it comes from the ledger, not the content."""
 
 COMMON: Final[Mapping[str, Parameter]] = {each.name: each for each in R4.common}
-"""The parameters that all types have, in addition to `ID` and `LAST_UPDATED`."""
+"""The search parameters that all resource types have, in addition to `_id` and `_lastUpdated`."""
 _TABLE: Final = {
     name: {each.name: each for each in (*R4.common, *defined.parameters)}
     for name, defined in R4.resources.items()
@@ -33,11 +35,11 @@ _TABLE: Final = {
 }
 
 TYPES: Final = tuple(sorted(_TABLE))
-"""The resource types that have search parameters besides the common ones."""
+"""The resource types that have search parameters besides those that all types share."""
 
 
 def parameters_of(resource_type: str) -> Mapping[str, Parameter]:
-    """Returns a type's search parameters, excluding `ID` and `LAST_UPDATED`."""
+    """Returns a resource type's search parameters, excluding `_id` and `_lastUpdated`."""
     return _TABLE.get(resource_type, COMMON)
 
 
@@ -62,10 +64,14 @@ def qualified(parameter: Parameter, system: str | None, code: str) -> Parameter:
 
 
 def unqualified(name: str) -> str:
-    """Returns a search parameter's name without the suffix that `qualified` adds."""
+    """Returns a search parameter's name without the code that the index appends for composite and
+    `:of-type` searches.
+    """
     return name.partition("$")[0]
 
 
 def code_first(parameter: Parameter) -> bool:
-    """Returns a sort key that puts a composite's code parameter before its value parameter."""
+    """Returns a sort key that puts the code part of a composite search parameter before its value
+    part.
+    """
     return parameter.kind != "token"

@@ -13,8 +13,9 @@ _PLAIN_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z_.:\-]{0,99}\Z")
 
 
 class SearchProblem(InvalidMessage):
-    """An invalid search. `field` is the expression "http.<parameter>" (FHIR R4 §2.27.4), `code` is
-    stable, and `cause` never quotes a value."""
+    """An invalid search. `field` is the expression `http.<parameter>` (FHIR R4 §2.27.4), `code` is
+    stable, and `cause` never quotes a value.
+    """
 
     def __init__(self, code: str, name: str, cause: str, issue: Issue = "value") -> None:
         super().__init__(code, expression(name), cause)
@@ -22,5 +23,5 @@ class SearchProblem(InvalidMessage):
 
 
 def expression(name: str) -> str:
-    """Returns the error location "http.<name>", hiding names that could be personal data as "?"."""
+    """Returns the error location `http.<name>`, hiding names that could be personal data as `?`."""
     return f"http.{name if _PLAIN_NAME.match(name) else '?'}"

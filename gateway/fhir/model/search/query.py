@@ -50,8 +50,9 @@ from gateway.fhir.model.search.text import fold_code, soundex_codes
 QUERY_CHARACTERS_MAX: Final = 32_768
 PARAMETERS_MAX: Final = 64
 FILTERS_MAX: Final = 256
-"""The most comparisons in one query. A chain counts once per target type, and a composite once per
-part of each value."""
+"""The most comparisons in one query. A chained search counts once per target type, and a composite
+parameter once per part of each value.
+"""
 CHAIN_DEPTH_MAX: Final = 2
 SORT_KEYS_MAX: Final = 4
 INCLUDES_MAX: Final = 16
@@ -92,7 +93,7 @@ _COUNT: Final = re.compile(r"[0-9]{1,9}\Z", re.ASCII)
 class Query:
     """A parsed search: its criteria, sort order, includes and summary options.
 
-    `used` has the parameters that took effect, for the "self" link, and `ignored` the names that
+    `used` has the parameters that took effect, for the `self` link, and `ignored` the names that
     were skipped for a lenient client. `digest` identifies the query regardless of the page.
     """
 
@@ -462,7 +463,9 @@ def _too_deep(name: str) -> SearchProblem:
 def composite(
     resource_type: str, parameter: Parameter, name: str, text: str, operands: OperandReader
 ) -> Composite:
-    """Parses `code$value` into ordinary filters (FHIR R4 §3.1.1.4.17)."""
+    """Parses a composite search value (`code$value`) into a filter per part (FHIR R4
+    §3.1.1.4.17).
+    """
     table = parameters_of(resource_type)
     wrong = SearchProblem("search.wrong_composite", name, "expected a code and a value joined by $")
 

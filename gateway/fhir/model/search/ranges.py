@@ -1,6 +1,6 @@
 """FHIR dates and numbers as ranges whose width is their precision.
 
-A date is [low, high) in Unix milliseconds, so "2013" is a whole year (FHIR R4 §3.1.1.4.7). The
+A date is [low, high) in Unix milliseconds, so `"2013"` is a whole year (FHIR R4 §3.1.1.4.7). The
 server's time zone applies if it has none. A number in a query extends half a unit of its last digit
 each way (§3.1.1.4.6). A number in a resource is exact, unless it is a range or has a comparator.
 """
@@ -27,7 +27,7 @@ _MILLISECOND: Final = timedelta(milliseconds=1)
 _LOCAL_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - a local time, in any zone
 _LAST_LOCAL_MS: Final = (date.max.toordinal() + 1 - _EPOCH_DAYS) * _DAY_MS - 1
 _EDITION_DAYS: Final = range(-70 * 365, 90 * 365)
-"""The days (1900 to 2060) whose UTC offsets make up a time zone's fingerprint."""
+"""The days (1900 to 2060) whose UTC offsets are hashed to detect a change of time zone rules."""
 _DATE: Final = re.compile(
     r"(\d{4})(?:-(\d\d)(?:-(\d\d)(?:T(\d\d):(\d\d)(?::(\d\d)(?:\.(\d+))?)?"
     r"(Z|[+\- ]\d\d:\d\d)?)?)?)?\Z",
@@ -122,7 +122,9 @@ def _offset_ms(zone: str) -> int | None:
 
 
 def approximate(wanted: DateRange, now_ms: int) -> DateRange:
-    """Widens `wanted` on both sides by 10% of its distance from now (§3.1.1.4.5, ap)."""
+    """Widens the date range `wanted` on both sides by 10% of its distance from now (§3.1.1.4.5,
+    ap).
+    """
     margin = max(abs(now_ms - wanted.low), abs(now_ms - wanted.high)) // 10
     return DateRange(wanted.low - margin, wanted.high + margin)
 
@@ -145,6 +147,6 @@ def implied(number: Decimal) -> NumberRange:
 
 
 def nearby(number: Decimal) -> NumberRange:
-    """Returns the range for the "ap" prefix: within 10% of `number` (§3.1.1.4.6)."""
+    """Returns the range for the `ap` prefix: within 10% of `number` (§3.1.1.4.6)."""
     margin = _EXACT.multiply(abs(number), _TENTH)
     return NumberRange(_EXACT.subtract(number, margin), _EXACT.add(number, margin))

@@ -12,7 +12,7 @@ _RELATIVE: Final = re.compile(
 
 
 def read_reference(text: str) -> tuple[str, str]:
-    """Returns (type, id) for a relative reference, ignoring its version, or else ("", text)."""
+    """Returns (type, id) for a relative reference, ignoring its version, or else (`""`, text)."""
     match = _RELATIVE.match(text)
     return (match.group(1), match.group(2)) if match else ("", text)
 
