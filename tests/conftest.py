@@ -48,9 +48,10 @@ def pytest_configure(config: pytest.Config) -> None:
     if _has_memory_disk():
         # Stores sync on every write, which on a disk takes a third of a typical test's time.
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(MEMORY_DISK))
-    # This check takes as long as verifying a signature, and tests reuse the same few keys.
-    is_valid = bindings.crypto_core_ed25519_is_valid_point
-    bindings.crypto_core_ed25519_is_valid_point = lru_cache(maxsize=4_096)(is_valid)
+    # Deriving or checking a key takes as long as a signature, and tests reuse the same few keys.
+    # The cache belongs at this level, because the simulator replaces `bindings` with other keys.
+    for name in ("crypto_sign_seed_keypair", "crypto_core_ed25519_is_valid_point"):
+        setattr(bindings, name, lru_cache(maxsize=4_096)(getattr(bindings, name)))
 
 
 def _has_memory_disk() -> bool:

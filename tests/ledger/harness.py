@@ -1,7 +1,6 @@
 """A small in-memory consortium, with helpers to build and commit transactions."""
 
 from collections.abc import Iterator, Sequence
-from functools import cache
 from hashlib import sha256
 from itertools import count
 
@@ -64,7 +63,6 @@ def person(name: str) -> bytes:
     return sha256(name.encode()).digest()[:16]
 
 
-@cache
 def key(name: str) -> SigningKey:
     """Derives a signing key from a name."""
     return SigningKey(sha256(b"key of " + name.encode()).digest())
