@@ -60,6 +60,7 @@ class Abstention:
         return self.is_over(tip.header.height)
 
     def is_over(self, tip_height: int) -> bool:
-        """Returns whether this replica may vote again: it is two blocks past all reported
-        heights."""
+        """Returns whether a replica that lost its vote record may vote again, which requires it to
+        be two blocks past the heights that its peers reported.
+        """
         return self.ends_at is not None and tip_height >= self.ends_at

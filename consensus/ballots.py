@@ -26,14 +26,15 @@ class Ballots:
         self._highest_view = -1
 
     def observe_view(self, member: str, view: int) -> None:
-        """Notes that a signed message shows `member` to be in `view` or higher (rules 6 and 7)."""
+        """Records that a signed message shows `member` to be in `view` or a later one."""
         if member in self._validators and view > self._views.get(member, -1):
             self._views[member] = view
             self._highest_view = max(self._highest_view, view)
 
     def observe_new_view(self, sender: str, new_view: NewView) -> None:
-        """Records that a NewView's sender, and the validators that it cites, have reached its
-        view."""
+        """Records that the sender of a NewView, and all whose ViewChanges it includes, are in its
+        view.
+        """
         self.observe_view(sender, new_view.view)
         for nested in new_view.view_changes:
             view_change = nested.view_change

@@ -65,7 +65,7 @@ class CensorshipWatch:
         self.timeout_s = timeout_s
         self._watched: dict[bytes, _Watched] = {}
         self._counts: Counter[str] = Counter()
-        """The number of watched transactions of each member."""
+        """How many pending transactions of each member are being monitored for censorship."""
         self._passed: dict[bytes, _Watched] = {}
 
     def watch(self, transaction: WatchedTransaction) -> None:
@@ -79,7 +79,9 @@ class CensorshipWatch:
             self._counts[transaction.member] += 1
 
     def unwatch(self, transaction_id: bytes) -> None:
-        """Stops watching a transaction that was committed, expired or became inadmissible."""
+        """Stops monitoring a transaction for censorship, once it is committed,
+        expired or invalid.
+        """
         if (watched := self._watched.pop(transaction_id, None)) is not None:
             self._counts[watched.transaction.member] -= 1
         self._passed.pop(transaction_id, None)
@@ -108,7 +110,9 @@ class CensorshipWatch:
 
     @property
     def has_skipped(self) -> bool:
-        """Whether a block has skipped a transaction that is still being watched."""
+        """Whether a block has left out a transaction that is still being monitored
+        for censorship.
+        """
         return bool(self._passed)
 
     def suspect(self, now: float) -> str | None:

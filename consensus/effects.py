@@ -83,7 +83,7 @@ class SendDecided(Value, frozen=True):
 
 
 class Regossip(Value, frozen=True):
-    """Offers pending transactions to all peers again (rule 6)."""
+    """Asks the engine to announce its pending transactions to all peers again."""
 
 
 class Distrust(Value, frozen=True):

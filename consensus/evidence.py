@@ -49,7 +49,7 @@ class Evidence(Record, frozen=True):
 
     @property
     def slot(self) -> bytes:
-        """The encoded height, view and kind of the conflicting votes. It identifies the offense."""
+        """The encoded height, view and message type that two conflicting votes have in common."""
         message = self.first.message
         position = message.height.to_bytes(8, "big") + message.view.to_bytes(8, "big")
         return position + bytes([_KINDS.index(type(message))])

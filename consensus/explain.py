@@ -26,7 +26,9 @@ Waiting = Literal[
     "disk",
 ]
 Stage = Phase | Literal["observing"]
-"""A replica's progress at its height. Observers do not vote, so they have their own stage."""
+"""How far a replica has come in deciding the current height. Observers have a stage
+of their own.
+"""
 Timer = Literal["view", "idle", "none"]
 VoteName = Literal["prepare", "commit", "view-change"]
 _NAMES: Final[tuple[tuple[type[Vote], VoteName], ...]] = (
@@ -69,7 +71,7 @@ class Explanation:
 
     `waiting_for` is the next required step, `missing` the validators whose message for that step
     has not arrived, and `needed` how many of them are required. `timer` fires at `timer_at`; it is
-    "none" if only peers or new work can cause progress. `abstains_until` is the height whose
+    `none` if only peers or new work can cause progress. `abstains_until` is the height whose
     certificate ends an abstention, once known.
     """
 

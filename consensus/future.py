@@ -32,7 +32,7 @@ class FutureVotes:
             slots[key] = packet if keep_block else Packet(packet.signed, None)
 
     def reach(self, height: int, before: ValidatorSet, after: ValidatorSet) -> tuple[Packet, ...]:
-        """Removes and returns the buffered votes for `height` in arrival order, dropping older
+        """Removes and returns the votes that arrived early for `height`, in order, dropping older
         ones.
 
         `before` and `after` are the old and new validator sets. If they differ, only packets whose

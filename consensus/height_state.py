@@ -72,8 +72,9 @@ class HeightState:
         self.own: dict[type[Message], Signed] = {}
         """This replica's messages in the current view, kept for retransmission."""
         self.certificate: Certificate | None = None
-        """The certificate that decided this height, built from Commits or received from
-        `source`."""
+        """The certificate that decided this height, built from Commits or received from the peer
+        `source`.
+        """
         self.source: str | None = None
         self.finalizing = False
         self._term_blocks = term_blocks
@@ -81,7 +82,7 @@ class HeightState:
             tip.validators.primary(self.height, view, tip.header.proposer, term_blocks)
             for view in range(tip.validators.n)
         )
-        """The primaries of views 0 to n-1. Higher views repeat the cycle."""
+        """The primaries of the first views, one per validator. Later views repeat the cycle."""
 
     def primary_of(self, view: int) -> str:
         return self._primaries[view % len(self._primaries)]
@@ -99,7 +100,9 @@ class HeightState:
 
     @property
     def phase(self) -> Phase:
-        """This replica's progress in the current view, assuming that it votes."""
+        """How far this replica has come in the current view's voting steps, assuming
+        that it votes.
+        """
         if self.certificate is not None and not self.finalizing:
             return "syncing"
         if self.is_prepared:
@@ -126,7 +129,9 @@ class HeightState:
         return self.ballots.others_at(self.view, self.me) + 1 >= self.quorum
 
     def proposal_due(self, *, work_pending: bool) -> ProposalDue | None:
-        """Returns a request to build a block if this replica must propose one (rules 2 and 8)."""
+        """Returns a request to build a block if this replica is the primary and must propose a new
+        one.
+        """
         if not self.is_primary or self.has_proposed:
             return None
         if self.view == 0:
@@ -188,7 +193,8 @@ class HeightState:
 
     def add_view_change(self, signed: Signed, asked: ViewChange, block: Block | None) -> None:
         """Counts a ViewChange. An invalid one reveals its sender's view but is not stored, so it
-        cannot displace a valid one (rule 8)."""
+        cannot displace a valid one.
+        """
         if not is_valid_view_change(asked, self.height, self.tip.validators):
             self.ballots.observe_view(signed.sender, asked.view)
             return
@@ -207,7 +213,7 @@ class HeightState:
         return highest_prepared(usable) if len(usable) >= self.quorum else None
 
     def move(self, view: int) -> None:
-        """Moves to a higher view (rule 1) and stops retransmitting the old view's messages."""
+        """Moves to a higher view, and stops retransmitting the old view's messages."""
         assert view > self.view, "the view must increase"
         self.view = view
         self.proposal = None

@@ -99,7 +99,9 @@ Message = PrePrepare | Prepare | Commit | ViewChange | NewView | Status
 
 
 class Signed(Record, frozen=True):
-    """A message and its author's signature, which `chain.keys` binds to the network and kind."""
+    """A consensus message and its author's signature, which also covers the network and message
+    type.
+    """
 
     sender: MemberId
     message: Message

@@ -113,14 +113,14 @@ class Peers:
         return True
 
     def start_pushing(self, now: float) -> None:
-        """Starts each peer's backoff timer for resending the block that was just proposed."""
+        """Starts the delay after which the block just proposed may be sent to each peer again."""
         self._pushes.clear()
         interval_s = self._timing.retransmit_s
         for member in self._connected:
             self._pushes[member] = Backoff(now + interval_s, interval_s)
 
     def may_push(self, member: str, now: float) -> bool:
-        """Returns whether the backoff allows sending the proposed block to `member` again."""
+        """Returns whether enough time has passed to send the proposed block to `member` again."""
         backoff = self._pushes.setdefault(member, Backoff(now, self._timing.retransmit_s))
         return backoff.passed(now, self._timing.backoff_s_max)
 

@@ -21,7 +21,7 @@ class RelayTable:
         self._me = me
         self._heard: dict[str, tuple[str, ...] | None] = {}
         self._unlinked: dict[str, list[str]] = {}
-        """A cache of the sorted peers that have no link to each author."""
+        """For each validator, a cached list of the peers that are not directly connected to it."""
         self._relayed: FairTable[str, tuple[bytes, str], float] = FairTable(RELAYED_MESSAGES_MAX)
         """The time at which each message was last relayed to each peer, by author."""
 

@@ -141,7 +141,7 @@ class Replica:
 
     @property
     def phase(self) -> Stage:
-        """This replica's progress in the current view."""
+        """How far this replica has come in the current view's voting steps."""
         if self._abstention is None and not self._signer.can_sign:
             return "observing"
         return self._phase
@@ -176,7 +176,9 @@ class Replica:
 
     @property
     def proposal_due(self) -> ProposalDue | None:
-        """A request for the engine to build a block and call `propose`, or None if none is due."""
+        """The height and view for which this replica must propose a block, or None
+        if it need not.
+        """
         return self._state.proposal_due(work_pending=self._work_pending) if self._can_vote else None
 
     def block(self, block_hash: bytes) -> Block | None:
@@ -184,7 +186,7 @@ class Replica:
         return self._state.candidates.block(block_hash)
 
     def explain(self) -> Explanation:
-        """Returns this replica's view of why the current height is not decided yet."""
+        """Returns what this replica is waiting for before it can decide the current height."""
         known = (self._state, self._peers, self.phase, self._timers)
         until = self.abstains_until
         return explain(*known, work_pending=self._work_pending, abstains_until=until)
@@ -274,8 +276,9 @@ class Replica:
         return self._apply_rules(now)
 
     def configure(self, timing: Timing, term_blocks: int) -> None:
-        """Sets the parameters for the height that the next `adopt` starts. All replicas must change
-        `term_blocks` at the same height, because it determines the primary."""
+        """Sets the consensus parameters for the next height. All replicas must change
+        `term_blocks`, the number of blocks after which the primary changes, at the same height.
+        """
         self._timing, self._term_blocks = timing, term_blocks
 
     def adopt(self, tip: Tip, now: float) -> list[Effect]:
@@ -323,7 +326,9 @@ class Replica:
         return self._apply_rules(now)
 
     def suspect_primary(self, primary: str, now: float) -> list[Effect]:
-        """Marks `primary` as censoring, and requests a view change if it leads the next height."""
+        """Marks `primary` as censoring transactions, and requests a view change if
+        it still leads.
+        """
         self._suspected = primary
         return self._apply_rules(now)
 
@@ -383,7 +388,7 @@ class Replica:
             self._state.consider(Proposal(0, message.block_hash, fresh=True), block)
 
     def _on_new_view(self, sender: str, message: NewView, block: Block | None) -> None:
-        """Validates a new primary's NewView message, and moves to its view (rules 6, 7 and 9)."""
+        """Validates a new primary's NewView message, and moves to the view that it starts."""
         state = self._state
         state.ballots.observe_new_view(sender, message)
         # Strictly `<`: a replica enters a view when it requests it, before the NewView arrives.
@@ -413,14 +418,16 @@ class Replica:
             self._on_certificate(sender, status.tip)
 
     def _on_certificate(self, source: str, certificate: Certificate) -> None:
-        """Handles a peer's latest certificate. Voting stops if it decides this height (rule 23)."""
+        """Handles the certificate of a peer's latest block. Voting stops if it
+        decides this height.
+        """
         if certificate.height > self.height:
             self._emit(CatchUp(certificate, source))
         elif self._state.certificate is None:
             self._state.certificate, self._state.source = certificate, source
 
     def _detect_unrecorded_votes(self, votes: Iterable[Message]) -> None:
-        """Stops voting if a vote signed with this node's key contradicts its record (rule 28)."""
+        """Stops voting if a vote signed with this node's key contradicts the node's vote record."""
         for vote in votes:
             is_recorded = (
                 self._signer.can_sign and self._abstention is None and not self._is_below_record
@@ -452,7 +459,7 @@ class Replica:
         return effects
 
     def _accept(self, now: float) -> bool:
-        """Sends a Prepare for the first valid proposal of this view (rule 3)."""
+        """Sends a Prepare vote for the first valid proposal of this view."""
         state, proposal = self._state, self._state.proposal
         if proposal is None or state.accepted is not None or not self._can_vote:
             return False
@@ -471,7 +478,9 @@ class Replica:
         self._broadcast_vote(Prepare(state.height, state.view, block_hash))
 
     def _prepare(self, now: float) -> bool:
-        """Sends a Commit once the accepted block has a quorum of Prepares (rule 4; PBFT §4.2)."""
+        """Sends a Commit vote once a quorum has sent Prepare votes for the proposed block (PBFT
+        §4.2).
+        """
         state, accepted = self._state, self._state.accepted
         if accepted is None or state.is_prepared or not self._can_vote:
             return False
@@ -488,7 +497,7 @@ class Replica:
         return True
 
     def _decide(self, now: float) -> bool:
-        """Finalizes the block once a commit certificate is formed or received (rule 5)."""
+        """Asks the engine to store the block once a quorum's Commit votes for it are known."""
         state = self._state
         if state.finalizing:
             return False
@@ -540,7 +549,9 @@ class Replica:
         state.candidates.fetch(certificate.block_hash, now)
 
     def _jump(self) -> bool:
-        """Moves to a higher view once f+1 validators are ahead, picking their lowest (rule 7)."""
+        """Moves to a higher view once f+1 validators are in higher views, picking the lowest of
+        them.
+        """
         state = self._state
         above = state.ballots.views_above(state.view, self.me)
         # Any f+1 validators include an honest one, so the lowest of their views is no higher than
@@ -551,7 +562,9 @@ class Replica:
         return has_jumped
 
     def _repropose(self, now: float) -> bool:
-        """As a new primary, re-proposes the block prepared in an earlier view, if any (rule 8)."""
+        """As a new primary, proposes again the block that was prepared in an earlier
+        view, if any.
+        """
         state = self._state
         if state.view == 0 or not state.is_primary or state.has_proposed or not self._can_vote:
             return False
@@ -579,7 +592,9 @@ class Replica:
         self._peers.start_pushing(now)
 
     def _request_view(self, view: int) -> None:
-        """Leaves the current view and sends a ViewChange for `view` (rules 6, 7 and 13)."""
+        """Leaves the current view, and sends a ViewChange that asks the others to
+        move to `view`.
+        """
         if not self._can_vote or view > VIEW_MAX:
             return
         # Move first: moving clears the retransmission buffer, which must keep the ViewChange.
@@ -659,7 +674,9 @@ class Replica:
         return signed
 
     def _retransmissions(self) -> tuple[Packet, ...]:
-        """Returns this replica's messages in this view, without blocks, to resend (rule 11)."""
+        """Returns this replica's messages in the current view, without their blocks,
+        for resending.
+        """
         own = self._state.own
         return tuple(Packet(own[kind], None) for kind in _RESENT if kind in own)
 
@@ -674,7 +691,7 @@ class Replica:
         self._emit(Broadcast(self._status()))
 
     def _send_decided(self, author: str, height: int, now: float) -> None:
-        """Sends the decided block to a member that is behind, subject to rate limits (rule 10)."""
+        """Sends a decided block to a member that is behind, subject to rate limits."""
         if height > 0 and self._peers.may_send_decided(author, height, now):
             self._emit(SendDecided(author, height))
 

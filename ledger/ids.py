@@ -72,7 +72,7 @@ def grantee_of(consent: bytes) -> bytes:
 
 
 def access_id(access: bytes, logged_ms: int) -> bytes:
-    """Returns a logged access's final id: the submitted id with the block time inserted."""
+    """Returns the id of an access log entry: the id that the reader chose, plus the block time."""
     # Big-endian, so that a patient's accesses are sorted by time.
     return b"".join(
         (access[:OWNER_BYTES], logged_ms.to_bytes(TIME_BYTES, "big"), access[OWNER_BYTES:])
@@ -80,7 +80,7 @@ def access_id(access: bytes, logged_ms: int) -> bytes:
 
 
 def logged_ms(access: bytes) -> int:
-    """Returns the block time (UTC milliseconds) contained in an id from `access_id`."""
+    """Extracts the block time (UTC milliseconds) from the id of an access log entry."""
     return int.from_bytes(access[OWNER_BYTES : OWNER_BYTES + TIME_BYTES], "big")
 
 

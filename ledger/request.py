@@ -55,8 +55,9 @@ class Request:
         self.principal = principal
         self.action_index = 0
         self.checked_epoch: tuple[int, bytes, bytes, int] | None = None
-        """Caches the last check that a record's key is current: (action index, owner, category,
-        epoch)."""
+        """The action index, owner, category and epoch of the last record whose category key was
+        found to be current, so that the check need not be repeated.
+        """
         self._approvals = approvals
         self._proven: set[bytes] = set()
         patient = principal.kind == "patient"
@@ -65,7 +66,7 @@ class Request:
         """The 16-byte id under which the sender writes: the patient's or the organization's."""
 
     def require_proof(self, principal: bytes, public_key: bytes, field: str) -> None:
-        """Requires `principal` to have co-signed the transaction with their new `public_key`."""
+        """Rejects the transaction unless `principal` co-signed it with their new `public_key`."""
         for approval in self._approvals:
             if approval.principal == principal and approval.public_key == public_key:
                 self._proven.add(principal)
@@ -73,7 +74,9 @@ class Request:
         raise Rejected("approval.missing", field)
 
     def require_approval(self, principal: bytes, field: str) -> None:
-        """Rejects the transaction unless `principal` co-signed it. The key is checked later."""
+        """Rejects the transaction unless `principal` co-signed it. `check_approvals` later checks
+        that the signing key is theirs.
+        """
         if all(approval.principal != principal for approval in self._approvals):
             raise Rejected("approval.missing", field)
 

@@ -26,13 +26,15 @@ class StateReader(Protocol):
 
 
 class EntryReader(Protocol):
-    """A source of decoded entries: a `DecodedState` or a block's `Overlay`."""
+    """Anything that returns a decoded state entry by key, with or without uncommitted changes."""
 
     def read(self, key: bytes, codec: Codec[T]) -> T | None: ...
 
 
 class EntryScanner(Protocol):
-    """A source of decoded key ranges: a `ScannedState` or a block's `Overlay`."""
+    """Anything that yields decoded state entries by key prefix, with or without uncommitted
+    changes.
+    """
 
     def scan(self, prefix: bytes, codec: Codec[T], after: bytes = b"") -> Iterator[tuple[bytes, T]]:
         """Yields (key, entry) in key order for keys that start with `prefix` and exceed `after`."""
@@ -54,7 +56,7 @@ class ScannedState:
 
 
 class DecodedState:
-    """A `StateReader` that caches decoded entries, including absent ones.
+    """A reader of the state that caches decoded entries, and also remembers absent keys.
 
     The cache is valid for one state only. To check many transactions against the same state, create
     one instance and pass it wherever a `StateReader` is expected.

@@ -41,7 +41,7 @@ class NotReady(Exception):  # noqa: N818 - a state, not an error
 
 @dataclass(frozen=True, slots=True)
 class Committed:
-    """The position of a committed transaction on the chain, and its result."""
+    """The position of a committed transaction on the chain, and whether it succeeded."""
 
     height: int
     index: int
@@ -136,4 +136,6 @@ class Backend(Protocol):
         """Drops and blocks connections to `members`. For development only."""
 
     def heal_links(self) -> None:
-        """Allows the peer connections that `cut_links` blocked. For development only."""
+        """Allows the peer connections that were blocked to simulate a partition. For development
+        only.
+        """

@@ -41,7 +41,7 @@ BEHIND_S: Final = 2.0
 STALLED_TIMEOUTS: Final = 20
 """How many view timeouts without a block count as a stall: enough for four failed primaries."""
 RECENT_S: Final = 600.0
-"""How long a rejected proposal continues to be reported."""
+"""How long the node keeps reporting that it rejected a block that the other validators decided."""
 CONSUMER_STALLED_S: Final = 60.0
 """How long a block consumer may be behind without progress before that is reported."""
 UNACCEPTED_MIN: Final = 2
@@ -58,7 +58,7 @@ class Reason(Value, frozen=True):
     values: dict[str, float] = msgspec.field(default_factory=dict)
 
     def document(self) -> dict[str, Any]:
-        """Returns the JSON form for the API and `--json`."""
+        """Returns this reason for not being ready as JSON, for the API and `--json`."""
         document: dict[str, Any] = msgspec.to_builtins(self)
         return document
 
@@ -151,7 +151,7 @@ def reasons(facts: Facts, *, behind_s: float = BEHIND_S) -> tuple[Reason, ...]:
 
 
 def is_any(found: Sequence[Reason], codes: Collection[str]) -> bool:
-    """Returns whether any reason in `found` has one of `codes`."""
+    """Returns whether any of the reasons for not being ready in `found` has one of `codes`."""
     return any(each.code in codes for each in found)
 
 
@@ -212,7 +212,9 @@ def _participation_problems(facts: Facts, behind_s: float) -> Iterator[Reason]:
 
 
 def _disagreements(facts: Facts) -> Iterator[Reason]:
-    """Yields readiness problems that show disagreement with peers: stalls, skew or rejections."""
+    """Yields the reasons for not being ready that suggest a disagreement with peers: no new blocks,
+    a differing clock or rejected proposals.
+    """
     if facts.stalled_s is not None and facts.stalled_s >= STALLED_TIMEOUTS * facts.timeout_s:
         yield Reason(
             "transactions.stalled",

@@ -92,7 +92,7 @@ class DiskSpace:
         self, directory: Directory, config: NodeConfig, monotonic_s: Callable[[], float]
     ) -> None:
         self.report: DiskReport | None = None
-        """The result of the latest check, or None if checks are disabled."""
+        """The result of the latest check of free disk space, or None if checks are disabled."""
         self._monotonic_s = monotonic_s
         self._growth = Growth()
         self._path = directory.path
@@ -102,7 +102,7 @@ class DiskSpace:
 
     @property
     def level(self) -> DiskLevel:
-        """How much space the latest check found: "enough", "scarce", "low" or "full"."""
+        """The free disk space at the latest check: `enough`, `scarce`, `low` or `full`."""
         return "enough" if self.report is None else self.report.level
 
     def check(self) -> None:
@@ -172,7 +172,9 @@ class DiskSpace:
 
 
 class DiskAwareBackend(NodeBackend):
-    """A backend that accepts only essential transactions while the disk is nearly full."""
+    """A wrapper around a node that, while the disk is nearly full, accepts only transactions for
+    governance, erasure and reads.
+    """
 
     def __init__(self, node: MemberNode, space: DiskSpace) -> None:
         super().__init__(node)
@@ -181,7 +183,9 @@ class DiskAwareBackend(NodeBackend):
     async def submit_many(
         self, submissions: Sequence[tuple[bytes, Sequence[bytes]]]
     ) -> list[bytes | Exception]:
-        """Submits a batch, returning `Busy` for nonessential transactions if the disk is low."""
+        """Submits transactions. If the disk is nearly full, returns `Busy` for those
+        that can wait.
+        """
         try:
             self._space.check_writable()
         except Busy as busy:

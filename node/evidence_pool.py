@@ -42,8 +42,9 @@ class EvidencePool:
         metrics: Metrics,
         deliver: Callable[[str, bytes], None],
     ) -> None:
-        """`deliver(member, packet)` passes a consensus packet to the engine as if from that
-        peer."""
+        """Loads the stored evidence. `deliver(member, packet)` passes a consensus packet to the
+        engine as if it came from that peer.
+        """
         self._me = me
         self._genesis = genesis
         self._store = store

@@ -24,7 +24,9 @@ from p2p.mesh import Channel
 
 T = TypeVar("T")
 BACKLOG_BLOCKS: Final = 2
-"""The backlog, in blocks of this member's pending transactions, at which submissions slow down."""
+"""How many blocks' worth of this member's transactions can be pending before the node delays new
+submissions.
+"""
 BACKLOG_S: Final = 1.0
 """The longest time that a submission is delayed because of a backlog in the mempool."""
 

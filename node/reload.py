@@ -1,7 +1,8 @@
 """Reloads a running node's logging, API certificate, client keys and peer addresses.
 
 Everything is read and validated first, so an invalid configuration changes nothing. The outcome is
-logged and written to `DIR/log/reload.json`, where the reload command reads it.
+logged and written to `log/reload.json` in the node's directory, where `medlock node reload` reads
+it.
 """
 
 import asyncio
@@ -46,7 +47,7 @@ def read_outcome(directory: Directory) -> Outcome | None:
 
 @dataclass(frozen=True, slots=True)
 class _Prepared:
-    """The loaded and validated inputs of a reload."""
+    """The configuration and files that a reload has read and validated, but not yet applied."""
 
     config: NodeConfig
     certificate: Certificate | None

@@ -60,7 +60,9 @@ class Connection:
         self.bytes_in = self.bytes_out = 0
         self.rtt_s: float | None = None
         self.clock_offset_ms: int | None = None
-        """How far the peer's wall clock is ahead of ours, according to its last pong."""
+        """How far the peer's wall clock is ahead of this node's, according to its last reply to a
+        ping.
+        """
         self.delay_s = 0.0
         """An artificial delay for outgoing frames, for development."""
         self.ended: str | None = None
@@ -104,7 +106,7 @@ class Connection:
         self._closing.set()
 
     def probe(self) -> None:
-        """Pings the peer to test the connection. `tick` closes it if nothing arrives in time."""
+        """Pings the peer to test the connection, which is closed if nothing arrives in time."""
         if self._probe_from is None:
             self._probe_from = self._clock()
             self._ping()
@@ -125,7 +127,7 @@ class Connection:
             self._ping()
 
     async def serve(self) -> None:
-        """Runs until the connection ends. `ended` and `fault` then give the reason."""
+        """Runs until the connection closes. The attributes `ended` and `fault` then say why."""
         try:
             async with asyncio.TaskGroup() as tasks:
                 parts = [

@@ -11,7 +11,7 @@ from p2p.limits import Limits
 from p2p.mesh import Channel
 
 PATH = "/medlock/peer/"
-"""The URL path of peer connections. The channel name is appended to it."""
+"""The URL path of peer connections. The connection's type, `consensus` or `bulk`, is appended."""
 
 
 class Backoff:

@@ -31,7 +31,7 @@ class GossipLimits:
     waiting_ids_max: int = 65_536
     asked_ids_max: int = 8_192
     bytes_per_s: int = 64 << 20
-    """The most bytes sent to one peer per second. It limits what a peer gains by requesting."""
+    """The most bytes of gossip sent to one peer per second, however much that peer requests."""
     response_s: float = 2.0
     """How long to wait for a requested transaction before asking another peer that has it."""
 
@@ -45,7 +45,7 @@ class _Peer:
     requested: OrderedDict[bytes, None] = field(default_factory=OrderedDict)
     asked_count: int = 0
     throttled_until_s: float = -math.inf
-    """The time until which sending is paused to stay within `bytes_per_s`."""
+    """The time until which gossip to this peer is paused to stay within its rate limit."""
 
 
 @dataclass(slots=True)
@@ -231,8 +231,9 @@ class Gossip:
         now_s: float,
         send: Send,
     ) -> None:
-        """Sends a peer its queued transactions. `encoded` caches batches shared by several
-        peers."""
+        """Sends a peer its queued transactions in full. `encoded` caches batches for
+        several peers.
+        """
         for ids, items in self._batches(tuple(peer.full)):
             if peer.throttled_until_s > now_s:
                 return

@@ -18,7 +18,7 @@ RejectionCode = Annotated[str, Meta(max_length=64)]
 
 
 class Hello(Record, frozen=True, tag="hello", forbid_unknown_fields=False):
-    """The first message on a connection. `instance` is a random ID that changes on restart."""
+    """The first message on a peer connection. `instance` is a random ID that changes on restart."""
 
     genesis_hash: Hash
     member: MemberId
@@ -28,7 +28,7 @@ class Hello(Record, frozen=True, tag="hello", forbid_unknown_fields=False):
 
 
 class Rejection(Record, frozen=True, tag="refusal"):
-    """The listener's reason for rejecting a connection (`hello.*`, `codec.*`)."""
+    """The reason that a node gives for rejecting a peer's connection (`hello.*`, `codec.*`)."""
 
     code: RejectionCode
     cause: Annotated[str, Meta(max_length=256)]

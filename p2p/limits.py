@@ -13,13 +13,14 @@ BULK_FRAME_BYTES_MAX: Final = BLOCK_BYTES_MAX + (1 << 20)
 HANDSHAKE_BYTES_MAX: Final = 1_024
 PING_TOKEN_BYTES: Final = 8
 CLOCK_BYTES: Final = 8
-"""The size of the timestamp in a pong: UTC milliseconds, big-endian."""
+"""The size of the timestamp in the reply to a ping: UTC milliseconds, big-endian."""
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Limits in seconds and bytes. Unless the name says otherwise, they apply to each
-    connection."""
+    """The limits of the peer network, in seconds and bytes. Unless its name says otherwise, a limit
+    applies to each connection.
+    """
 
     consensus_frame_bytes_max: int = CONSENSUS_FRAME_BYTES_MAX
     bulk_frame_bytes_max: int = BULK_FRAME_BYTES_MAX

@@ -39,7 +39,7 @@ class Arrival:
 
 Serve = Callable[[], Awaitable[None]]
 Handshake = Callable[[Arrival], Awaitable[Serve | None]]
-"""Performs the handshake under a deadline, and returns a function that serves the connection."""
+"""A function that performs a peer handshake and returns the function that serves the connection."""
 
 
 class Listener:
@@ -164,7 +164,9 @@ class Listener:
         return Arrival(socket, certificate, channel, address)
 
     async def _requested(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Hands an aiohttp request to `_inbound`, and keeps the request open until it is done."""
+        """Passes a peer's HTTP upgrade request to the task that accepted its socket, and waits for
+        it.
+        """
         waiting = self._requests.get(request.protocol)
         if waiting is None or waiting.done():
             return web.Response(status=400)

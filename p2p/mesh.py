@@ -99,4 +99,4 @@ class Mesh(Protocol):
         """Drops and blocks connections to `members`. For development only."""
 
     def heal(self) -> None:
-        """Allows connections again to all members that `cut` blocked."""
+        """Allows connections again to all members that were blocked to simulate a partition."""

@@ -31,7 +31,7 @@ _LOG: Final = logging.getLogger("medlock.p2p")
 _BLAMELESS: Final = frozenset(
     {handshake.OTHER_GENESIS, handshake.OTHER_VERSION, "codec.version_unsupported"}
 )
-"""Errors caused by a misconfigured or newer node, which is rejected but not penalized."""
+"""Handshake errors caused by a misconfigured or newer node, which is rejected but not penalized."""
 
 
 @dataclass(slots=True, eq=False)
@@ -62,7 +62,9 @@ class _Peer:
 
 
 class Network:
-    """The real `Mesh`. Call `start`, then `run` until it is canceled or `stop` is called."""
+    """A node's connections to its peers over real sockets. Call `start`, then `run` until it is
+    canceled or `stop` is called.
+    """
 
     def __init__(  # noqa: PLR0913, PLR0917 - composed once, by the daemon
         self,
@@ -223,7 +225,7 @@ class Network:
         self._refresh_all()
 
     def heal(self) -> None:
-        """Unblocks all members that `cut` blocked and redials them immediately."""
+        """Ends a simulated partition: unblocks all members and reconnects to them immediately."""
         self._cut = frozenset()
         for peer in self._peers.values():
             for link in peer.links.values():

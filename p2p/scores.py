@@ -34,7 +34,7 @@ class Scores:
         return banned
 
     def score(self, member: str, now_s: float) -> float:
-        """Returns the member's current points, after decay."""
+        """Returns the member's current penalty points, which decrease over time."""
         record = self._records.get(member)
         if record is None:
             return 0.0

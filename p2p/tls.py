@@ -63,7 +63,9 @@ class TrustedPeers:
                 self.unusable[member] = f"the certificate {error}"
 
     def _trust(self, der: bytes) -> str | None:
-        """Adds a certificate to both contexts. Returns an error description if that fails."""
+        """Trusts a certificate for inbound and outbound TLS. Returns an error description on
+        failure.
+        """
         try:
             check_transport_certificate(der, "transport_certificate")
             self.server.load_verify_locations(cadata=der)

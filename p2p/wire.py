@@ -29,7 +29,9 @@ CHUNK_BYTES_MAX: Final = 4 << 20
 
 
 class Kind(IntEnum):
-    """The kind byte of an application frame, from `frames.FIRST_KIND` up."""
+    """The byte that identifies a frame's message type. Values below `frames.FIRST_KIND` are
+    reserved.
+    """
 
     PACKET = 16
     """A `consensus.messages.Packet`, sent on the consensus channel."""
@@ -166,7 +168,7 @@ class EvidenceShare(Record, frozen=True):
 
 
 DiskLevel = Literal["enough", "scarce", "low", "full"]
-"""Free disk space. A node warns at "scarce", rejects writes at "low" and stops at "full"."""
+"""Free disk space. A node warns at `scarce`, rejects writes at `low` and stops at `full`."""
 
 
 class DiskReport(Record, frozen=True):

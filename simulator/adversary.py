@@ -55,7 +55,7 @@ class Adversary:
         return [each for each in self.simulation.names if each != self.machine.name]
 
     def half(self) -> set[str]:
-        """Returns the names of the first half of the other machines, the same on every call."""
+        """Returns the names of half of the other machines, the same half on every call."""
         others = self.others()
         return set(others[: (len(others) + 1) // 2])
 

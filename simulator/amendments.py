@@ -18,7 +18,7 @@ class Amendment:
 
 
 class Amendments:
-    """The pending parameter changes and rule activations of one cluster."""
+    """The parameter changes and rule activations that a simulation's members are trying to pass."""
 
     def __init__(self, cluster: Cluster, administrators: Administrators) -> None:
         self._cluster = cluster
@@ -38,12 +38,16 @@ class Amendments:
         self._request(subject)
 
     def stop(self) -> None:
-        """Abandons all pending amendments. Transactions already submitted may still commit."""
+        """Stops retrying parameter changes and rule activations. Submitted transactions may still
+        commit.
+        """
         self._pending.clear()
 
     @property
     def pending(self) -> list[Amendment]:
-        """The amendments that no honest machine has committed yet."""
+        """The proposed parameter changes and rule activations that no honest machine has committed
+        yet.
+        """
         self._pending = [each for each in self._pending if not self._is_settled(each)]
         return self._pending
 

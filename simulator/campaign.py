@@ -127,7 +127,7 @@ def run_guarded(seed: int, **arguments: object) -> Outcome:
 
 
 def current_commit() -> str:
-    """Returns the checkout's commit, with "+" if it has local changes, or "unknown"."""
+    """Returns the Git commit of the source code, with `+` if it has local changes, or `unknown`."""
     here = Path(__file__).parent
 
     def git(*arguments: str) -> str:

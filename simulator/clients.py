@@ -24,7 +24,7 @@ SubmissionState = Literal["pending", "acknowledged", "rejected", "unknown"]
 class Submission:
     """A transaction that a client submitted to a node.
 
-    The state is "unknown" if the node stopped or hit a disk error before it responded.
+    The state is `unknown` if the node stopped or hit a disk error before it responded.
     """
 
     node: str

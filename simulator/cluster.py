@@ -18,7 +18,7 @@ from simulator.runtime.trace import Event, EventKind, Trace
 
 
 class Violation(Exception):  # noqa: N818 - named for the condition
-    """An invariant was violated at a node and height."""
+    """Raised when a simulated node violates an invariant. It identifies the node and the height."""
 
     def __init__(self, invariant: str, node: str, height: int, description: str) -> None:
         super().__init__(f"{invariant} at {node}, height {height}: {description}")
@@ -82,7 +82,8 @@ class Activation(NamedTuple):
 
 
 class ParameterHistory:
-    """The parameters and rules version at each height, taken from the first honest commit.
+    """The parameters and rules version at each height, as the first honest node to commit it saw
+    them.
 
     The activation height is computed from the proposal, to stay independent of the ledger's logic.
     """
@@ -245,7 +246,7 @@ class Cluster:
         self.note("fault", node, note=f"{kind} {note}".rstrip())
 
     def report(self, violation: Violation) -> None:
-        """Halts the simulation at its first violation, which `advance` or `until` then raises."""
+        """Records a violated invariant and halts the simulation, which then raises it."""
         if self.violation is None:
             self.violation = violation
             self.loop.halt()

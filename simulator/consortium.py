@@ -35,7 +35,7 @@ def member_names(n: int, standbys: int = 0) -> tuple[str, ...]:
 
 
 class Consortium:
-    """The members "a", "b", … with their keys and genesis."""
+    """The members `a`, `b`, … with their keys and genesis."""
 
     def __init__(
         self, n: int, parameters: Parameters = PARAMETERS, first: str = "a", *, standbys: int = 0
@@ -71,7 +71,9 @@ class Consortium:
     def bundle(
         self, sender: str, now_ms: int, count: int, make: Callable[[bytes], Action] | None = None
     ) -> bytes:
-        """Returns a signed transaction with `count` actions, each built by `make` from a nonce."""
+        """Returns a signed transaction with `count` actions, each built by `make` from a unique
+        value.
+        """
         actions = [(make or enroll_action)(self._next_nonce()) for _ in range(count)]
         return self.transaction(sender, now_ms, *actions)
 

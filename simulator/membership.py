@@ -81,12 +81,14 @@ class Membership:
             self._administrators.schedule(self._tick)
 
     def stop(self) -> None:
-        """Stops retrying the pending changes. Transactions already submitted may still commit."""
+        """Stops retrying validator and key changes. Transactions already submitted may still
+        commit.
+        """
         self._is_stopped = True
 
     @property
     def pending(self) -> list[Change]:
-        """The changes that no honest machine has committed yet."""
+        """The validator and key changes that no honest machine has committed yet."""
         self._pending = [each for each in self._pending if not self._is_settled(each)]
         return self._pending
 
@@ -102,8 +104,9 @@ class Membership:
         return sets
 
     def allows(self, kind: ChangeKind, member: str, faulty: Collection[str]) -> bool:
-        """Returns whether each validator set that the changes could yield has at most f
-        `faulty`."""
+        """Returns whether every validator set that the pending changes could yield would tolerate
+        the members in `faulty`.
+        """
         sets = self.reachable((kind, member))
         return all(len(each.intersection(faulty)) <= faults_max(len(each)) for each in sets)
 

@@ -39,10 +39,12 @@ class NodeStatus:
 
 
 class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
-    """A simulated network of `n` nodes named "a", "b" and so on. It is deterministic per seed."""
+    """A simulated network of `n` nodes named `a`, `b` and so on. It is deterministic per seed."""
 
     def __init__(self, n: int, seed: int, *, within_s: float, reproduce: str) -> None:
-        """`within_s` limits the test in virtual seconds. `reproduce` is the command to rerun it."""
+        """Creates the network. `within_s` limits the test's duration in virtual seconds, and
+        `reproduce` is the command that reruns the test.
+        """
         self.simulation = Simulation(n, seed)
         self.seed = seed
         self._within_s = within_s
@@ -102,7 +104,7 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
         self.simulation.heal()
 
     async def crash(self, name: str, loss: Loss = "lost") -> None:
-        """Cuts a node's power. `loss` says if unsynced writes are "kept", "lost" or "torn"."""
+        """Cuts a node's power. `loss` says if unsynced writes are `kept`, `lost` or `torn`."""
         self.simulation.crash(name, loss)
 
     async def restart(self, *names: str) -> None:
@@ -128,7 +130,7 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
         return self.simulation.submit(node, raw=raw, attachments=attachments)
 
     async def acknowledged(self, submission: Submission, within_s: float = WAIT_S) -> Submission:
-        """Waits for the receipt. Raises `NotReached` on a timeout or a rejection."""
+        """Waits for a transaction's receipt. Raises `NotReached` on a timeout or a rejection."""
 
         def is_over() -> bool:
             return submission.state != "pending"

@@ -34,7 +34,7 @@ from simulator.simulation import NotReached, Simulation
 SEED_S_MAX: Final = 300
 """The time limit for one run, in wall-clock seconds."""
 RECOVERY_S: Final = 300.0
-"""The virtual seconds allowed for each recovery check after the network heals."""
+"""The virtual seconds that the nodes get to pass each recovery check after the faults end."""
 ABSTENTION_HEIGHTS: Final = 4
 STATUS_S: Final = 4.0
 """How long to wait for every node to announce its latest block in a heartbeat."""
@@ -72,7 +72,9 @@ class Outcome:
     scenario: str = ""
     """The path of the scenario file, or "" for a random run."""
     other_hash: str = ""
-    """The trace hash from running the same seed again, if it differed from `trace_hash`."""
+    """The hash of the events in a second run of the same seed, if it differed from
+    the first run's.
+    """
     wall_s: float = 0.0
 
     @property
@@ -234,7 +236,9 @@ def _is_enough(simulation: Simulation, core: list[str], later: list[frozenset[st
 
 
 def require_liveness(simulation: Simulation, core: list[str], views: DecisionViews) -> None:
-    """Checks that the `core` nodes converge and commit a transaction within f+2 view changes."""
+    """Checks that the quorum of recovered nodes in `core` reaches one tip, and commits a
+    transaction within f+2 view changes.
+    """
     require(
         simulation,
         lambda: len({simulation.height(name) for name in core}) == 1,
@@ -323,7 +327,9 @@ def _submit_and_wait(simulation: Simulation, core: list[str]) -> Submission:
 
 
 def require_acknowledged_on_chain(simulation: Simulation, core: list[str]) -> None:
-    """Checks that all `core` nodes have each acknowledged transaction where its receipt says."""
+    """Checks that each node in `core` has every transaction for which a client got a receipt, at
+    the position that the receipt states.
+    """
     receipts = simulation.acknowledged
     _await_receipt_heights(simulation, receipts, core)
     for acknowledged in receipts:

@@ -48,9 +48,9 @@ from storage.errors import StoreProblem
 
 _PACKETS_MAX: Final = 8_192
 SAMPLE_S: Final = 1.0
-"""The interval between calls to `Observer.sampled`."""
+"""The virtual seconds between the periodic checks of invariants (`Observer.sampled`)."""
 WAIT_S: Final = 120.0
-"""The default timeout of `until`."""
+"""How many virtual seconds `Simulation.until` waits for its condition by default."""
 
 
 class NotReached(Exception):  # noqa: N818 - named for the condition
@@ -135,7 +135,7 @@ class Simulation(Cluster):
         return twin
 
     def show(self, name: str, to: Collection[str]) -> None:
-        """Connects the machines in `to` with `name`, and all others with its twin (same key)."""
+        """Connects the machines in `to` with the machine `name`, and all others with its twin."""
         hidden = {frozenset((name, f"{name}2"))}
         for other in self.names:
             if other not in {name, f"{name}2"}:
@@ -226,7 +226,7 @@ class Simulation(Cluster):
                 self.start(name)
 
     def crash(self, name: str, loss: Loss = "lost") -> None:
-        """Cuts a machine's power. `loss` says if unsynced writes are "kept", "lost" or "torn"."""
+        """Cuts a machine's power. `loss` says if unsynced writes are `kept`, `lost` or `torn`."""
         machine = self.machines[name]
         assert machine.process is not None, f"{name} is already down"
         machine.process.power.on = False

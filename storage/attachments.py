@@ -46,7 +46,7 @@ _ERASED: Final = b""
 
 
 class _Pack:
-    """The synced size of a pack (a file of small attachments) and how many it still contains."""
+    """A pack file's size at its last sync, and how many attachments it still contains."""
 
     def __init__(self, size: int, live: int) -> None:
         self.size = size
@@ -80,7 +80,9 @@ class AttachmentStore:
         self._unsynced_bytes = 0
         self._pending = PendingAttachments(pairs, pending_bytes_max)
         self._claimed: set[bytes] = set()
-        """The attachments of undecided proposals, which are exempt from expiry and the quota."""
+        """The attachments of proposed blocks, which neither expire nor count toward the storage
+        quota.
+        """
         self._missing = 0
         self._arrived: set[bytes] = set()
         """The committed attachments that were missing and have arrived since the last `sync`."""
@@ -300,7 +302,9 @@ class AttachmentStore:
             self._claimed.update(hashes)
 
     def release_claims(self) -> None:
-        """Ends the exemptions from expiry and quota that `claim` gave to proposed attachments."""
+        """Makes the attachments of proposed blocks expire and count toward the
+        storage quota again.
+        """
         with self._lock:
             self._claimed.clear()
 
@@ -459,7 +463,7 @@ class AttachmentStore:
             self.sync()
 
     def _adopt(self, digest: bytes, size: int, path: Path, owner: bytes) -> None:
-        """Moves a writer's finished and synced file into the store."""
+        """Adds a completely received and synced attachment file to the store."""
         with self._lock:
             location = Location(OWN_FILE, 0, size, digest)
             if self._wanted([digest]):
@@ -593,7 +597,9 @@ class AttachmentWriter:
         path: Path,
         reserved: tuple[bytes, int],
     ) -> None:
-        """Use `AttachmentStore.writer` instead. `reserved` is the quota (owner, bytes)."""
+        """Initializes the writer. Callers use `AttachmentStore.writer` instead. `reserved` is the
+        account and the number of bytes charged to the storage quota.
+        """
         self._store = store
         self._digest = digest
         self._size = size

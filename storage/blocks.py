@@ -20,8 +20,9 @@ from storage.protocols import KeyValueReader
 
 Changes = list[tuple[bytes, bytes | None]]
 ERA_TRANSACTIONS: Final = 1 << 17
-"""The number of transactions per section (era) of the transaction ID index. A lookup reads once per
-era, and each block belongs to a single era."""
+"""The number of transactions in each era, a range of consecutive blocks with its own section of the
+transaction ID index. A lookup needs one read per era.
+"""
 _POSITION: Final = Struct(">QI")
 _ID_BYTES: Final = 32
 
@@ -43,8 +44,9 @@ def block_changes(
     transaction_ids: Sequence[bytes],
     transactions_before: int,
 ) -> Changes:
-    """Returns the writes for a block, excluding the state and the tip. `transactions_before` is the
-    number of transactions already on the chain."""
+    """Returns the database writes that store a block, except for its state changes and the new tip.
+    `transactions_before` is the number of transactions already on the chain.
+    """
     height = block.header.height
     assert len(transaction_ids) == len(block.transactions) == len(results)
     prefix = keyspace.transaction(transactions_before // ERA_TRANSACTIONS, b"")
@@ -70,7 +72,7 @@ def block_changes(
 
 
 class BlockReader:
-    """Reads the data written by `block_changes`. Lookups return None for an unknown block."""
+    """Reads stored blocks, headers, certificates and results. Returns None for an unknown block."""
 
     def __init__(self, pairs: KeyValueReader) -> None:
         self._pairs = pairs

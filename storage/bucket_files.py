@@ -89,7 +89,7 @@ class BucketFile:
         self._checks.extend(map(crc32, run))
 
     def finish(self) -> None:
-        """Appends the table of bucket sizes and checksums, and syncs the file."""
+        """Completes a bucket file by appending each bucket's size and checksum, and syncs it."""
         rows = array("I")
         for index, check in enumerate(self._checks):
             rows.append(self._ends[index + 1] - self._ends[index])

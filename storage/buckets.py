@@ -39,20 +39,23 @@ RUN_BUCKETS: Final = 1_024
 """How many buckets are read or written in one operation."""
 _JOURNAL_CYCLES_MAX: Final = 3
 _REPEATED_BYTES: Final = 32 * PAIR_BYTES
-"""The size of a bucket's pending changes above which superseded changes are removed."""
+"""Once a bucket's unwritten changes exceed this size, only the latest for each key is kept."""
 _DELETED: Final = bytes(DIGEST_BYTES)
-"""The value digest that marks a deleted key. No known value hashes to it."""
+"""The placeholder hash that marks a state key as deleted. No known value hashes to it."""
 _PAIRS: Final = [Struct(f"{PAIR_BYTES}s" * count) for count in range(65)]
 _PREFIX: Final = Struct(f">I{PAIR_BYTES - 4}x")
-"""Extracts the leading bits of a state entry's key digest, which determine its bucket."""
+"""Extracts the leading bits of a state key's hash, which select its bucket in the state tree."""
 
 Pairs = bytes
-"""Concatenated changes. Each is a key digest followed by the new value's digest, or by zeros if the
-key is deleted."""
+"""State changes as one byte string. Each is the hash of a key followed by the hash of its new
+value, or by zeros if the key is deleted.
+"""
 
 
 class Step(NamedTuple):
-    """A block's database writes for the state tree's buckets, and any file that it completes."""
+    """The database writes that store a block's state tree changes, and any bucket file it
+    completes.
+    """
 
     changes: Changes
     height: int
@@ -84,7 +87,9 @@ class Buckets:
         self._covered = -1
         """The height at which the next bucket file was started. It has all changes up to there."""
         self._credit = 0
-        """The progress toward writing the next bucket, carried over from block to block."""
+        """The fraction of a bucket that is still to be written to the next bucket file. It is
+        carried over from block to block.
+        """
         self._journal: dict[int, int] = {}
         """The number of changes in each height's journal entry, in height order."""
         self._journal_changes = 0
@@ -93,7 +98,7 @@ class Buckets:
         return self.after(index, b"")
 
     def after(self, index: int, changes: Pairs) -> bytes:
-        """Returns the bucket as of the tip with `changes` applied."""
+        """Returns one bucket of the state tree as of the tip, with `changes` applied."""
         # Read `_pending` first: the writer clears it only after the file has the changes.
         changes = self._pending.get(index, b"") + changes
         file = self._next
@@ -155,7 +160,9 @@ class Buckets:
                 file.close()
 
     def _write_due(self, tip: int, more: int) -> None:
-        """Writes part of the next bucket file, in proportion to the block's `more` changed keys."""
+        """Writes part of the next bucket file, in proportion to `more`, a block's number of
+        changes.
+        """
         if self._folder is None:
             return
         cycle_changes = self._folder.cycle_changes
@@ -204,7 +211,7 @@ class Buckets:
             self._journal_changes -= self._journal.pop(height)
 
     def _add_pending(self, changes: Mapping[int, Pairs]) -> None:
-        """Records `changes` that are in the journal but not yet in a file."""
+        """Keeps `changes` in memory until they are written to a bucket file."""
         pending = self._pending
         for index, more in changes.items():
             before = pending.get(index, b"")
@@ -233,7 +240,9 @@ class Buckets:
 
 
 def pairs_of(writes: Mapping[bytes, bytes | None]) -> list[bytes]:
-    """Returns key digest ‖ value digest for each write. A deletion (None) has a zero digest."""
+    """Returns the key's hash followed by the value's hash for each write, with zeros for a
+    deletion.
+    """
     return [
         sha256(key).digest() + (_DELETED if value is None else sha256(value).digest())
         for key, value in writes.items()
@@ -241,7 +250,7 @@ def pairs_of(writes: Mapping[bytes, bytes | None]) -> list[bytes]:
 
 
 def by_bucket(changes: Iterable[bytes], count: int) -> dict[int, Pairs]:
-    """Groups changed pairs, one for each key, by bucket index in a tree of `count` buckets."""
+    """Groups state changes by the bucket that they affect, in a state tree of `count` buckets."""
     pairs, shift = b"".join(sorted(changes)), 33 - count.bit_length()
     # After sorting, each bucket's changes are contiguous, and the last one marks their end.
     ends = {
@@ -267,7 +276,9 @@ def with_changes(bucket: bytes, changes: Pairs) -> bytes:
 
 
 def find_value(bucket: bytes, key_digest: bytes) -> bytes | None:
-    """Returns the value digest for `key_digest`, or None if the key is absent."""
+    """Returns the hash of the value that a bucket stores for a key's hash, or None
+    if it has none.
+    """
     pairs = split(bucket)
     position = bisect_left(pairs, key_digest)
     if position < len(pairs) and pairs[position].startswith(key_digest):
@@ -276,7 +287,7 @@ def find_value(bucket: bytes, key_digest: bytes) -> bytes | None:
 
 
 def split(pairs: bytes) -> list[bytes]:
-    """Splits concatenated 64-byte entries (key digest ‖ value digest) into a list."""
+    """Splits a byte string into 64-byte entries, each a state key's hash and its value's hash."""
     count = len(pairs) // PAIR_BYTES
     if count <= 1:
         return [pairs] if count else []

@@ -25,7 +25,7 @@ from storage.store import BUCKETS_DEFAULT, LedgerStore
 CHECKED_BLOCKS_DEFAULT: Final = 1_000
 """How many recent headers have their hash links checked at startup."""
 CHECKED_BODIES: Final = 10
-"""How many recent blocks have their contents checked against their headers."""
+"""How many recent blocks have their contents checked against their headers at startup."""
 
 
 def mark_path(directory: Path) -> Path:
@@ -41,7 +41,9 @@ def create_store(
     cache_bytes: int = BLOCK_CACHE_BYTES,
     disk: Disk | None = None,
 ) -> LedgerStore:
-    """Creates a ledger store and a new high-water mark file for it, or raises `StoreExists`."""
+    """Creates a ledger store and the file that records its highest block, or raises
+    `StoreExists`.
+    """
     pairs = LevelKeyValues.create(directory, compression, cache_bytes)
     try:
         return create_over(pairs, directory, buckets, disk or RealDisk())

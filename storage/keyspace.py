@@ -8,9 +8,9 @@ FORMAT: Final = b"m/format"
 GENESIS: Final = b"m/genesis"
 BUCKETS: Final = b"m/buckets"
 BUCKET_FILE: Final = b"m/bucket-file"
-"""The key for the number of the current bucket file. Absent until the first is complete."""
+"""The database key for the number of the current bucket file. Absent until one is complete."""
 TIP: Final = b"m/tip"
-"""The key for the latest block's height. It is written last in each batch that commits a block."""
+"""The database key for the latest block's height. It is the last write of each block."""
 
 TRANSACTIONS_COUNT: Final = b"m/transactions"
 """The key for the number of transactions on the chain."""
@@ -49,7 +49,7 @@ def at_height(prefix: bytes, height: int) -> bytes:
 
 
 def height_in(key: bytes) -> int:
-    """Returns the height in a key built by `at_height`."""
+    """Extracts the block height from a database key that consists of a prefix and a height."""
     return int.from_bytes(key[-8:], "big")
 
 
@@ -59,7 +59,7 @@ def transaction(era: int, transaction_id: bytes) -> bytes:
 
 
 def pack(number: int) -> bytes:
-    """Returns the key of a pack file's metadata."""
+    """Returns the database key under which a pack file's size and attachment count are stored."""
     return PACK + number.to_bytes(4, "big")
 
 

@@ -16,7 +16,9 @@ from storage.protocols import Disk, DiskFile
 NOTE_BYTES: Final = 32
 _MAGIC: Final = b"MLMARK\0\1"
 _SLOT_BYTES: Final = 4_096
-"""The size of each of a mark's two copies: a whole page, so a torn write damages only one."""
+"""The size of each of the two copies in a high-water mark file. It is a whole page, so that a torn
+write damages only one copy.
+"""
 _BODY: Final = struct.Struct(f">8sQ{NOTE_BYTES}s")
 _CHECK_BYTES: Final = 32
 
@@ -63,11 +65,11 @@ class HighWaterMark:
 
     @property
     def mark(self) -> Mark:
-        """The highest durable mark."""
+        """The highest number, with its block hash, that this file has durably recorded."""
         return self._mark
 
     def advance(self, mark: Mark) -> None:
-        """Durably records `mark`, unless its number is below the current one."""
+        """Durably records the new high-water `mark`, unless its number is below the current one."""
         if mark.number < self._mark.number or mark == self._mark:
             return
         slot = 1 - self._slot  # a torn write must not destroy the current mark

@@ -55,13 +55,13 @@ class PackFiles:
         self.end = 0
 
     def create(self) -> None:
-        """Durably creates the directories."""
+        """Durably creates the directories for attachment files."""
         for path in (self._packs, self.large, self.incoming):
             self._disk.make_directory(path)
         self._disk.sync_directory(self._packs.parent)
 
     def numbers(self) -> list[int]:
-        """Returns the pack numbers in ascending order."""
+        """Returns the numbers of the existing pack files, in ascending order."""
         names = self._disk.names(self._packs)
         return [int(name.removesuffix(".pack")) for name in names if name.endswith(".pack")]
 
@@ -73,7 +73,9 @@ class PackFiles:
             file.close()
 
     def append_to(self, number: int) -> None:
-        """Selects the pack to append to, durably creating it if necessary."""
+        """Selects the pack file to which attachments are appended, durably creating it if
+        necessary.
+        """
         self.close()
         new = not self._disk.exists(self._pack(number))
         self._current = self._disk.open(self._pack(number), create=True)
@@ -104,8 +106,9 @@ class PackFiles:
         self._current.sync()
 
     def repair_tail(self, number: int, start: int) -> list[Location]:
-        """Returns the locations of a pack's intact attachments from byte `start` on, and truncates
-        the file at the first corrupt one."""
+        """Returns the locations of a pack file's intact attachments from byte `start` on, and
+        truncates the file at the first corrupt one.
+        """
         file = self._disk.open(self._pack(number))
         try:
             locations, end = [], start
@@ -120,7 +123,7 @@ class PackFiles:
         return locations
 
     def path(self, location: Location) -> Path:
-        """Returns the file that contains `location`."""
+        """Returns the path of the file that contains the attachment stored at `location`."""
         return (
             self.large / location.hash.hex()
             if location.pack == OWN_FILE
@@ -128,7 +131,9 @@ class PackFiles:
         )
 
     def read(self, location: Location, start: int, size: int) -> bytes:
-        """Reads up to `size` unverified bytes from `start`. Returns b"" if the file is missing."""
+        """Reads up to `size` bytes of an attachment from offset `start`, without verifying its
+        hash. Returns no bytes if its file is missing.
+        """
         start = min(start, location.size)
         try:
             file = self._disk.open(self.path(location))

@@ -58,7 +58,7 @@ class PendingAttachments:
 
     @property
     def used_bytes(self) -> int:
-        """The total size of pending and reserved attachments."""
+        """The total size of the uncommitted attachments and of the uploads in progress."""
         return self.budget.used
 
     def __contains__(self, digest: bytes) -> bool:
@@ -68,11 +68,13 @@ class PendingAttachments:
         return starmap(PendingAttachment, map(_ARRIVAL.unpack, self._entries.values()))
 
     def others(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """Returns the given attachment hashes that are not in this set."""
+        """Returns the given attachment hashes that are not tracked here as uncommitted."""
         return list(filterfalse(self._entries.__contains__, hashes))
 
     def add(self, arrived: Iterable[tuple[bytes, int, int, bytes]]) -> None:
-        """Adds (hash, size, arrival time, owner) entries in memory, without writing the log."""
+        """Tracks uncommitted attachments, given as (hash, size, arrival time, owner), in memory
+        only.
+        """
         sizes: dict[bytes, int] = {}
         for digest, size, arrived_ms, owner in arrived:
             self._entries[digest] = _ARRIVAL.pack(digest, size, arrived_ms, owner)
@@ -83,7 +85,9 @@ class PendingAttachments:
             self.reserve(owner, size)
 
     def remove(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """Removes attachments in memory, without writing the log. Returns the hashes found."""
+        """Stops tracking uncommitted attachments, in memory only. Returns the hashes that were
+        tracked.
+        """
         gone = []
         sizes: dict[bytes, int] = {}
         for digest in hashes:
@@ -112,7 +116,9 @@ class PendingAttachments:
                 self.release(owner, size)
 
     def reserve(self, owner: bytes, size: int) -> None:
-        """Charges `size` bytes to `owner`. The caller must have called `check`."""
+        """Charges `size` bytes to the storage quota of `owner`. The caller must have called
+        `check`.
+        """
         self.budget.take(_path(owner), size)
 
     def release(self, owner: bytes, size: int) -> None:
@@ -120,9 +126,9 @@ class PendingAttachments:
         self.budget.give_back(_path(owner), size)
 
     def arrivals(self, hashes: Iterable[bytes]) -> Changes:
-        """Returns the database writes that log these attachments as added to the set.
+        """Returns the database writes that record these attachments as uncommitted.
 
-        The writes may rewrite the whole log, so the content of every attachment in the set must be
+        The writes may list all uncommitted attachments again, so the content of every one must be
         synced before they are applied.
         """
         changes: Changes = []
@@ -135,7 +141,9 @@ class PendingAttachments:
         return changes
 
     def departures(self, hashes: Sequence[bytes]) -> Changes:
-        """Returns the database writes that log the removal of previously logged attachments."""
+        """Returns the database writes that record that these attachments are no
+        longer uncommitted.
+        """
         return [self._entry(_DEPARTED + b"".join(part)) for part in _parts(hashes)]
 
     def _entry(self, raw: bytes) -> tuple[bytes, bytes]:

@@ -59,10 +59,10 @@ class Store(Protocol):
         """The state at the tip."""
 
     def tip(self) -> StoredTip | None:
-        """Returns the latest block, or None before `begin`."""
+        """Returns the latest block, or None if the genesis block has not been written yet."""
 
     def genesis(self) -> bytes | None:
-        """Returns the encoded genesis that was passed to `begin`."""
+        """Returns the encoded genesis file with which the store was initialized."""
 
     def begin(self, header: Header, genesis: bytes, writes: Mapping[bytes, bytes]) -> None:
         """Writes block 0 to an empty store."""

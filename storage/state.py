@@ -103,7 +103,7 @@ class StateTree:
         self._apply(staged.levels, staged.root)
 
     def prove(self, bucket: bytes, key_digest: bytes) -> StateProof:
-        """Returns the proof for a key, given its bucket."""
+        """Returns the Merkle proof for a state key, given the bucket that contains the key."""
         index = self.bucket_index(key_digest)
         if sha256(b"\0" + bucket).digest() != self._bucket_digest(index):
             raise StoreDamaged(

@@ -28,8 +28,9 @@ BUCKETS_DEFAULT: Final = 65_536
 
 
 BITS_DEFAULT: Final = 26
-"""The default size of the filter of recent transactions: 2^26 bits, or 8 MiB, per bitmap. Its
-false-positive rate is 1 in 7 after an hour at 3,000 transactions per second."""
+"""The default size of each bitmap that tracks recent transaction IDs: 2^26 bits, or 8 MiB. Its
+false-positive rate is 1 in 7 after an hour at 3,000 transactions per second.
+"""
 _ID_BITS: Final = 64
 _PAGE_BITS: Final = 12
 _PAGE_BYTES: Final = 1 << (_PAGE_BITS - 3)
@@ -54,7 +55,7 @@ class RecentIds:
         self._full_at_ms: int | None = None
 
     def add(self, ids: Iterable[bytes], timestamp_ms: int) -> None:
-        """Adds the IDs of a block. Timestamps must increase between calls."""
+        """Records a block's transaction IDs as recently committed. Timestamps must increase."""
         if self._full_at_ms is None:
             self._full_at_ms = timestamp_ms + self.window_ms
         elif timestamp_ms >= self._full_at_ms:
@@ -70,7 +71,9 @@ class RecentIds:
             page[position >> 3] |= 1 << (position & 7)
 
     def may_contain(self, identifier: bytes) -> bool:
-        """Returns False only if the ID was certainly not committed within the window."""
+        """Returns False only if the transaction was certainly not committed in the last
+        `window_ms`.
+        """
         position = int.from_bytes(identifier[:8], "big") >> self._shift
         number, position = position >> _PAGE_BITS, position & _IN_PAGE
         bit, position = 1 << (position & 7), position >> 3
@@ -82,14 +85,21 @@ class RecentIds:
 
 
 BITS_MAX: Final = 25
-"""The largest size of the filter of state keys: 2^25 bits, or 4 MiB, allocated lazily. Its
-false-positive rate is 1 in 30 at a million keys and 1 in 4 at ten million."""
+"""The largest size of the bitmap that tracks which state keys exist: 2^25 bits, or 4 MiB. Its
+false-positive rate is 1 in 30 at a million keys and 1 in 4 at ten million.
+"""
 _BITS_PER_BUCKET: Final = 9
-"""The state key filter has 2^9 bits for each bucket, so that a small state gets a small one."""
+"""The bitmap that tracks which state keys exist has 2^9 bits for each bucket of the state tree, so
+that a small state gets a small bitmap.
+"""
 _PREFIX: Final = Struct(">I")
-"""Extracts the leading bytes of a key digest, which index the filter's bitmap."""
+"""Extracts the first four bytes of a state key's hash, which select the key's bit in the bitmap
+that tracks which keys exist.
+"""
 _PAIR: Final = Struct(f">I{PAIR_BYTES - _PREFIX.size}x")
-"""Extracts the filter's bitmap index from a concatenated key digest and value digest."""
+"""Extracts the first four bytes of a state key's hash from a (key hash, value hash) pair. They
+select the key's bit in the bitmap that tracks which keys exist.
+"""
 
 
 class KnownKeys:
@@ -101,11 +111,13 @@ class KnownKeys:
 
     @staticmethod
     def for_tree(buckets: int) -> "KnownKeys":
-        """Returns a filter sized for a tree with this many buckets, a power of 2."""
+        """Returns an empty bitmap of state keys, sized for this many buckets (a power of 2)."""
         return KnownKeys(min(BITS_MAX, buckets.bit_length() - 1 + _BITS_PER_BUCKET))
 
     def add(self, pairs: bytes) -> None:
-        """Adds the keys in `pairs`, a concatenation of key digest ‖ value digest entries."""
+        """Records that the state keys in `pairs`, a series of key hashes and value
+        hashes, exist.
+        """
         known, shift = self._map, self._shift
         for (prefix,) in _PAIR.iter_unpack(pairs):
             position = prefix >> shift
@@ -208,7 +220,7 @@ class LedgerStore(BlockReader):
 
     @property
     def state_root(self) -> bytes:
-        """The root computed from the buckets, independent of the tip's header."""
+        """The state root as computed from the stored state, not as recorded in the tip's header."""
         return self._tree.root
 
     @property
@@ -305,7 +317,9 @@ class LedgerStore(BlockReader):
             self._mark.advance(Mark(tip.header.height, tip.header.hash))
 
     def keep_evidence(self, key: bytes, raw: bytes) -> None:
-        """Durably stores evidence. It is not part of the chain, so any thread may call this."""
+        """Durably stores evidence of equivocation. It is not part of the chain, so any thread may
+        call this.
+        """
         self._all.write_batch([(keyspace.EVIDENCE + key, raw)])
 
     @contextmanager
@@ -349,7 +363,7 @@ class LedgerStore(BlockReader):
 def _recording_keys(
     buckets: Iterable[tuple[int, bytes]], known: KnownKeys
 ) -> Iterator[tuple[int, bytes]]:
-    """Yields `buckets` unchanged while adding their keys to `known`."""
+    """Yields the state tree's `buckets` unchanged, while recording in `known` which keys exist."""
     for index, bucket in buckets:
         known.add(bucket)
         yield index, bucket

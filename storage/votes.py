@@ -56,10 +56,10 @@ Condition = Literal["ok", "missing", "behind", "corrupt", "contradicted"]
 
 
 class StoredVotes(NamedTuple):
-    """The result of `load`. `record` is None if none was saved or `condition` is not "ok".
+    """The result of `load`. `record` is None if none was saved or `condition` is not `ok`.
 
-    "missing": there is no vote store. "behind": the newest readable record is older than an
-    acknowledged one. "corrupt": the record or one of its blocks is unreadable. "contradicted": a
+    `missing`: there is no vote store. `behind`: the newest readable record is older than an
+    acknowledged one. `corrupt`: the record or one of its blocks is unreadable. `contradicted`: a
     vote signed with this node's key is not in the record.
     """
 
@@ -119,7 +119,7 @@ class VoteStore:
         self._disk.sync_directory(self.directory.parent)
 
     def load(self) -> StoredVotes:
-        """Reads the vote record. If its condition is not "ok", call `renew` before `save`."""
+        """Reads the vote record. If its condition is not `ok`, call `renew` before `save`."""
         stored = self._load()
         if stored.condition == "ok" and self._disk.exists(self.directory / _CONTRADICTED):
             self._usable = False

@@ -35,7 +35,7 @@ _STAFF: Final[dict[str, tuple[str, PrincipalKind, str]]] = {
     "privacy/todo": ("demo-privacy-officer", "auditor", "Robin Weber"),
     "clinician/find": ("demo-doctor", "clinician", "Dr Alex Moreau"),
 }
-"""Maps a start page of the web app to its demo user's wallet name, kind and display name."""
+"""The wallet name, kind and display name of the demo user for each start page of the web app."""
 _PATIENT_FILE: Final = "demo-patient"
 """The file that stores the sample patient's pseudonym."""
 _DISTANT_EXPIRY: Final = dt.date(2039, 12, 31)
@@ -70,7 +70,9 @@ PACKS: Final = {
 
 
 def load_goods(network: Testnet) -> int:
-    """Creates the sample packs (good, recalled and so on). Returns the last block's height."""
+    """Creates sample packs in various conditions, such as recalled. Returns the last block's
+    height.
+    """
     now_ms = time.time_ns() // 1_000_000
     made_ms, sent_ms, received_ms, given_ms = (now_ms - days * DAY_MS for days in (9, 5, 4, 1))
     expired = PACKS["expired"].name

@@ -37,7 +37,7 @@ OVERLAP_S_MAX: Final = 366 * 86_400
 async def replace_own_keys(
     invocation: Invocation, endpoint: Endpoint, overlap_ms: int
 ) -> dict[str, Any]:
-    """Replaces the signing and encryption keys of the endpoint's wallet, and updates its file."""
+    """Replaces the signing and encryption keys of the command's wallet, and updates its file."""
     endpoint = await _with_accepted_keys(endpoint)
     async with invocation.session(endpoint) as session:
         wallet = session.wallet

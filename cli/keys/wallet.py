@@ -48,7 +48,7 @@ R = TypeVar("R")
 
 
 def _wallet(command: Callable[..., R]) -> Callable[..., R]:
-    """Accepts the wallet either as an argument or, like other commands, with --as."""
+    """Returns the wallet that a command was given, either as an argument or with `--as`."""
 
     @click.argument("named", metavar="[WALLET]", required=False)
     @click.option("--as", "named_as", help="The wallet (default: the administrator's in --dir).")

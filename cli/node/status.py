@@ -199,7 +199,7 @@ def _rules(found: dict[str, Any]) -> list[str]:
 
 
 def _tables(document: dict[str, Any]) -> list[str]:
-    """Returns a "used of limit" line for each of the node's size-limited tables that is in use."""
+    """Returns a line with the usage and limit of each of the node's non-empty queues and caches."""
     return [
         f"{each['name']}: {each['used']} of {each['limit']}"
         for each in document["tables"]

@@ -33,7 +33,7 @@ from node.operator.errors import CommitTimeout, Exit, InvalidArgument, OperatorE
 from node.operator.keys import RANDOM_PASSPHRASE
 
 EPOCH_CODES: Final = "category.epoch_"
-"""The prefix of the rejection codes that mean a transaction used an outdated category key."""
+"""The prefix of the rejection codes that mean that a transaction used an outdated category key."""
 VALIDITY_MS: Final = 30 * 60 * 1_000
 """How long a new transaction is valid: half the default maximum, to tolerate clock skew."""
 VALIDITY_MS_MAX: Final = 2 * VALIDITY_MS
@@ -208,7 +208,9 @@ class BundleSubmitter:
         return await event_target(self.api, reader, kept.name.category, await self.api.members())
 
     async def finish_earlier(self, digest: bytes) -> dict[str, Any] | None:
-        """Completes interrupted submissions. Returns the output of the one with input `digest`."""
+        """Completes the wallet's interrupted submissions. If one of them was for the input with the
+        hash `digest`, returns its output.
+        """
         done: dict[str, Any] | None = None
         for file in IntentFile.all_of(self.path, self.endpoint.unlocked.passphrase):
             intent = file.load()

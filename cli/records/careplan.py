@@ -39,7 +39,7 @@ from ledger.schema.fields import Answer
 from node.operator.errors import OperatorError, RecordDenied
 
 CANDIDATES_MAX: Final = 1_024
-"""The maximum number of records to search for the one that a plan references."""
+"""The most records that are searched for the one that contains a care plan's content."""
 _ANSWERS: Final[dict[Answer, str]] = {
     "accept": "accepted",
     "decline": "declined",

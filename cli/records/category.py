@@ -21,9 +21,9 @@ SUMMARY: Final = "emergency-summary"
 
 
 async def find_category(api: Client, wallet: Wallet, patient: bytes, name: str) -> bytes:
-    """Returns the ID of a patient's category, given "general", "emergency-summary" or a hex ID.
+    """Returns the ID of a patient's category, given `general`, `emergency-summary` or a hex ID.
 
-    "general" is the category that the patient's hospital created, other than the emergency summary.
+    `general` is the category that the patient's hospital created, other than the emergency summary.
     If it created several, the one whose key was added to the wallet first is used.
     """
     if name == SUMMARY:

@@ -219,7 +219,9 @@ async def add_grant(
     *,
     standing: bool,
 ) -> bytes:
-    """Adds a consent to `builder` and returns its ID. If `standing`, also grants the keys."""
+    """Adds a consent to the transaction in `builder` and returns its ID. If `standing` is true,
+    also grants the reader the current category keys.
+    """
     if not standing:
         return builder.grant_consent(patient, grantee, provision)
     if provision.effect == "deny":

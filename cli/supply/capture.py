@@ -337,7 +337,7 @@ def add_capture(
     context: LedgerContext,
     corrects: bytes | None = None,
 ) -> CapturedEvent:
-    """Adds the capture of one event to the transaction of `builder`."""
+    """Adds an action that records one EPCIS event to the transaction in `builder`."""
     event_id, document = standalone(event)
     tag = None
     if capture_options.patient is not None:
@@ -401,7 +401,9 @@ class EventKeys:
         return self._keys[category]
 
     async def known_for(self, event: Event) -> tuple[CategoryKey, ...]:
-        """Returns the keys that may have encrypted `event`, if it is private to its parties."""
+        """Returns the keys that may have encrypted `event`, if only the members involved can read
+        it.
+        """
         readers = self._readers(event, "parties")
         category = readers_category("parties", [each.id for each in readers])
         if category not in self._looked:
@@ -453,7 +455,9 @@ async def load_context(api: Client, events: Sequence[Event]) -> LedgerContext:
 
 
 def _digest(events: Sequence[Event], capture_options: CaptureOptions) -> bytes:
-    """Hashes a capture's content and options, so that repeating the command resumes it."""
+    """Hashes an EPCIS file and its options, so that an interrupted submission of it
+    is recognized.
+    """
     seen = sha256(
         f"{capture_options.binding} {capture_options.visibility} {capture_options.patient}".encode()
     )

@@ -127,7 +127,7 @@ class _SupplyDemo:
     def _try(
         self, description: str, name: str, event: events.Event, member: str, code: str
     ) -> None:
-        """Attempts a fraudulent capture, which must be rejected with `code`."""
+        """Submits a fraudulent EPCIS event, which the ledger must reject with the error `code`."""
         more = ("--patient", PATIENT) if event["bizStep"] == "dispensing" else ()
         arguments = ("supply", "capture", self._event(name, event), *more, "--as", member)
         self.runner.expect_error(description, *arguments, code=code)

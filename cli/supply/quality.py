@@ -60,7 +60,9 @@ _PROGRESS: Final = (
     *("organization", "in stock", "dispensed", "dispensings"),
     *("acknowledged", "held", "dispensed", "notified"),
 )
-"""The columns of a recall's progress: first the ledger's counts, then the organization's report."""
+"""The table columns for a recall's progress: the ledger's counts, then those the
+member reported.
+"""
 
 
 @click.group()

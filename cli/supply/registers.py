@@ -138,7 +138,9 @@ async def register(  # noqa: PLR0913 - one parameter per option
 
 
 async def _own_readers(session: Session) -> tuple[Recipient, ...]:
-    """Returns the recipients of a new product key: the organization and any personal wallet."""
+    """Returns who may decrypt a new key for hidden serial numbers: the organization and, if one is
+    in use, a personal wallet.
+    """
     members = await session.api.members()
     found = [
         organization_recipient(each) for each in members if each.id == session.wallet.organization

@@ -193,7 +193,7 @@ async def _perform(member: Member, capture: Capture, context: LedgerContext) -> 
 
 
 async def _register(testnet: Testnet, product: str, route: Route) -> LedgerContext:
-    """Registers the parties and the product if they are not registered yet."""
+    """Registers the members' GLNs and the product, unless they are already registered."""
     members = (route.manufacturer, route.wholesaler, route.hospital)
     for member in members:
         async with _session(testnet, member + ADMINISTRATOR) as session:

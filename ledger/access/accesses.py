@@ -62,8 +62,9 @@ from ledger.schema.policies import policies
 from ledger.state import EntryReader
 
 DEFERRABLE: Final[tuple[BasisKind, ...]] = ("author", "emergency")
-"""The grounds on which an organization may read without a quorum and log the access later: it wrote
-the records, or it opened an emergency and already has the summary's keys."""
+"""The grounds for access that let an organization read while the network has no quorum, and log the
+read later: it wrote the records, or it already has the keys for an emergency that it opened.
+"""
 
 
 def request_access(request: Request, action: AccessRequest) -> None:
@@ -139,7 +140,7 @@ def _permits_now(request: Request, entry: ConsentEntry) -> bool:
 
 
 class Claim(Protocol):
-    """The fields that `AccessLog` and `AccessEntry` have in common."""
+    """The fields that a request to log a read (`AccessLog`) shares with the stored log entry."""
 
     @property
     def purpose(self) -> Purpose:
@@ -148,12 +149,16 @@ class Claim(Protocol):
 
     @property
     def basis(self) -> BasisKind:
-        """The claimed grounds for the access: author, patient, proxy, consent or emergency."""
+        """The claimed grounds for the access: `author`, `patient`, `proxy`, `consent` or
+        `emergency`.
+        """
         ...
 
     @property
     def cited(self) -> Cited | None:
-        """The id of the consent or emergency, if the basis is one of those."""
+        """The id of the consent or emergency that the reader gives as grounds for the access, if
+        any.
+        """
         ...
 
 
@@ -309,7 +314,7 @@ def _check_deferred(
 def _was_open(
     state: EntryReader, actor: Actor, target: Target, action: AccessLog, at_ms: int
 ) -> bool:
-    """Returns True if the cited emergency let `actor` read `target` at `at_ms`."""
+    """Returns True if the emergency that an access cites let `actor` read `target` at `at_ms`."""
     assert action.cited is not None, "an emergency access must cite its emergency"
     entry = EMERGENCY.get(state, action.cited)
     return (

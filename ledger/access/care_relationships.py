@@ -80,7 +80,7 @@ def _groups(
 
 
 def _named_categories(state: DecodedState, actor: Actor, patient: bytes) -> set[bytes]:
-    """Returns the categories that a consent, revocation, erasure or emergency singles out."""
+    """Returns a patient's categories that a consent, revocation, erasure or emergency refers to."""
     named = {emergency_summary(patient)}
     named.update(each.category for each in scope_of(state, patient).categories)
     for each in same_person(state, patient):

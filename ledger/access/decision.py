@@ -74,7 +74,7 @@ WHY: Final[Mapping[Why, str]] = MappingProxyType(
         "scope.erased": "Access denied: the content has been erased or is being erased.",
     }
 )
-"""A human-readable explanation for each reason code."""
+"""A human-readable explanation for each reason that an access decision can give."""
 
 Exemption = Literal["author.duty_to_treat", "emergency"]
 EXEMPTIONS: Final[Mapping[Exemption, str]] = MappingProxyType(
@@ -181,7 +181,9 @@ def decide(
 def decide_for_staff(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> Decision:
-    """Decides whether a staff member may read `target`, if `blocking_reason` found no obstacle."""
+    """Decides whether a staff member may read `target`. The caller must have checked with
+    `blocking_reason` that no suspension or erasure forbids the read.
+    """
     assert actor.organization is not None, "a staff member must belong to an organization"
     considered = applicable_consents(state, actor, target, purpose, at_ms)
     if organization_owner(actor.organization) == target.author:
@@ -232,7 +234,7 @@ def is_suspended(state: EntryReader, actor: Actor) -> bool:
 
 
 def is_proxy(state: EntryReader, actor: Actor, target: Target, at_ms: int) -> bool:
-    """Returns True if the reader has an active proxy appointment that covers the target."""
+    """Returns True if the reader is currently a proxy who may read the patient data in `target`."""
     entry = APPOINTMENT.get(state, target.patient, actor.principal)
     return (
         entry is not None and is_active(entry, at_ms) and covers(entry, "read", (target.category,))
@@ -293,7 +295,9 @@ def _specificity(entry: ConsentEntry, clinician: bool) -> Specificity:  # noqa: 
 
 
 def permits(considered: Sequence[Considered]) -> bool:
-    """Returns True if the winning (first) consent from `applicable_consents` permits access."""
+    """Returns True if the first of a read's consents, sorted most specific first,
+    permits access.
+    """
     return bool(considered) and considered[0].effect == "permit"
 
 
@@ -319,7 +323,9 @@ def author_right(
 
 
 def has_duty_to_treat(state: EntryReader, member: str) -> bool:
-    """Returns True if `member` may read records it wrote for treatment, even without consent."""
+    """Returns True if the consortium's policy lets `member` read its own records for treatment,
+    even if the patient denies it access.
+    """
     return policies(state).duty_to_treat and treats_patients(state, member)
 
 

@@ -298,7 +298,9 @@ def local_log(state: StateReader, member: str) -> LocalLogEntry:
 
 
 class _Moved(NamedTuple):
-    """A record that was moved between patients. It was filed under `before` at `since_ms`."""
+    """A record that was moved between patients. At `since_ms`, it belonged to the
+    patient `before`.
+    """
 
     record: bytes
     now: Target

@@ -23,7 +23,7 @@ from ledger.state import Overlay
 
 
 def changed(present: Parameters, subject: ParametersChange) -> Parameters:
-    """Returns the `present` parameters with a proposal's values. Rejects a fixed parameter."""
+    """Returns the `present` parameters with a proposal's values. Rejects one that cannot change."""
     return replace(present, **{each.name: each.value for each in subject.values})
 
 
@@ -56,8 +56,9 @@ def change(request: Request, subject: ParametersChange) -> None:
 
 
 def check_activation(request: Request, subject: RulesActivate, field: str) -> None:
-    """Rejects a rules version that does not follow the active one, or a time that is out of range.
-    Each vote repeats this check, so a proposal cannot pass after its activation time."""
+    """Rejects a proposal to activate a rules version if that version is not the next one or its
+    time is out of range. Each vote repeats this check, so it cannot pass after that time.
+    """
     active, now_ms = parameters_in(request.state).rules_version, request.block.timestamp_ms
     if subject.version <= active:
         raise Rejected("proposal.no_change", field)

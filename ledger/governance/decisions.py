@@ -112,7 +112,9 @@ def _related(state: EntryReader, subject: Subject) -> Iterator[DecisionEntry]:
 
 
 def _names(subject: Subject) -> list[str]:
-    """Returns the parameters or the member that `subject` changes. Rules have an empty name."""
+    """Returns the names of the parameters, or the id of the member, that a proposal would change.
+    For a proposal about a rules version, returns one empty string.
+    """
     if isinstance(subject, ParametersChange):
         return [each.name for each in subject.values]
     return [concerned(subject) or ""]

@@ -36,7 +36,8 @@ HANDOVER_KINDS: Final = ("administrator", "service")
 
 
 def check_departure(state: EntryReader, subject: OrganizationRelease, field: str) -> None:
-    """Rejects a member's removal if it is a validator, or its successor or lost keys are invalid.
+    """Rejects a proposal to remove a member if the member is a validator, or if the proposal names
+    an invalid successor or invalid lost keys.
 
     Stock and shipments do not prevent a removal, because a member that can no longer sign could
     never get rid of them.
@@ -97,7 +98,7 @@ def offer(request: Request, action: HandoverOffer) -> None:
 
 
 def check_acceptance(request: Request, action: HandoverAccept) -> ProposalEntry:
-    """Returns the proposal that a successor's acceptance applies, or raises `Rejected`.
+    """Returns the approved removal whose keys a successor is accepting, or raises `Rejected`.
 
     The rules cannot read attachments, so they rely on the successor to have opened the handover.
     """
@@ -113,7 +114,9 @@ def check_acceptance(request: Request, action: HandoverAccept) -> ProposalEntry:
 
 
 def missing_keys(count: int, held: Iterable[int], lost: Iterable[KeyRange]) -> list[KeyRange]:
-    """Returns the key numbers from 1 to `count` that are neither `held` nor declared `lost`."""
+    """Returns the numbers, from 1 to `count`, of a departing member's encryption keys that it
+    neither hands over (`held`) nor declares `lost`.
+    """
     covered = [(each, each) for each in held] + [(each.first, each.last) for each in lost]
     missing, expected = [], 1
     for first, last in sorted([*covered, (count + 1, count + 1)]):

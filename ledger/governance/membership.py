@@ -36,7 +36,9 @@ READY_HEIGHTS_MAX: Final = 1_000
 READY_MS_MAX: Final = 600_000
 """The maximum difference between the timestamp of a readiness statement and block time."""
 CHANGES_RESERVED: Final = 1_000
-"""How many of the allowed validator set changes are reserved for votes, not for key changes."""
+"""The part of the limit on validator set changes that only adding or removing validators can use,
+so that key rotations cannot use it all up.
+"""
 
 
 def announce(request: Request, action: NodeAnnounce) -> None:
@@ -86,7 +88,7 @@ def check_admissible(request: Request, member: str, field: str) -> None:
 
 
 def check_removable(request: Request, member: str, field: str) -> None:
-    """Requires the member to be a validator, and not the last one."""
+    """Rejects the removal of a member that is not a validator, or is the only one."""
     validators = _validators(request.state)
     if member not in validators:
         raise Rejected("proposal.no_change", field)

@@ -59,8 +59,9 @@ def check_admissible(state: Overlay, member: Member, field: str) -> None:
 
 
 def reserve_ids(state: Overlay, member: Member) -> None:
-    """Reserves the ids of a proposed member. Otherwise anyone, even a patient, could block its
-    admission by enrolling one of them during the vote."""
+    """Reserves the organization and principal ids of a proposed member. Otherwise anyone, even a
+    patient, could block its admission by enrolling one of them during the vote.
+    """
     for each in (organization_owner(member.id), *(each.id for each in member.principals)):
         RESERVED_ID.put(state, each, entry=OwnerEntry(member.id))
 
@@ -80,7 +81,9 @@ def add_member(state: Overlay, member: Member) -> None:
 
 
 def check_restorable(request: Request, subject: OrganizationRestore, field: str) -> None:
-    """Requires a suspended member, and a card for that member with new keys and principals."""
+    """Rejects a restore unless the member is suspended and its restore card has new
+    keys and ids.
+    """
     state, member, card, here = request.state, subject.organization, subject.card, f"{field}.card"
     entry = organization_of(state, member)
     if card.id != member:
@@ -100,7 +103,7 @@ def check_restorable(request: Request, subject: OrganizationRestore, field: str)
 
 
 def restore(request: Request, subject: OrganizationRestore) -> None:
-    """Replaces a member's staff, encryption key and node with those on the card.
+    """Replaces a member's staff, encryption key and node with those on its restore card.
 
     A thief can enroll any number of principals, so they are not blocked one by one. Instead, the
     member's restore count increases, which invalidates all earlier keys.

@@ -98,7 +98,7 @@ def vote(request: Request, action: ProposalVote) -> None:
 
 
 def recount(request: Request, action: ProposalRecount) -> None:
-    """Applies a proposal that has enough votes although no vote has decided it."""
+    """Applies a proposal that has enough votes now, for example because a member was suspended."""
     _require_administrator(request)
     entry, now_ms = require_proposal(request, action.proposal), request.block.timestamp_ms
     rules, is_open = voting_rules(request.state), entry.is_open(now_ms)

@@ -18,7 +18,9 @@ class Rate(NamedTuple):
     most: int
 
     def allowed_from_ms(self, recent: RecentActionsEntry | None) -> int:
-        """Returns the block time from which a member with these `recent` actions can act again."""
+        """Returns the block time from which a member may repeat a rate-limited action, given the
+        `recent` times at which it took that action.
+        """
         times_ms = () if recent is None else recent.times_ms
         return times_ms[-self.most] + WINDOW_MS if len(times_ms) >= self.most else 0
 

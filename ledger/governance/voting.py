@@ -12,7 +12,7 @@ consortium with a single member needs just one, or it could never admit a second
 
 
 class Count(NamedTuple):
-    """A vote count. Of `voters` eligible members, `needed` must be in favor."""
+    """The vote count of a proposal. Of `voters` eligible members, `needed` must be in favor."""
 
     voters: int
     needed: int

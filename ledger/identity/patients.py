@@ -22,7 +22,7 @@ FIRST_EPOCH: Final = 0
 
 
 def register(request: Request, action: PatientRegister) -> None:
-    """Adds a patient and a first category, with the registering organization as its author."""
+    """Adds a patient and their first category, in which the registering organization can write."""
     _check_registrar(request)
     check_new(request.state, action.patient, "patient")
     if (action.signing_key is None) != (action.encryption_key is None):

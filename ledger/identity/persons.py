@@ -173,7 +173,7 @@ def _own(request: Request, record: bytes, field: str) -> RecordEntry:
 
 
 def _link(request: Request, patient: bytes, other: bytes, kind: LinkKind, actor: bytes) -> None:
-    """Records a merge or separation of `patient` and `other`, replacing an earlier one."""
+    """Records that two patients were merged or are different people, replacing any earlier link."""
     assert request.organization is not None, "the sender must belong to an organization"
     kept = [each for each in links_of(request.state, patient) if each.other != other]
     if len(kept) == LINKS_MAX:

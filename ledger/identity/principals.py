@@ -97,8 +97,10 @@ def rotate(request: Request, action: KeyRotate) -> None:
 
 
 def _check_not_just_replaced(request: Request) -> None:
-    """Stops a stolen key from undoing its own replacement. Signatures are checked against the state
-    before the block, so the key is still accepted in the block that replaces it."""
+    """Rejects a key rotation signed with a key that the same block has replaced. Signatures are
+    checked against the state before the block, so a stolen key could otherwise undo its
+    replacement.
+    """
     before = request.state.read_before(PRINCIPAL.key(request.sender), PRINCIPAL)
     assert before is not None, "admissible"
     now_ms = request.block.timestamp_ms

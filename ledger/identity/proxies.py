@@ -66,7 +66,9 @@ def check_end(start_ms: int, valid_until_ms: int | None, field: str) -> None:
 
 
 def _require_cosignature(request: Request, proxy: bytes, keys: ProxyKeys | None) -> None:
-    """Requires the proxy's co-signature, and adds the principal if the proxy is new."""
+    """Requires a proxy to co-sign their appointment, and adds them as a principal if
+    they are new.
+    """
     if keys is None:
         entry = PRINCIPAL.get(request.state, proxy)
         if entry is None or entry.kind not in PROXY_KINDS:
@@ -82,7 +84,7 @@ def _require_cosignature(request: Request, proxy: bytes, keys: ProxyKeys | None)
 
 
 def revoke(request: Request, action: ProxyRevoke) -> None:
-    """Ends an appointment immediately."""
+    """Ends a proxy's appointment immediately."""
     if request.sender not in {action.patient, action.proxy}:
         raise Rejected("proxy.not_party", "patient")
     entry = APPOINTMENT.get(request.state, action.patient, action.proxy)
@@ -122,7 +124,7 @@ def is_active(entry: AppointmentEntry, at_ms: int) -> bool:
 
 
 def covers(entry: AppointmentEntry, permission: Permission, categories: Categories | None) -> bool:
-    """Returns True if the appointment grants `permission` for all of `categories`."""
+    """Returns True if a proxy's appointment grants `permission` for all of `categories`."""
     if permission not in entry.powers:
         return False
     if categories is None or not entry.categories:

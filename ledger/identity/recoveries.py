@@ -212,7 +212,7 @@ def _end(request: Request, patient: bytes, entry: RecoveryEntry, status: Recover
 
 
 def _write(request: Request, patient: bytes, entry: RecoveryEntry) -> None:
-    """Writes a recovery and updates the index of pending recoveries."""
+    """Stores a patient's key recovery, and updates the index of pending recoveries."""
     state, hospital = request.state, organization_owner(entry.organization)
     before = RECOVERY.get(state, patient)
     if before is not None and before.status == "waiting":

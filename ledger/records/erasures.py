@@ -88,7 +88,7 @@ def _open_key(home: str, erasure: bytes, entry: ErasureEntry) -> bytes:
 
 
 def approve(request: Request, action: ErasureApprove) -> None:
-    """Approves an erasure or, if it is already approved, processes its next batch of entries."""
+    """Approves an erasure or, if it is already approved, erases its next batch of records."""
     entry = ERASURE.get(request.state, action.erasure)
     if entry is None:
         raise Rejected("erasure.unknown", "erasure")

@@ -53,7 +53,9 @@ def _check_writer(request: Request) -> None:
 
 
 def _current(request: Request, action: RecordAmend | RecordRetract) -> RecordEntry:
-    """Returns the record's current version, after checking the sender and the version number."""
+    """Returns the record's current version. Rejects an action that does not come from the author or
+    does not specify the next version number.
+    """
     entry = request.state.read(RECORD.key(action.record), RECORD)
     if entry is None:
         raise Rejected("record.unknown", "record")
@@ -84,7 +86,9 @@ def _check_not_erased(request: Request, record: bytes, entry: RecordEntry) -> No
 
 
 def _content(request: Request, action: RecordPut | RecordAmend) -> RecordContent:
-    """Returns the content reference for a new record version, if its key is still current."""
+    """Returns the reference to a new record version's ciphertext. Rejects an
+    outdated category key.
+    """
     owner = owner_of(action.record)
     # Writing a version changes nothing that `_check_epoch` reads. If the previous action passed the
     # check with the same key, as is usual in a bundle, this one would too.

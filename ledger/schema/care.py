@@ -228,7 +228,9 @@ ErasureStatus = Literal["requested", "examining", "burying", "erased", "refused"
 
 
 class Walk(Record, frozen=True):
-    """How far an erasure has scanned the state: the key range (`place`) and the last key read."""
+    """Where the scan for the data to erase resumes: a range of state keys (`place`) and the last
+    key.
+    """
 
     place: Unsigned
     after: Annotated[bytes, Meta(max_length=256)]

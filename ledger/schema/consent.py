@@ -280,7 +280,9 @@ class DisputeEntry(Record, frozen=True):
 
 
 class AccessedContent(Record, frozen=True):
-    """The category and author of records that were read, which identify their category key."""
+    """The category and author of records that were read, which determine the key that decrypts
+    them.
+    """
 
     category: CategoryId
     author: PrincipalId

@@ -29,7 +29,7 @@ from ledger.schema.succession import HANDOVER_KEYS_MAX, KeyRange, Loss
 from ledger.schema.table import SINGLETON, Table, binary, terminated, text
 
 ACTIVATION_MS: Final = 7 * DAY_MS
-"""The default time between the deciding vote and the activation of new rules."""
+"""The default delay between the vote that approves a rules version and its activation."""
 ACTIVATION_MS_MAX: Final = 90 * DAY_MS
 
 
@@ -244,7 +244,7 @@ class VoteEntry(Record, frozen=True):
 
 
 class DecisionEntry(Record, frozen=True):
-    """The number of proposals that passed on one matter, and the time of the latest one."""
+    """How many proposals have passed about one member or parameter, and when the latest one did."""
 
     count: Unsigned
     decided_ms: Milliseconds

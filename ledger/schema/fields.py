@@ -23,8 +23,9 @@ Epoch = Annotated[int, Meta(ge=0, le=2**32 - 1)]
 """An epoch of a category key, starting at 0."""
 
 KeyCommitment = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
-"""A hash of a record's id and version, keyed with the record's data encryption key (BLAKE2b). It
-ensures that all readers decrypt the same content."""
+"""A keyed hash (BLAKE2b) of a record's id and version, made with the key that encrypts the record.
+It ensures that all readers decrypt the same content.
+"""
 
 Reference = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
 """A keyed hash of a record id. Only holders of the record's key can tell which record it is."""

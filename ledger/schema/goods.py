@@ -264,7 +264,7 @@ class Content(Record, frozen=True):
 
 
 class Span(Record, frozen=True):
-    """A period spent outside the temperature range."""
+    """A period that goods spent outside their permitted temperature range."""
 
     from_ms: Milliseconds
     to_ms: Milliseconds
@@ -300,7 +300,9 @@ class ContainerEntry(Record, frozen=True):
 
 
 class EmptiedEntry(Record, frozen=True):
-    """A container's state when it was emptied, from which its former contents derive theirs."""
+    """A container's custodian, quality holds and time out of temperature range when it was emptied.
+    The items that were inside inherit these values.
+    """
 
     custodian: MemberId
     holds: Unsigned
@@ -320,8 +322,10 @@ class HoldingEntry(Record, frozen=True):
 
 
 class OutcomeEntry(Record, frozen=True):
-    """A node in the linked list of lots made from one source lot. `events` counts the
-    transformations that link the two, less any reversed. `next` names the next lot, or is ""."""
+    """One element of the linked list of lots that were made from a source lot. `events` counts the
+    transformations, less any reversed, that made this lot from it. `next` is the next lot, or
+    empty.
+    """
 
     next: ItemOrEmpty
     events: Unsigned
@@ -411,7 +415,9 @@ class LooseEntry(Record, frozen=True):
 
 
 class ShareEntry(Record, frozen=True):
-    """The key that hides a product's serial numbers on the chain, sealed to one organization."""
+    """The key that hides a product's serial numbers on the chain, encrypted for one
+    organization.
+    """
 
     sealed: Hash
     shared_ms: Milliseconds

@@ -188,8 +188,9 @@ class DelegationEntry(Record, frozen=True):
 
 
 class Rekeying(Record, frozen=True):
-    """The time at which a member replaced its encryption key or left. Transactions sealed to its
-    old key may still arrive until `overlap_until_ms`."""
+    """The time at which a member replaced its encryption key or left. Category keys sealed to its
+    old key may still arrive until `overlap_until_ms`.
+    """
 
     organization: MemberId
     replaced_ms: Milliseconds
@@ -228,7 +229,7 @@ VALIDATOR_SET: Final = Table("validators", Validators, SINGLETON)
 ORGANIZATION: Final = Table("organization/", OrganizationEntry, text("member"))
 """Current and former members."""
 RESERVED_ID: Final = Table("reserved-id/", OwnerEntry, binary("id"))
-"""The ids of organizations that were proposed as members, and of the principals on their cards."""
+"""The ids of proposed members and their principals, which no one else may register."""
 OWNER: Final = Table("organization-owner/", OwnerEntry, binary("organization"))
 """Maps each organization's owner id (its 16-byte id in state keys) to its member id."""
 ORGANIZATION_KEY: Final = Table(

@@ -157,8 +157,9 @@ QualityAction: TypeAlias = (
 
 
 class Ahead(Record, frozen=True):
-    """Where a recall's search for derived lots resumes: at the lot `outcome`, which was made from
-    the recalled lot or product with the index `position`."""
+    """Where a recall resumes its search for lots made from the recalled goods: at the lot
+    `outcome`, which was made from the lot or product at index `position` in the recall's list.
+    """
 
     position: Unsigned
     outcome: ItemOrEmpty
@@ -197,7 +198,9 @@ class AcknowledgementEntry(Record, frozen=True):
 
 
 class QuarantineEntry(Record, frozen=True):
-    """An active quarantine, and the role (`right`) in which the organization placed it."""
+    """An active quarantine. `right` says whether the custodian, manufacturer or a regulator placed
+    it.
+    """
 
     organization: MemberId
     right: Right
@@ -221,8 +224,9 @@ class ExcursionEntry(Record, frozen=True):
 
 
 class SuspectEntry(Record, frozen=True):
-    """A suspect report. `cleared` is how often the item had been found genuine when it was
-    reported. The report closes when that count (`SuspicionEntry`) increases."""
+    """A suspect report. It stays open until the manufacturer next finds the item genuine, which is
+    detected by comparing the number of such findings with `cleared`, the number when it was filed.
+    """
 
     organization: MemberId
     item: Item

@@ -127,7 +127,9 @@ class RecordEntry(Record, frozen=True):
 
 
 SCOPED_CATEGORIES_MAX: Final = 256
-"""The maximum number of categories that a `ScopeEntry` lists individually."""
+"""The most categories for which one patient's key revocations and erasures are
+tracked separately.
+"""
 
 
 class CategoryScope(Record, frozen=True):
@@ -182,7 +184,7 @@ RECORD: Final = Table("record/", RecordEntry, binary("record"))
 RECORD_VERSION: Final = Table("record-version/", RecordEntry, binary("record") + uint32("version"))
 """Earlier versions of records."""
 SCOPE: Final = Table("scope/", ScopeEntry, binary("patient"))
-"""For each patient, when their category keys were last invalidated and what has been erased."""
+"""For each patient, which of their category keys are retired and what data has been erased."""
 EPOCH: Final = Table(
     "epoch/", EpochEntry, binary("owner") + binary("category") + binary("author") + uint32("epoch")
 )

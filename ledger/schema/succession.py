@@ -52,7 +52,8 @@ class HandoverAccept(Record, frozen=True, tag="handover.accept"):
 
 
 class KeyInherited(Record, frozen=True, tag="key.inherited"):
-    """Performs a `key.release` or `key.reseal` for a category key of the former member `author`.
+    """Grants a category key of the former member `author` to a reader (as in `key.release`) or to a
+    patient's new key (as in `key.reseal`).
 
     Sender: an administrator, clinician or service of that member's successor.
     """
@@ -71,7 +72,7 @@ class AdmissionEntry(Record, frozen=True):
 
 
 class HandoverEntry(Record, frozen=True):
-    """A departing member's latest `handover.offer`."""
+    """A departing member's private encryption keys, as last offered to its successor."""
 
     keys: KeyHashes
     sealed: Hash

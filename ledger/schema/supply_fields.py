@@ -26,9 +26,11 @@ RECALLS_MAX: Final = 64
 RECEIPTS_MAX: Final = 16
 """The number of recent receiving events kept in a shipment's entry."""
 OUTSIDE_MAX: Final = 8
-"""The out-of-range periods kept per container, so that overlapping reports count only once."""
+"""How many out-of-range periods are kept per container, so that overlapping temperature reports
+count only once.
+"""
 UNITS_MAX: Final = 64
-"""The maximum number of different units of measure in one `Totals` value."""
+"""The maximum number of different units of measure in a total across lots."""
 MIXED_LOTS_MAX: Final = 64
 """The maximum number of lots in one container."""
 EVENT_LOTS_MAX: Final = 256
@@ -49,14 +51,14 @@ EXPONENT_MIN: Final = -6
 _PRINTABLE: Final = r"^[!-~]+\Z"
 
 Item = Annotated[str, Meta(min_length=1, max_length=160, pattern=_PRINTABLE)]
-"""The name of one pack, container or asset."""
+"""The ledger's identifier for a pack, container or asset, such as `01/GTIN/21/SERIAL`."""
 
 ItemClass = Annotated[str, Meta(min_length=1, max_length=160, pattern=_PRINTABLE)]
-"""The name of a lot, or of a product if no lot is known."""
+"""The identifier of a lot (`01/GTIN/10/LOT`), or of a product (`01/GTIN`) if no lot is known."""
 
 _LOT_NAME_MAX: Final = len("01/09521141012345/10/") + LOT_NUMBER_CHARACTERS_MAX
 LotName = Annotated[str, Meta(min_length=1, max_length=_LOT_NAME_MAX, pattern=_PRINTABLE)]
-"""An `ItemClass` of which goods can be commissioned."""
+"""The identifier of a lot, or of a product without lots, for which goods can be commissioned."""
 
 ItemOrEmpty = Annotated[str, Meta(max_length=160, pattern=r"^[!-~]*\Z")]
 Unit = Annotated[str, Meta(max_length=3, pattern=r"^[A-Z0-9]*\Z")]
@@ -103,8 +105,9 @@ pieces."""
 
 
 class ItemGroup(Record, frozen=True):
-    """Items with a common prefix. Each full name is `stem`/`name`, or just the name if the stem is
-    empty. `names` is sorted and has no duplicates."""
+    """Item identifiers that share a prefix, which is stored once. Each identifier is `stem`/`name`,
+    or just the name if `stem` is empty. `names` is sorted and has no duplicates.
+    """
 
     stem: Annotated[str, Meta(max_length=64, pattern=r"^[!-~]*\Z")]
     names: Annotated[tuple[Item, ...], Meta(min_length=1, max_length=NAMES_MAX)]
@@ -120,7 +123,7 @@ class ClassQuantity(Record, frozen=True):
 class LotFacts(Record, frozen=True):
     """A lot number and the time (UTC) from which the lot's items count as expired.
 
-    A slash in `lot` must be percent-encoded, or no recall could name the lot.
+    A slash in `lot` must be percent-encoded, or no recall could refer to the lot.
     """
 
     lot: Annotated[str, Meta(min_length=1, max_length=20, pattern=r"^[!-.0-~]+\Z")]
@@ -139,9 +142,9 @@ class Reading(Record, frozen=True):
 
 
 ItemGroups = Annotated[tuple[ItemGroup, ...], Meta(max_length=GROUPS_MAX)]
-"""An event's items, grouped and sorted by name prefix. At most `NAMES_MAX` items in total."""
+"""An event's item identifiers, grouped and sorted by prefix. At most `NAMES_MAX` in total."""
 ClassQuantities = Annotated[tuple[ClassQuantity, ...], Meta(max_length=QUANTITIES_MAX)]
-"""Amounts of lots or products, sorted by name, with each one listed only once."""
+"""Amounts of lots or products, sorted by identifier, with each one listed only once."""
 
 Status = Literal[
     "active",
@@ -160,7 +163,7 @@ Hold = Literal["quarantined", "excursion", "suspect", "expired", "recalled"]
 """The kind of a quality hold, from least to most serious."""
 
 Right = Literal["custodian", "manufacturer", "regulator"]
-"""The role in which an organization places a quarantine."""
+"""The role in which an organization places a quarantine: custodian, manufacturer or regulator."""
 QuarantineReason = Literal["damage", "documents", "quality", "temperature", "other"]
 SuspectReason = Literal["counterfeit", "diverted", "stolen", "tampered", "other"]
 RecallClass = Literal["I", "II", "III"]

@@ -32,7 +32,9 @@ def time_bytes(time: int) -> bytes:
 
 
 class KeyFormat(Generic[*Parts]):
-    """The layout of a table's keys: a (name, format, encoder) tuple per part. Join with `+`."""
+    """The layout of a state table's keys, as a (name, format, encoder) tuple for each part of the
+    key. The `+` operator concatenates layouts.
+    """
 
     def __init__(self, *parts: tuple[str, str, Callable[[Any], bytes]]) -> None:
         self.parts = parts

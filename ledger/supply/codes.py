@@ -55,7 +55,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.declaration_differs": Explanation(
             "The error declaration does not match the event that it reverses.",
-            "Send a copy of the event with only the errorDeclaration added.",
+            "Send a copy of the event with only the `errorDeclaration` field added.",
         ),
         "supply.declared_already": Explanation(
             "The event has already been reversed, or is itself an error declaration.",
@@ -82,11 +82,12 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             (
                 "Contact the manufacturer's quality unit, or return the item with the "
-                "disposition returned."
+                "EPCIS disposition `returned`."
             ),
         ),
         "supply.expired": Explanation(
-            "The lot has expired.", "Return the item with the disposition returned, or destroy it."
+            "The lot has expired.",
+            "Return the item with the EPCIS disposition `returned`, or destroy it.",
         ),
         "supply.final": Explanation(
             "The item has a final status: dispensed, administered, destroyed, exported, "
@@ -106,7 +107,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.held_inside": Explanation(
             "The container cannot be moved because something in it is on quality hold.",
-            "Unpack the held items, or return the container with the disposition returned.",
+            "Unpack the held items, or return the container with the EPCIS disposition `returned`.",
         ),
         "supply.in_transit": Explanation(
             "The item is in transit between two members.",
@@ -114,7 +115,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.in_use": Explanation(
             "Part of this pack has been dispensed, so it cannot be sold or packed again.",
-            "Dispense the rest, destroy it, or ship it with the disposition returned.",
+            "Dispense the rest, destroy it, or ship it with the EPCIS disposition `returned`.",
         ),
         "supply.lot_expiry_differs": Explanation(
             "The lot was commissioned with a different expiry date.",
@@ -122,7 +123,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.no_expiry": Explanation(
             "Every pack of this product needs a lot and an expiry date.",
-            "Set cbvmda:lotNumber and cbvmda:itemExpirationDate in the event's ilmd.",
+            "Set `cbvmda:lotNumber` and `cbvmda:itemExpirationDate` in the event's `ilmd` field.",
         ),
         "supply.no_receiver": Explanation(
             "A shipment must name the receiving member, unless it is an export.",
@@ -202,24 +203,24 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Unpack the item first, or specify the outermost container.",
         ),
         "supply.packed_in_itself": Explanation(
-            "A container cannot be packed in itself.", "Correct the event's parentID."
+            "A container cannot be packed in itself.", "Correct the event's `parentID`."
         ),
         "supply.quarantined": Explanation(
             "The item is in quarantine.",
             (
                 "Wait until the organization that placed the quarantine lifts it, or return the "
-                "item with the disposition returned."
+                "item with the EPCIS disposition `returned`."
             ),
         ),
         "supply.recalled": Explanation(
             "The lot or its product has been recalled.",
-            "Return the item with the disposition returned or recalled, or destroy it.",
+            "Return the item with the EPCIS disposition `returned` or `recalled`, or destroy it.",
         ),
         "supply.suspect": Explanation(
             "The item is on quality hold because it may be counterfeit, stolen or tampered with.",
             (
                 "Wait for the manufacturer's verification, or return the item with the "
-                "disposition returned."
+                "EPCIS disposition `returned`."
             ),
         ),
         "supply.too_deep": Explanation(

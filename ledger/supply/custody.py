@@ -145,7 +145,7 @@ def custody_of(state: EntryReader, item: str) -> Custody | None:
 
 
 class ClassHolds(NamedTuple):
-    """A lot's expiry, plus the active recalls and quality hold bits of the lot and its product."""
+    """A lot's expiry date, and the active recalls and other quality holds on it and its product."""
 
     expires_ms: int | None
     recalls: tuple[Recalled, ...]

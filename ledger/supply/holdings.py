@@ -28,17 +28,21 @@ Location = str | None
 
 
 def in_transit(sender: str, receiver: str) -> str:
-    """Returns the location name under which goods in transit from `sender` to `receiver` count."""
+    """Returns the stock location that represents goods in transit from `sender` to `receiver`."""
     return f"{sender}>{receiver}"
 
 
 def ended(member: str, status: Status) -> str:
-    """Returns the location name for a member's goods with a final status, such as `dispensed`."""
+    """Returns the stock location that represents a member's goods with a status like
+    `dispensed`.
+    """
     return f"{member}!{status}"
 
 
 def parts_of(location: str) -> tuple[str, str | None, Status]:
-    """Parses a location into its member, its receiver (if in transit) and its status."""
+    """Parses a stock location into its member, its receiver (if in transit) and the
+    goods' status.
+    """
     member, _, receiver = location.partition(">")
     if receiver:
         return member, receiver, "active"

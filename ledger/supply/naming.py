@@ -14,7 +14,9 @@ _PRODUCT_LENGTH: Final = len(_GTIN) + 14
 
 
 def names_in(groups: Iterable[ItemGroup]) -> Iterator[str]:
-    """Yields the full names of all items in `groups`."""
+    """Yields the full identifiers of all items in `groups`, which store shared
+    prefixes only once.
+    """
     for group in groups:
         for name in group.names:
             yield f"{group.stem}/{name}" if group.stem else name
@@ -29,12 +31,12 @@ def gtin_of(name: str) -> str | None:
 
 
 def is_product(name: str) -> bool:
-    """Returns True if `name` is a product name, `01/GTIN`."""
+    """Returns True if `name` identifies a product: `01/GTIN`."""
     return gtin_of(name) is not None and len(name) == _PRODUCT_LENGTH
 
 
 def is_lot(name: str) -> bool:
-    """Returns True if `name` is a lot name, `01/GTIN/10/LOT`."""
+    """Returns True if `name` identifies a lot: `01/GTIN/10/LOT`."""
     if gtin_of(name) is None or not name.startswith(_LOT, _PRODUCT_LENGTH):
         return False
     lot = name[_PRODUCT_LENGTH + len(_LOT) :]
@@ -51,7 +53,7 @@ def product_name(gtin: str) -> str:
 
 
 def lots_stem(gtin: str) -> str:
-    """Returns the common prefix of a product's lot names."""
+    """Returns the prefix that the identifiers of all lots of a product share."""
     return f"{_GTIN}{gtin}{_LOT}"
 
 

@@ -92,10 +92,14 @@ def _with_products(sources: Iterable[str]) -> list[str]:
 
 
 def own_lot(number: int) -> str:
-    """Returns the generated lot name for the outputs of event `number` that have no GTIN."""
+    """Returns a lot identifier for goods without a GTIN that the event `number` made
+    from others.
+    """
     return f"made/{number}"
 
 
 def shared_lot(organization: str, transformation: bytes) -> str:
-    """Returns the lot name that links the inputs and outputs of a multi-event transformation."""
+    """Returns a placeholder lot that links the ingredients and products of a manufacturing step
+    that is reported in several events.
+    """
     return f"made/{organization}/{transformation.hex()}"

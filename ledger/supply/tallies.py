@@ -43,7 +43,7 @@ class Tally:
         return sorted({**self.pieces, **self.amounts})
 
     def contents(self) -> tuple[Content, ...]:
-        """Returns the nonzero quantities by lot."""
+        """Returns the running totals as a quantity per lot, omitting those that are zero."""
         # Sorted by lot, because the result is written to the state.
         found = []
         for item_class in self.classes():

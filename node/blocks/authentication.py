@@ -35,7 +35,7 @@ class Unverified(InvalidMessage):
 
 
 Check = tuple[str, bytes, bytes]
-"""One signature to verify: the signer, the signature and the signed bytes."""
+"""One signature to verify: the signer, the signature and the bytes that were signed."""
 
 
 def signing_payload(message: Message, genesis_hash: bytes) -> bytes:
@@ -69,7 +69,7 @@ def _verify(validators: ValidatorSet, member: str, signature: bytes, covered: by
 
 
 def proof_of(message: Message, height: int) -> Certificate | None:
-    """Returns the commit certificate for `height` that a Status message carries, if any.
+    """Returns the certificate for `height` that a peer's heartbeat carries, if any.
 
     Only the message's author is penalized for a bad certificate: a relaying peer may be at another
     height, where it cannot verify the certificate.

@@ -73,7 +73,9 @@ CHECKS_COUNTED_MAX = 1_024
 """The most signatures and transactions that count toward a packet's size in a peer's queue. The cap
 ensures that the largest block or NewView message still fits."""
 OWN_INPUTS_MAX = 1_000
-"""The nominal limit of the engine's queue of local events, which are never dropped."""
+"""The reported limit of the engine's queue of local events. It is not enforced, because these
+events must never be dropped.
+"""
 INLINE_CHECKS_MAX = 8
 """The most signatures and transactions in a packet that are verified on the event loop instead of
 in a thread. They take under half a millisecond, about as long as a handoff to a thread."""
@@ -90,7 +92,9 @@ class PacketReceived(Value, frozen=True):
 
 
 class BlockValidated(Value, frozen=True, gc=True):
-    """The result of validating a block. It uses `gc`, since a traceback can form a cycle."""
+    """The result of validating a block. Garbage collection is enabled for this class, because a
+    stored exception can form a reference cycle.
+    """
 
     block_hash: bytes
     outcome: Executed | InvalidBlock
@@ -109,8 +113,9 @@ class BlockFetched(Value, frozen=True):
 
 
 class Certified(Value, frozen=True, gc=True):
-    """Decided blocks from the peer `source`, in height order. The engine sets `done` once it has
-    processed them. It uses `gc`, since that event can form a reference cycle."""
+    """Decided blocks from the peer `source`, in height order. The engine sets the event `done` once
+    it has processed them. Garbage collection is enabled, as that event can form a reference cycle.
+    """
 
     blocks: Sequence[tuple[Block, Certificate]]
     source: str
@@ -184,10 +189,14 @@ class EngineHost(Protocol):
         """Fetches a possibly undecided block from any peer. Returns None if none has it."""
 
     def catch_up(self, certificate: Certificate, source: str) -> None:
-        """Starts fetching decided blocks, which arrive as `Certified` inputs."""
+        """Starts fetching the decided blocks that this node lacks. They are queued
+        for the engine.
+        """
 
     def poll_peers(self) -> None:
-        """Asks peers whether they have more decided blocks, which arrive as `Certified` inputs."""
+        """Asks peers whether they have newer decided blocks. Any that arrive are queued for the
+        engine.
+        """
 
     def send_decided(self, member: str, height: int) -> None:
         """Sends `member` the decided block at `height` with its certificate."""
@@ -228,7 +237,7 @@ class Engine:
         self._inputs: deque[Input] = deque()
         self._packets: FairQueue[str, PacketReceived] = FairQueue(PACKET_BYTES_MEMBER_MAX)
         self._sleep: asyncio.Future[None] | None = None
-        """The future that the engine awaits while it is idle."""
+        """The future that the engine awaits while it has no input to process."""
         self._timer: tuple[float, asyncio.TimerHandle] | None = None
         """The engine's wake-up time and timer. It is never later than the replica's deadline."""
         self._executed: OrderedDict[bytes, Executed] = OrderedDict()
@@ -238,7 +247,7 @@ class Engine:
 
     @property
     def vote_record(self) -> Condition:
-        """The state of the vote record: "ok", or the reason why the replica is not voting."""
+        """The condition of the vote record: `ok`, or the reason why the replica is not voting."""
         if self.replica.phase != "abstaining":
             return "ok"
         # The store may not have processed the `Distrust` effect yet.
@@ -246,8 +255,9 @@ class Engine:
 
     @property
     def is_before_checkpoint(self) -> bool:
-        """Whether the checkpoint's block is still missing. Until then, the node only fetches
-        blocks: all of those heights are decided, and their validators may have been replaced."""
+        """Whether the node has not yet reached its checkpoint. Until then, it only fetches blocks:
+        all of those heights are decided, and their validators may have been replaced.
+        """
         checkpoint = self._checkpoint
         return checkpoint is not None and self.tip.header.height < checkpoint.header.height
 
@@ -458,8 +468,9 @@ class Engine:
             await self._commit(await self._replay(block, certificate), certificate, tasks)
 
     async def _replay(self, block: Block, certificate: Certificate) -> Executed:
-        """Executes a certified block, even one that this node found invalid as a proposal. Raises
-        `Diverged` if the roots differ."""
+        """Executes a block that a quorum has decided, even if this node found it invalid as a
+        proposal. Raises `Diverged` if the outcome differs from the hashes in its header.
+        """
         executed = self._executed.get(certificate.block_hash)
         if executed is not None:
             return executed

@@ -29,8 +29,9 @@ from p2p.gossip import Seen
 COMMITTED_ALREADY: Final = "attachment.committed_already"
 """The error code for naming an attachment that another transaction has committed."""
 SETTLED_MAX: Final = 16_384
-"""How many recently committed attachments are remembered, to catch transactions that were being
-admitted during the commit."""
+"""How many recently committed attachments are remembered, so that the mempool can reject a
+transaction that reuses one and was validated while the block was being committed.
+"""
 BANNED_MAX: Final = 16_384
 """How many transactions that hit a defect are remembered, because peers may still offer them."""
 LANES: Final = tuple(sorted(int(lane) for lane in Lane))
@@ -80,8 +81,9 @@ class Entry:
         self.bytes = len(prepared.raw) + (sum(map(len, inline)) if inline else 0)
 
     def with_prepared(self, prepared: Prepared) -> "Entry":
-        """Returns a copy with a re-parsed transaction, since other threads may be reading this
-        one."""
+        """Returns a copy of this mempool entry with a newly decoded transaction. The original is
+        left unchanged, since other threads may be reading it.
+        """
         if prepared is self.prepared:
             return self
         return Entry(
@@ -98,11 +100,11 @@ class MempoolLimits:
 
 
 _Row = OrderedDict[bytes, Entry]
-"""One sender's entries in one lane, in arrival order."""
+"""One sender's mempool transactions of one priority, in arrival order."""
 
 
 class _Member:
-    """The queued entries of one member's principals."""
+    """The mempool transactions of one member's principals that are ready for a block."""
 
     __slots__ = ("count", "lanes")
 
@@ -129,7 +131,9 @@ class _Member:
             del rows[sender]
 
     def round_robin(self, received_s: float) -> Iterator[Entry]:
-        """Yields the entries received by `received_s`, lane by lane, alternating among senders."""
+        """Yields the transactions received by `received_s`, by priority, alternating
+        among senders.
+        """
         for rows in self.lanes.values():
             waiting = deque[Iterator[Entry]]()
             for row in rows.values():
@@ -145,7 +149,9 @@ class _Member:
                     waiting.append(entries)
 
     def oldest_per_sender(self, received_s: float) -> Iterator[Entry]:
-        """Yields each sender's next entry, lane by lane, if it was received by `received_s`."""
+        """Yields each sender's next transaction, by priority, if it was received by
+        `received_s`.
+        """
         for rows in self.lanes.values():
             for row in rows.values():
                 if (first := next(iter(row.values()))).received_s <= received_s:
@@ -265,18 +271,20 @@ class Mempool:
         self._expires_ms: int | None = None
         """A time before which no transaction in the mempool expires."""
         self._members: dict[str, _Member] = {}
-        """The entries that are eligible for a block, by member."""
+        """The mempool transactions that are ready for a block, by member."""
         self._own: OrderedDict[bytes, Entry] = OrderedDict()
-        """The entries submitted to this node, in arrival order."""
+        """The transactions that clients submitted directly to this node, in arrival order."""
         self._unready: dict[bytes, Entry] = {}
         """The transactions that must wait until enough validators have their attachments."""
         self._unexamined: dict[bytes, Entry] = {}
         """The transactions not yet checked for whether enough nodes have their attachments."""
         self._by_raw: dict[bytes, Entry] = {}
         self._by_id: OrderedDict[bytes, Entry] = OrderedDict()
-        """All entries, in arrival order."""
+        """All mempool transactions by ID, in arrival order."""
         self.budget = FairBudget(limits.bytes_max)
-        """Each sender's share of the mempool's bytes. A minimum size also limits the count."""
+        """Each sender's share of the mempool's bytes. Small transactions are charged a minimum
+        size, which also limits their number.
+        """
         self.bytes = 0
         self._attachment_index = _AttachmentIndex()
         self._settled = _Settled()
@@ -293,7 +301,9 @@ class Mempool:
         return iter(self._by_id.values())
 
     def late(self, received_s: float) -> Iterator[Entry]:
-        """Yields the transactions that have waited since `received_s`, fairly across members."""
+        """Yields the transactions that arrived at or before `received_s`, alternating among
+        members.
+        """
         return self._fair_order(lambda _: True, received_s)
 
     def oldest_per_sender(self, received_s: float, count_max: int) -> Iterator[Entry]:
@@ -305,7 +315,7 @@ class Mempool:
 
     @property
     def oldest_own(self) -> Entry | None:
-        """The oldest entry that was submitted to this node."""
+        """The oldest pending transaction that a client submitted directly to this node."""
         return next(iter(self._own.values()), None)
 
     @property
@@ -348,7 +358,7 @@ class Mempool:
         return self._attachment_index.first.keys()
 
     def find(self, raw: bytes) -> Entry | None:
-        """Returns the entry with exactly these bytes, including the signature."""
+        """Returns the pending transaction with exactly these bytes, including the signature."""
         return self._by_raw.get(raw)
 
     def get(self, transaction_id: bytes) -> Entry | None:
@@ -456,7 +466,7 @@ class Mempool:
         self._unready.clear()
 
     def _examine(self, is_ready: Callable[[Entry], bool]) -> None:
-        """Moves the entries whose attachments are now replicated into the queue."""
+        """Makes transactions eligible for a block once enough validators have their attachments."""
         for entry in self._unexamined.values():
             if is_ready(entry):
                 # It only becomes eligible now, so treat it as the latest arrival.

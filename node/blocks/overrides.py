@@ -41,7 +41,7 @@ class VoteOverride(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return {**msgspec.to_builtins(self), "risky_to": self.risky_to}
 
     def sentence(self) -> str:
-        """Returns a human-readable warning about the override."""
+        """Returns a warning that an operator let this node vote despite a lost vote record."""
         upto = "any height" if self.risky_to is None else f"heights up to {self.risky_to}"
         return (
             f"{self.operator} allowed this node to vote although its vote record was "
@@ -50,12 +50,16 @@ class VoteOverride(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def accept_loss(votes: VoteStore, override: VoteOverride) -> None:
-    """Saves the override and an empty vote record. `votes` must have been loaded and found lost."""
+    """Records an operator's decision to vote despite a lost vote record, and starts an empty
+    record. `votes` must have been loaded and found lost.
+    """
     votes.accept_loss(json.dumps(msgspec.to_builtins(override), ensure_ascii=False).encode())
 
 
 def latest(notes: Sequence[bytes]) -> VoteOverride | None:
-    """Decodes the last of the stored overrides, if any. A damaged one yields a placeholder."""
+    """Returns the latest operator's decision to vote despite a lost vote record, if there is one. A
+    damaged entry yields a placeholder.
+    """
     if not notes:
         return None
     try:

@@ -28,13 +28,17 @@ from storage.attachments import AttachmentStore
 from storage.errors import AttachmentErased, QuotaExceeded
 
 TIMEOUTS_MAX: Final = 4
-"""The longest decision time used to size blocks, in view timeouts. More means a lost quorum."""
+"""The cap on a block's measured time to decide, in view timeouts, when sizing later blocks. A
+longer time means that the quorum was lost, not that the block was too large.
+"""
 
 
 DECAY: Final = 0.7
-"""The factor by which each new block reduces the weight of older timing measurements."""
+"""The factor by which each new block discounts older measurements of the time to decide a block."""
 VARIANCE_MIN: Final = 0.01
-"""How much recent block weights must vary before a fixed cost per block can be estimated."""
+"""How much the weights of recent blocks must vary before the time to decide a block can be split
+into a fixed part and a part per unit of weight.
+"""
 
 
 class Pace:
@@ -109,7 +113,9 @@ class Proposals:
         """The height of the latest proposal that this node built or validated, and when it
         began."""
         self._tried: tuple[int, list[bytes]] = (0, [])
-        """The height and transaction IDs of the last check for transactions that hit a defect."""
+        """The height and the transactions that were last executed one by one to find any that hit a
+        defect in Medlock.
+        """
 
     def has_work(self, parameters: Parameters) -> bool:
         """Returns whether there is a transaction that this node could propose now."""
@@ -228,8 +234,9 @@ class Proposals:
             raise InvalidBlock("block.malformed_transaction", error.code) from error
 
     def _check_time(self, tip: Header, header: Header, parameters: Parameters) -> None:
-        """Requires a fresh block's timestamp to be near the local clock or, if the chain is ahead
-        of the clock, one millisecond after its parent's (rule 22, ADR 0034)."""
+        """Requires a newly proposed block's timestamp to be near the local clock or, if the chain
+        is ahead of the clock, one millisecond after its parent's (ADR 0034).
+        """
         wall_ms = self._clock.wall_ms()
         due_ms = next_block_ms(wall_ms, tip)
         drift_ms = header.timestamp_ms - wall_ms
@@ -318,5 +325,7 @@ class Proposals:
 
 
 def _named_by(entries: Sequence[Entry]) -> list[bytes]:
-    """Returns the attachment hashes of all `entries`, in order."""
+    """Returns the hashes of all attachments that the transactions in `entries` refer
+    to, in order.
+    """
     return [each for entry in entries for each in entry.attachments]

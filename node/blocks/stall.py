@@ -61,7 +61,7 @@ SENTENCES: Final[Mapping[str, str]] = {
     "no-timer": "No timer is running; consensus will resume when a quorum is connected.",
     "next-view": "This node will ask for a new primary (view {view}) in {seconds} s.",
 }
-"""The sentences that explain a stall, as templates by stable code."""
+"""The message templates that explain why no blocks are being committed, by code."""
 
 
 class Statement(NamedTuple):

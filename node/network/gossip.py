@@ -39,12 +39,15 @@ OTHERS_REOFFER_S: Final = 30.0
 COMMITTED_MAX: Final = 16_384
 """How many committed transaction IDs are remembered, because lagging peers still offer them."""
 INBOX_MEMBER_BYTES_MAX: Final = 16 << 20
-"""The inbox limit for one peer. Excess transactions are dropped, and arrive later in a block or a
-repeated offer."""
+"""The most bytes of one peer's transactions that can wait to be validated. Excess transactions are
+dropped, and arrive later in a block or when they are announced again.
+"""
 INBOX_BATCH_MAX: Final = 128
-"""The most transactions validated in one batch (about 20 ms), since a block may be waiting."""
+"""The most transactions from peers that are validated in one batch. A batch takes about 20 ms,
+during which the validation of a proposed block may have to wait.
+"""
 INBOX_BATCH_BYTES_MAX: Final = 2 << 20
-"""The approximate size limit of a batch, whose bytes must be hashed and stored."""
+"""The approximate size limit of a batch of peers' transactions that are validated together."""
 HARMLESS: Final = frozenset(
     {
         "attachment.committed_already",
@@ -105,7 +108,9 @@ class Gossip:
         self._inbox: dict[bytes, _Arrival] = {}
         """The transactions awaiting admission, by their encoded bytes."""
         self._queue: FairQueue[str, _Arrival] = FairQueue(INBOX_MEMBER_BYTES_MAX)
-        """The received transactions in fair order. Some may already have been taken for a block."""
+        """The transactions received from peers, ordered so that peers take turns. Some may already
+        have been validated as part of a block.
+        """
         self._arriving: set[bytes] = set()
         """The IDs of received transactions that await admission, and so need not be requested."""
         self._protocol = GossipProtocol(LIMITS, self._item, self._arriving)
@@ -221,7 +226,7 @@ class Gossip:
     # Receiving.
 
     def offered(self, member: str, batch: TransactionBatch) -> None:
-        """Adds transactions received from a peer to the inbox."""
+        """Queues transactions received from a peer for validation."""
         for item in batch.items:
             arrival = self._inbox.get(item.transaction)
             if arrival is None:
@@ -283,7 +288,7 @@ class Gossip:
                     message_failed(error, self._metrics)
 
     def _next_batch(self) -> list[_Arrival]:
-        """Takes the next batch from the inbox, fairly across peers."""
+        """Takes the next batch of received transactions to validate, alternating among peers."""
         batch: list[_Arrival] = []
         size = 0
         while len(batch) < INBOX_BATCH_MAX and size < INBOX_BATCH_BYTES_MAX:

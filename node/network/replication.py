@@ -44,18 +44,20 @@ from storage.errors import AttachmentErased, AttachmentMismatch, AttachmentMissi
 from storage.pending import NOBODY
 
 WANTED_OWNER_MAX: Final = 16_384
-"""The most attachments queued for fetching per member, and for all committed blocks."""
+"""The most attachments queued for download for one member's transactions. The same limit applies to
+the attachments of committed blocks.
+"""
 OFFERS_MEMBER_MAX: Final = 1_024
 """The most uploads that one peer may have queued for this node to copy in advance."""
 INITIAL_HASHES_MAX: Final = 1 << 14
 OFFER_HINTS: Final = 16
-"""How many announced hashes one offered upload counts as, toward a peer's rate limit."""
+"""An offer to copy an attachment counts as this many announcements toward a peer's rate limit."""
 FLOOD_POINTS: Final = 10
 FAULT_POINTS: Final = 20
 DOWNLOADS_OWNER_MAX: Final = 4
 """The most concurrent multi-chunk downloads for one member, so that it cannot block others."""
 POLL_S: Final = 0.1
-"""How often to look for due retries while any attachment is wanted."""
+"""How often to check whether a request for a missing attachment should be repeated."""
 ROUND_S_MIN: Final = 0.5
 ROUND_S_MAX: Final = 30.0
 """The longest pause between scans for missing attachments, reached if none arrive."""
@@ -113,7 +115,7 @@ class Replication:
         self._downloads: Counter[str] = Counter()
         self._woken = asyncio.Event()
         self._read_up_to = b""
-        """The last attachment hash read from the store's list of missing attachments."""
+        """The hash at which to resume reading the store's list of missing attachments."""
         self._round_s = ROUND_S_MIN
         self._next_round_s = 0.0
 
@@ -210,7 +212,7 @@ class Replication:
             self._record_holdings(member, message.hashes)
 
     def offered(self, member: str, offer: AttachmentOffer) -> None:
-        """Queues a fetch of an upload that `member` offers, unless it exceeds the size limit."""
+        """Queues the download of an attachment that `member` offers, unless it is too large."""
         if not self._within_rate(member, OFFER_HINTS):
             return
         self._record_holdings(member, [offer.hash])
@@ -243,7 +245,7 @@ class Replication:
             self._mesh.broadcast(Channel.BULK, *encode(AttachmentHave(tuple(hashes))))
 
     def uploaded(self, attachment: bytes, size: int) -> None:
-        """Offers a client's completed upload to all peers."""
+        """Tells all peers that a client has uploaded an attachment, so that they can copy it."""
         self._mesh.broadcast(Channel.BULK, *encode(AttachmentOffer(attachment, size)))
         self._arrived([attachment])
 
@@ -410,7 +412,9 @@ class Replication:
     async def _request(
         self, member: str, peer: Source, request: AttachmentRequest
     ) -> AttachmentChunk | None:
-        """Sends a request. Returns the response, or None if it is late or malformed."""
+        """Requests attachments from a peer. Returns the response, or None if it is late or
+        malformed.
+        """
         begun_s = self._now_s()
         response = await self._requests.ask(member, request)
         now_s = self._now_s()
@@ -428,7 +432,7 @@ class Replication:
     def _store_parts(
         self, asked: Mapping[bytes, _Reason], parts: Sequence[AttachmentPart]
     ) -> _Received:
-        """Verifies the received parts and stores the complete attachments."""
+        """Verifies the attachment data that a peer sent, and stores the complete attachments."""
         whole: dict[bytes, bytes] = {}
         cut: tuple[bytes, AttachmentPart] | None = None
         fault: str | None = None

@@ -24,7 +24,9 @@ PAUSE_S_MIN: Final = 0.25
 PAUSE_S_MAX: Final = 8.0
 """The longest pause before a peer is asked for attachments again. Each failure doubles it."""
 PROMPT_S, SLOW_S = 0.25, 0.5
-"""Requests get larger after a response within `PROMPT_S`, and smaller after one beyond `SLOW_S`."""
+"""More attachment data is requested from a peer after it responds within `PROMPT_S`, and less after
+it takes longer than `SLOW_S`.
+"""
 ASKED_MIN: Final = 16
 RESPONSE_BYTES_MIN: Final = 64 << 10
 """The fewest bytes requested from a slow peer. Less would waste a high-latency link."""
@@ -34,7 +36,9 @@ concurrent responses in time."""
 
 
 class Subject(Enum):
-    """Why attachments are requested: for a vote, for a block or transaction, or after an offer."""
+    """Why attachments are requested: a vote, block or transaction needs them, or a peer offered
+    them.
+    """
 
     VOTES = 0
     NAMED = 1
@@ -81,7 +85,9 @@ class Source:
         self.holds(filter(is_needed, old), now_s)
 
     def on_response(self, took_s: float) -> None:
-        """Adapts the request size after a valid response that took `took_s`."""
+        """Adjusts how much attachment data to request from the peer, after a response that took
+        `took_s`.
+        """
         self.pause_s = PAUSE_S_MIN
         if took_s < PROMPT_S:
             self.asked_max = min(4 * self.asked_max, ASKED_ATTACHMENTS_MAX)
@@ -96,7 +102,7 @@ class Source:
             self._ask_for_less(max(self.bytes_max // 2, RESPONSE_BYTES_MIN))
 
     def failed(self, now_s: float) -> None:
-        """Shrinks and pauses requests after a timeout or an invalid response."""
+        """Pauses attachment requests to the peer, and makes them smaller, after one has failed."""
         self._ask_for_less(PROBE_BYTES)
         self.paused_until_s = now_s + self.pause_s
         self.pause_s = min(2 * self.pause_s, PAUSE_S_MAX)

@@ -72,7 +72,7 @@ class Sync:
         self._source = ""
         """The peer that sent the certificate for the current height, which is asked first."""
         self._block_s: dict[str, float] = {}
-        """Each peer's latest response time per block."""
+        """Each peer's latest time to deliver requested blocks, in seconds per block."""
         self._timeout_s = PEER_TIMEOUT_S
         self._unrequested: dict[str, asyncio.Event] = {}
         """For each peer, an event that is set once its latest unsolicited block is processed."""

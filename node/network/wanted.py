@@ -15,13 +15,13 @@ from typing import Final
 from limits.queue import FairQueue
 
 COMMITTED: Final = ""
-"""The placeholder owner under which missing attachments of committed blocks are queued."""
+"""The placeholder member ID under which missing attachments of committed blocks are queued."""
 VOTE: Final = "?"
 """The placeholder member ID under which attachments needed only for a vote are queued."""
 EXAMINED_MAX: Final = 4_096
 """The most attachments considered for one request, to avoid blocking the event loop."""
 OVERDUE_S: Final = 1.0
-"""How long a request may make no progress before another peer is asked."""
+"""How long an attachment request may make no progress before another peer is asked."""
 VOTE_OVERDUE_S: Final = 0.25
 """How long a request for attachments that a vote needs may stall before another peer is asked."""
 BACKOFF_S_MIN: Final = 0.5
@@ -58,7 +58,7 @@ class Wanted:
         self._queue: FairQueue[str, bytes] = FairQueue(2 * own_max)
         self._urgent: OrderedDict[bytes, None] = OrderedDict()
         self._asked: OrderedDict[bytes, float] = OrderedDict()
-        """When each requested hash was requested or last made progress, oldest first."""
+        """When each missing attachment was requested or last made progress, oldest first."""
         self._backing_off: list[tuple[float, bytes]] = []
 
     def __len__(self) -> int:
@@ -246,7 +246,9 @@ class Wanted:
         heappush(self._backing_off, (want.retry_at_s, digest))
 
     def _wake(self, now_s: float) -> None:
-        """Requeues hashes whose backoff has ended or whose request is overdue."""
+        """Queues missing attachments again once their retry delay has ended or their request is
+        overdue.
+        """
         while self._backing_off and self._backing_off[0][0] <= now_s:
             digest = heappop(self._backing_off)[1]
             if (want := self._wants.get(digest)) is not None and digest not in self._asked:

@@ -50,7 +50,7 @@ CHECKED: Final = (
 
 
 class ChainHead(Record, frozen=True):
-    """The file header, which identifies the network."""
+    """The header of an exported chain file, which identifies the network."""
 
     magic: Literal["medlock-chain"]
     chain_id: ChainId
@@ -69,8 +69,10 @@ class ChainEntry(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class VerifiedChain:
-    """The tip and the transaction counts of a verified chain. `signers` and `replaced` describe
-    the tip, as they do in `chain.receipt.Verified`."""
+    """The tip and the transaction counts of a verified chain export. `signers` signed the tip.
+    `replaced` says whether their validator set changed before the checkpoint, or is None if that is
+    unknown.
+    """
 
     height: int
     block_hash: bytes

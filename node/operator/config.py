@@ -35,7 +35,9 @@ OTHER_VARIABLES: Final = frozenset(
 """The `MEDLOCK_*` environment variables that are not node settings, and so are not rejected."""
 
 Check = Callable[[Any], Any]
-"""A validator that returns the normalized value, or raises `ValueError` with the expected form."""
+"""A function that returns a setting's normalized value, or raises `ValueError` with the expected
+form.
+"""
 
 
 def _boolean(value: Any) -> bool:
@@ -477,7 +479,7 @@ class NodeConfig:
 
 
 def variable(name: str) -> str:
-    """Returns the environment variable for the attribute `name`."""
+    """Returns the environment variable that overrides the setting `name`."""
     return f"{ENVIRONMENT_PREFIX}{name.upper()}"
 
 

@@ -112,7 +112,9 @@ def open_sink(config: NodeConfig, log_path: Path) -> logging.Handler:
 
 
 def install(sink: logging.Handler, level: str) -> None:
-    """Sends records of `level` and above to `sink`, and closes the previous handlers."""
+    """Sends log records of `level` and above to the handler `sink`, and closes the previous
+    handlers.
+    """
     root = logging.getLogger()
     for other in list(root.handlers):
         root.removeHandler(other)

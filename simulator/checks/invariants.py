@@ -1,4 +1,4 @@
-"""The safety invariants, including S1 to S9. Each is an observer that sees every event.
+"""The safety invariants, including S1 to S9 of docs/simulator.md. Each one sees every event.
 
 The checkers are independent of the code under test: for example, they compute quorums themselves. A
 simulation stops at the first violation.
@@ -49,7 +49,7 @@ class Invariant(Observer):
 
 
 class OneBlockPerHeight(Invariant):
-    """S1: no two honest nodes commit different blocks at one height."""
+    """Invariant S1: no two honest nodes commit different blocks at one height."""
 
     name = "S1"
 
@@ -71,8 +71,9 @@ class OneBlockPerHeight(Invariant):
 
 
 class PrefixChains(Invariant):
-    """S2: each block extends its node's tip, and a restart never loses a durable block. A block's
-    timestamp is later than its parent's and not too far ahead of the honest clocks."""
+    """Invariant S2: each block extends its node's tip, and a restart never loses a durable block. A
+    block's timestamp is later than its parent's and not too far ahead of the honest clocks.
+    """
 
     name = "S2"
 
@@ -145,8 +146,9 @@ class EqualEffects(Invariant):
 
 
 class NoEquivocation(Invariant):
-    """S4: an honest node never sends two different messages of one type for a height and view, nor
-    a message for a view that it has left. This holds across restarts."""
+    """Invariant S4: an honest node never sends two different messages of one type for a height and
+    view, nor a message for a view that it has left. This holds across restarts.
+    """
 
     name = "S4"
 
@@ -181,8 +183,9 @@ class NoEquivocation(Invariant):
 
 
 class Certified(Invariant):
-    """S5: a committed block is signed by a quorum of the validators at its height, and its header
-    has the hashes of the validator sets for that height and the next."""
+    """Invariant S5: a committed block is signed by a quorum of the validators at its height, and
+    its header has the hashes of the validator sets for that height and the next.
+    """
 
     name = "S5"
 
@@ -223,7 +226,7 @@ class Certified(Invariant):
 
 
 class LockedValue(Invariant):
-    """S6: once a block could have been decided, no honest node prepares another at its height.
+    """Invariant S6: once a block could have been decided, no honest node prepares another one.
 
     A block could have been decided in a view if the honest Commits for it, together with the
     Byzantine validators, make a quorum.
@@ -276,7 +279,7 @@ class LockedValue(Invariant):
 
 
 class PersistBeforeSend(Invariant):
-    """S7: a node sends a message only after the vote and all earlier blocks are durable."""
+    """Invariant S7: a node sends a vote only after the vote and all earlier blocks are durable."""
 
     name = "S7"
 
@@ -382,7 +385,7 @@ class OwnVotes(Invariant):
 
 
 class ExecutedOnce(Invariant):
-    """S8: a transaction is executed at most once."""
+    """Invariant S8: a transaction is executed at most once."""
 
     name = "S8"
 
@@ -422,7 +425,7 @@ class OnlySigned(Invariant):
 
 
 class WithinLimits(Invariant):
-    """S9: queues, vote tables and buffers stay within their limits."""
+    """Invariant S9: queues, vote tables and buffers stay within their limits."""
 
     name = "S9"
 
@@ -529,7 +532,7 @@ INVARIANTS: Final[tuple[Callable[[], Invariant], ...]] = (
 
 
 def _covers(record: VoteRecord | None, signed: Signed) -> bool:
-    """Returns whether `record` would stop a restarted node from contradicting `signed`."""
+    """Returns whether the vote `record` would stop a restarted node from contradicting `signed`."""
     message = signed.message
     if record is None or record.height != message.height:
         return False

@@ -43,7 +43,9 @@ REMEMBERED_MAX: Final = 64
 
 
 class Equivocator(Adversary):
-    """Proposes one block to half of its peers and another to the rest, and votes for both."""
+    """An adversary that proposes different blocks to two halves of its peers, and
+    votes for both.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -77,7 +79,7 @@ class Equivocator(Adversary):
 
 
 class DoubleVoter(Adversary):
-    """Sends its real vote to half of its peers and a vote for a random hash to the rest."""
+    """An adversary that sends its real vote to half of its peers and a random one to the rest."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         message = packet.signed.message
@@ -92,7 +94,7 @@ class DoubleVoter(Adversary):
 
 
 class Withholder(Adversary):
-    """Withholds most votes from a fixed half of its peers, and randomly from the others."""
+    """An adversary that withholds most votes from half of its peers, and some from the others."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         """Drops only the node's own votes, because a fully silent node would just look crashed."""
@@ -104,7 +106,9 @@ class Withholder(Adversary):
 
 
 class CommitWithholder(Adversary):
-    """Sends its proposals to just enough peers to form a quorum, and never sends a Commit."""
+    """An adversary that sends its proposals to just enough peers for a quorum, and never sends a
+    Commit vote.
+    """
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         signed = packet.signed
@@ -121,7 +125,7 @@ class CommitWithholder(Adversary):
 
 
 class WrongRoots(Adversary):
-    """Proposes blocks with a wrong root hash in the header."""
+    """An adversary that proposes blocks with a wrong root hash in the header."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         signed, block = packet.signed, packet.block
@@ -136,7 +140,9 @@ class WrongRoots(Adversary):
 
 
 class InvalidBlocks(Adversary):
-    """Proposes blocks with duplicate transactions, a wrong timestamp or undecodable content."""
+    """An adversary that proposes blocks with duplicates, a wrong timestamp or
+    undecodable content.
+    """
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         signed, block = packet.signed, packet.block
@@ -156,8 +162,9 @@ class InvalidBlocks(Adversary):
 
 
 class Forger(Adversary):
-    """Sends ViewChanges with forged certificates, NewViews with too few ViewChanges, and proposals
-    that lack the NewView required after view 0."""
+    """An adversary that sends ViewChanges with forged certificates, NewViews with too few
+    ViewChanges, and proposals that lack the NewView required after view 0.
+    """
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         signed = packet.signed
@@ -187,7 +194,7 @@ class Forger(Adversary):
 
 
 class CertificateHider(Adversary):
-    """Omits its prepared certificate from its ViewChanges."""
+    """An adversary that omits its prepared certificate from its ViewChanges."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         message = packet.signed.message
@@ -197,7 +204,7 @@ class CertificateHider(Adversary):
 
 
 class Replayer(Adversary):
-    """Replays old messages, and occasionally sends a message with an invalid signature."""
+    """An adversary that replays old messages, and occasionally sends an invalid signature."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -216,7 +223,7 @@ class Replayer(Adversary):
 
 
 class ViewRacer(Adversary):
-    """Sends a ViewChange or Prepare for a higher, often absurd, view along with every Status."""
+    """An adversary that sends a vote for a higher, often absurd, view with every heartbeat."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         message = packet.signed.message
@@ -231,7 +238,7 @@ class ViewRacer(Adversary):
 
 
 class Censor(Adversary):
-    """Drops one member's transactions from its mempool, so that it never proposes them."""
+    """An adversary that never proposes the transactions of one member."""
 
     PERIOD_S: Final = 0.05
 
@@ -250,7 +257,9 @@ class Censor(Adversary):
 
 
 class BadBlockSource(Adversary):
-    """Responds to catch-up requests with corrupted blocks or corrupted or missing certificates."""
+    """An adversary that serves corrupted blocks, or bad certificates, to nodes that are catching
+    up.
+    """
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
         if frame.channel is not Channel.BULK or frame.kind != Kind.BLOCK_RANGE:
@@ -279,7 +288,9 @@ class BadBlockSource(Adversary):
 
 
 class Flooder(Adversary):
-    """Sends a batch of transactions, sometimes with a bad signature, along with every Status."""
+    """An adversary that sends a batch of transactions, sometimes badly signed, with every
+    heartbeat.
+    """
 
     BATCH: Final = 20
 
@@ -296,7 +307,9 @@ class Flooder(Adversary):
 
 
 class Garbler(Adversary):
-    """Truncates or flips a bit in one of every fifty of its consensus frames."""
+    """An adversary that truncates, or flips a bit in, one of every fifty of its
+    consensus frames.
+    """
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         if packet.signed.sender != self.me or self.rng.random() > 0.02:
@@ -310,7 +323,9 @@ class Garbler(Adversary):
 
 
 class FormerValidator(Adversary):
-    """Signs and sends copies of other nodes' votes, even with old keys or as a non-validator."""
+    """An adversary that signs copies of other nodes' votes, even with old keys or as a
+    non-validator.
+    """
 
     simulation: Simulation
 
@@ -342,7 +357,7 @@ class _MessageListener(Observer):
 
 
 class HeightInflater(Adversary):
-    """Claims a far greater height, backed by an unsigned certificate, and never serves blocks."""
+    """An adversary that claims a far greater height, without proof, and never serves blocks."""
 
     FAR = 10**6
 
@@ -400,7 +415,9 @@ class SelectiveSender(Adversary):
 MEMBERSHIP_ADVERSARIES: Final = ("former-validator", "height-inflater")
 """Adversaries that are used only in runs where the validator set changes."""
 ADDED_ADVERSARIES: Final = ("selective-sender", "counterfeiter")
-"""Adversaries that are picked with their own random stream, so that old seeds stay stable."""
+"""Adversaries that were added later. They are picked with a separate random number generator, so
+that existing seeds still produce the same runs.
+"""
 ADVERSARIES: Final[dict[str, Callable[[], Adversary]]] = {
     "equivocator": Equivocator,
     "double-voter": DoubleVoter,

@@ -66,7 +66,9 @@ class Counterfeiter(Adversary):
         return (replace(frame, kind=kind, payload=payload),)
 
     def _falsified(self, each: CertifiedBlock) -> CertifiedBlock:
-        """Sometimes swaps a served block for an altered one, keeping the original's signatures."""
+        """Sometimes replaces a block that is sent to a peer with an altered one, keeping its
+        signatures.
+        """
         if each.certificate is None or self.rng.random() > FORGERY_SHARE:
             return each
         block = altered_block(BLOCK.decode(each.block), self.me)

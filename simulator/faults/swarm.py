@@ -71,7 +71,7 @@ class FaultProfile:
 
 
 def draw(seed: int) -> FaultProfile:
-    """Returns the fault profile of `seed`."""
+    """Returns the network size, client load and fault rates that `seed` selects."""
     streams = Streams(f"swarm/{seed}")
     n = SIZES[seed % len(SIZES)]
     profile = FaultProfile(n)

@@ -32,13 +32,17 @@ PARTITIONS: Final = tuple(
     tuple(name for index, name in enumerate(PROCESSES[1:]) if bits >> index & 1)
     for bits in range(1 << len(PROCESSES) - 1)
 )
-"""Every way to partition the processes, each given as those cut off from process "a"."""
+"""Every way to split the simulated nodes in two, each given as those cut off from node `a`."""
 CHOICES: Final = len(LEADERS) * len(PARTITIONS)
 SCENARIOS: Final[int] = CHOICES**ROUNDS
 _STRIDE: Final = 2_654_435_769_443
-"""The multiplier that spreads scenario numbers over all schedules. It is coprime to their count."""
+"""The multiplier that spreads consecutive scenario numbers over all possible sequences of primaries
+and partitions. It is coprime to their count.
+"""
 PACES_S: Final = (0.15, 0.25, 0.35, 1.5, 5.0)
-"""The round lengths to try, from less than one voting phase to a full rotation of primaries."""
+"""How long each partition of a twins scenario lasts, from less than one voting phase to a full
+rotation of primaries.
+"""
 _CONDITIONS: Final = NetworkConditions(delay_ms_min=90, delay_ms_max=110)
 HEALED_S: Final = 60.0
 _PARAMETERS: Final = Parameters(
@@ -47,7 +51,7 @@ _PARAMETERS: Final = Parameters(
 
 
 class Round(NamedTuple):
-    """One round of a twins scenario: its leader, and the processes cut off from process "a"."""
+    """One step of a twins scenario: the primary, and the nodes that are cut off from node `a`."""
 
     leader: str
     apart: Sequence[str]
@@ -58,7 +62,9 @@ class Round(NamedTuple):
 
 
 def scenario(number: int) -> tuple[Round, ...]:
-    """Returns the rounds of scenario `number`, from 1 to `SCENARIOS`."""
+    """Returns the sequence of primaries and partitions for twins scenario `number`,
+    counted from 1.
+    """
     assert 1 <= number <= SCENARIOS, f"the scenario number must be from 1 to {SCENARIOS}"
     rest = number * _STRIDE % SCENARIOS
     rounds = []
@@ -77,7 +83,7 @@ class TwinsReport:
     last: int
     rounds: int = 0
     rounds_decided: int = 0
-    """The number of rounds in which a block was committed."""
+    """The number of steps, across all twins scenarios, in which a block was committed."""
     heights: int = 0
     views: set[int] = field(default_factory=set)
     """The views in which blocks were decided."""
@@ -149,7 +155,7 @@ def _machines(member: str) -> tuple[str, ...]:
 
 
 def _arrange(simulation: Simulation, each: Round) -> None:
-    """Sets up the partitions and the leader of one round."""
+    """Sets up the partition and the primary for one step of a twins scenario."""
     simulation.heal()
     away = set(each.apart)
     hidden = {frozenset((TWIN, f"{TWIN}2"))}
@@ -187,7 +193,9 @@ def _require_progress(simulation: Simulation) -> None:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Runs the range `FIRST..LAST` and returns 1 if any scenario failed."""
+    """Runs the twins scenarios in the command line's range, `FIRST..LAST`. Returns 1
+    if any failed.
+    """
     first, _, last = arguments[0].partition("..")
     report = run_twins(int(first), int(last or first))
     print(report)  # noqa: T201 - this is the command's output

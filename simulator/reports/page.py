@@ -19,7 +19,7 @@ from simulator.runtime.trace import Event
 EVENTS_MAX: Final = 20_000
 """The page draws messages only for this many of the run's latest events."""
 MARKS_MAX: Final = 10_000
-"""The maximum number of non-message events, such as commits and crashes, on the page."""
+"""The most events other than messages, such as new blocks and crashes, shown on the timeline."""
 SPANS_MAX: Final = 5_000
 """The maximum number of time spans drawn for each of views, node downtime and partitions."""
 NOTE_CHARS_MAX: Final = 300
@@ -49,7 +49,7 @@ class PageInfo:
 
 @dataclass(slots=True)
 class _Picture:
-    """The shapes to draw, as compact rows for the page's script."""
+    """The shapes to draw on the HTML timeline, as compact rows for its JavaScript."""
 
     lanes: dict[str, int]
     arrows: list[list[Any]] = field(default_factory=list)

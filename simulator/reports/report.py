@@ -25,7 +25,7 @@ class ExitCode(IntEnum):
 
 
 class Case(NamedTuple):
-    """One run as a JUnit test case."""
+    """One simulation run as a JUnit test case."""
 
     name: str
     wall_s: float

@@ -17,7 +17,7 @@ from simulator.runtime.processor import handle_bytes
 SECTOR_BYTES: Final = 512
 """The size of a disk sector. A power loss keeps or loses each written sector as a whole."""
 Loss = Literal["kept", "lost", "torn"]
-"""What a crash does to unsynced writes: keeps all, loses all, or keeps a random part ("torn")."""
+"""What a crash does to unsynced writes: keeps all, loses all, or keeps a random part (`torn`)."""
 
 
 class Faults:
@@ -269,7 +269,9 @@ class MachineDisk:
     def __init__(
         self, device: SimulatedDisk, power: Power, synced: Callable[[Path], None] = lambda _: None
     ) -> None:
-        """Opens `device` for one process. `synced` is called with each file's path after a sync."""
+        """Gives one node process access to the simulated disk `device`. `synced` is called with
+        each file's path after a sync.
+        """
         self.device = device
         self.power = power
         self.synced = synced

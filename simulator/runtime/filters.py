@@ -10,8 +10,8 @@ from simulator.runtime.network import Frame, summarize
 class Filter:
     """A predicate for `Simulation.drop` that matches a frame if all of `arguments` match.
 
-    The keys are "message" (the type), "source" and "target" (a node or a list), "height" and
-    "view".
+    The keys are `message` (the type), `source` and `target` (a node or a list), `height` and
+    `view`.
     """
 
     def __init__(self, arguments: Mapping[str, Any]) -> None:

@@ -48,8 +48,8 @@ from storage.votes import BLOCK_BYTES_INLINE_MAX, StoredVotes, VoteStore
 OldVotes = Literal["kept", "slots", "image"]
 """How much of the vote record is rolled back when a backup is restored.
 
-With "kept", none of it is. With "slots", only the vote files are, which the node detects. With
-"image", all of it is, which the node cannot detect, so it counts as Byzantine.
+With `kept`, none of it is. With `slots`, only the vote files are, which the node detects. With
+`image`, all of it is, which the node cannot detect, so it counts as Byzantine.
 """
 ROOT: Final = Path("/node")
 VOTES: Final = ROOT / "votes"
@@ -113,7 +113,9 @@ class Keyring:
 
 
 class MachineListener:
-    """Receives machine events. The hooks shared with `Observer` are documented there."""
+    """Receives a simulated machine's events. `Observer` documents the methods that both classes
+    have.
+    """
 
     def persisted(self, machine: "Machine", record: VoteRecord, *, durable: bool) -> None: ...
 
@@ -214,7 +216,7 @@ class NodeProcess:
 
 
 class Machine:
-    """A member's simulated machine. `name` equals `member`, except for a twin such as "a2"."""
+    """A member's simulated machine. `name` equals `member`, except for a twin such as `a2`."""
 
     def __init__(
         self,
@@ -430,7 +432,9 @@ class Machine:
 
     @property
     def is_sound(self) -> bool:
-        """Whether all synced data is undamaged, in which case the node must be able to start."""
+        """Whether the machine's synced data is undamaged, in which case its node must be able to
+        start.
+        """
         return not (self.damaged or self.ledger.corrupted)
 
     @property
@@ -447,5 +451,5 @@ class Machine:
 
 
 def _never() -> None:
-    """Raises `PowerCut`. It is the callback of a power supply that has no crash scheduled."""
+    """Raises `PowerCut`. It is the default crash callback of a machine with no crash scheduled."""
     raise PowerCut

@@ -86,7 +86,7 @@ def with_byte_costs(
 
 
 class Endpoint:
-    """A node process's attachment to the simulated network, with its connections and bans."""
+    """A node process's place in the simulated network, with its connections and banned peers."""
 
     def __init__(  # noqa: PLR0913 - one argument per dependency
         self,
@@ -100,7 +100,9 @@ class Endpoint:
         *,
         release: SoftwareVersion,
     ) -> None:
-        """`name` is the machine's name. It equals `member`, except for a twin such as "a2"."""
+        """Creates an endpoint for the machine `name`, which equals `member` except for a twin
+        (`a2`).
+        """
         self.name = name
         self.member = member
         self.events = events
@@ -217,8 +219,7 @@ class Network:
         self.dial_all()
 
     def set_apart(self, pairs: Collection[frozenset[str]]) -> None:
-        """Keeps these pairs of machines apart, so each peer sees only one of two that share a
-        key."""
+        """Disconnects these pairs of machines, so that each peer sees only one of two twins."""
         self._apart = set(pairs)
         for pair in sorted(map(sorted, pairs)):
             self._break(pair[0], pair[1], "hidden")
@@ -253,7 +254,9 @@ class Network:
                     self._dial(one, other)
 
     def fall_silent(self, endpoint: Endpoint, is_paused: Callable[[], bool]) -> None:
-        """Closes the connections of `endpoint` if it is still paused after `SILENCE_S`."""
+        """Closes a paused node's connections after `SILENCE_S`, as its peers' ping
+        timeouts would.
+        """
 
         def give_up() -> None:
             if is_paused():
@@ -496,7 +499,7 @@ class Network:
             self._close(connection, "banned")
 
     def describe(self, frame: Frame) -> FrameSummary:
-        """Returns a summary of `frame`, whose type is "garbage" if it cannot be decoded."""
+        """Returns a summary of `frame`, whose type is `garbage` if it cannot be decoded."""
         return self._contents(frame)[0]
 
     def packet(self, frame: Frame) -> Packet | None:

@@ -20,7 +20,7 @@ class Power:
     def crash_after(self, effects: int, kind: str | None = None) -> None:
         """Schedules a crash after `effects` more I/O operations (0: just before the next one).
 
-        If `kind` is given ("send", "write", "sync" or "work"), only effects of that kind count.
+        If `kind` is given (`send`, `write`, `sync` or `work`), only operations of that kind count.
         """
         self._left, self._kind = effects, kind
 

@@ -1,4 +1,4 @@
-"""The ordered events of a run, with a hash that is the same for the same seed and commit."""
+"""The ordered events of a run, with a hash that depends only on the seed and the source code."""
 
 import json
 from collections import Counter, deque
@@ -36,8 +36,8 @@ EventKind = Literal[
 ]
 """The type of an event. Frame, connection and penalty events name the other node in `peer`.
 
-"persist" and "commit" mean that a vote record or block became durable. "stop" means that the
-process ended by itself, "fault" is an injected fault, and "note" is free text.
+`persist` and `commit` mean that a vote record or block became durable. `stop` means that the
+process ended by itself, `fault` is an injected fault, and `note` is free text.
 """
 
 LAST_EVENTS: Final = 40

@@ -40,7 +40,7 @@ _STEPS: Final = {
     ViewChange: "view_change",
     NewView: "new_view",
 }
-"""The protocol step that a node has reached when it sends each message type."""
+"""The consensus step, as named in scenario files, that sending each message type stands for."""
 _NEED_RUNNING_NODE: Final = {"crash", "pause", "resume"}
 _NEED_STOPPED_NODE: Final = {"wipe", "restore_backup"}
 _VALIDATOR_CHANGES: Final[dict[str, ChangeKind]] = {"admit": "admit", "remove": "remove"}
@@ -227,7 +227,8 @@ class ScenarioActions(Observer):
 
     def do(self, event: ScenarioEvent, context_node: str | None = None) -> None:
         """Performs `event`. `context_node`, the node that triggered the event or that the preceding
-        event acted on, is used to resolve the node names "same" and "any"."""
+        event acted on, is used to resolve the node names `same` and `any`.
+        """
         simulation, arguments = self.simulation, dict(event.arguments)
         self._left.remove(event)
         wanted = arguments.pop("node", None)

@@ -21,7 +21,9 @@ from simulator.runtime.network import NetworkConditions
 STEPS: Final = ("proposed", "accepted", "prepared", "view_change", "new_view", "committed")
 ROLES: Final = ("primary", "backup", "any")
 SAME: Final = "same"
-"""The node name with which a scenario event refers to the node of the event that it follows."""
+"""The placeholder with which a scenario event refers to the same node as the event
+that it follows.
+"""
 TIMEOUT_BASE_MS: Final = PARAMETERS.timeout_base_ms
 TIMEOUT_MS_MAX: Final = PARAMETERS.timeout_ms_max
 SECONDS_MAX: Final = 86_400.0
@@ -35,7 +37,7 @@ class InvalidInput(Exception):  # noqa: N818 - named for the condition
 
 @dataclass(frozen=True, slots=True)
 class When:
-    """The consensus step that triggers an event. `node` is a name, "primary", "backup" or "any"."""
+    """The consensus step that triggers an event. `node` is a name, `primary`, `backup` or `any`."""
 
     step: str
     node: str = "any"
@@ -77,7 +79,7 @@ class Scenario:
     drift_ppm: Mapping[str, int] = field(default_factory=dict)
     """The clock drift of each member; a positive value runs fast."""
     swarm: FaultProfile | None = None
-    """Random faults to inject instead of `events`."""
+    """The rates of random faults to inject instead of scripted `events`."""
     standbys: int = 0
     """The number of members beyond `nodes` that do not start as validators."""
 
@@ -157,9 +159,11 @@ _TOP: Final = {
 }  # fmt: skip
 _EVENT: Final = ("do", "at", "when", "after", "delay_s", "id")
 _PREREQUISITES: Final = {"restore_backup": "back_up", "resume": "pause"}
-"""Actions that require an earlier action on the same node."""
+"""The scenario actions that require an earlier action on the same node, such as
+resume and pause.
+"""
 _NOT_RATES: Final = {"n", "standbys", "chaos_s", "conditions", "byzantine", "disk_failures"}
-"""The fields of `FaultProfile` that are not numeric keys of `[swarm]`."""
+"""The fault profile's fields that a scenario file cannot set as numbers in its `[swarm]` table."""
 RATE_MAX: Final = 100_000
 DRIFT_PPM_MAX: Final = 100_000
 SEED_MAX: Final = 2**63 - 1
@@ -243,7 +247,7 @@ class _Reader:
         return dict(table)
 
     def _check_faulty_count(self, line: int, names: Iterable[str], what: str) -> None:
-        """Allows at most f faulty initial validators. Later sets are checked during the run."""
+        """Rejects a scenario that starts with more faulty validators than the network tolerates."""
         faulty, most = len(set(names).intersection(NAMES[: self._nodes])), faults_max(self._nodes)
         if faulty > most:
             raise self.fault(line, f"{faulty} of {self._nodes} {what}; the limit is {most}")
@@ -279,7 +283,9 @@ class _Reader:
         return dict(table)
 
     def _swarm(self, document: dict[str, Any], byzantine: Mapping[str, str]) -> FaultProfile | None:
-        """Reads `[swarm]`, taking the network size and adversaries from the rest of the file."""
+        """Reads a scenario file's `[swarm]` table of random fault rates. The network size and
+        adversaries come from the rest of the file.
+        """
         table, line = document.get("swarm"), self._line("swarm")
         if table is None:
             return None
@@ -380,7 +386,9 @@ class _Reader:
     def _check_chain(
         self, event: ScenarioEvent, by_id: dict[str, ScenarioEvent], seconds: float
     ) -> None:
-        """Checks that the chain of `after` references has no cycle and ends within the run."""
+        """Checks that the scenario events that follow one another (`after`) form no cycle and occur
+        before the run ends.
+        """
         chain, delay_s = [event], event.delay_s
         while chain[-1].after:
             before = by_id[chain[-1].after]

@@ -29,7 +29,7 @@ from simulator.scenarios.scenario import (
 )
 
 RUN_S_MAX: Final = 60
-"""The time limit for one candidate, in wall-clock seconds."""
+"""The time limit for running one reduced scenario, in wall-clock seconds."""
 OTHER_SEEDS: Final = 6
 """How many other seeds are tried on a reduced scenario that no longer fails with its own."""
 _SIZES: Final = (1, 2, 3, 4, 5, 6, 7, 10)
@@ -48,7 +48,7 @@ class ShrinkResult:
     outcome: Outcome
     tries: int
     is_finished: bool
-    """False if the search reached its time limit."""
+    """False if the search for a smaller failing scenario reached its time limit."""
 
 
 def scenario_for_seed(seed: int) -> Scenario:
@@ -87,7 +87,7 @@ def shrink(scenario: Scenario, *, within_s: float, progress: Callable[[str], Non
 
 
 class _TimeIsUp(Exception):  # noqa: N818 - named for the condition
-    """The search reached its time limit."""
+    """The search for a smaller failing scenario reached its time limit."""
 
 
 @dataclass(slots=True)
@@ -110,12 +110,16 @@ class _Search:
         self._report_progress()
 
     def descend(self, smaller: Callable[[Scenario], Iterator[Scenario]]) -> None:
-        """Keeps replacing the best scenario with the first smaller candidate that still fails."""
+        """Repeatedly replaces the smallest failing scenario so far with a smaller one that still
+        fails.
+        """
         while any(self.accepts(each) for each in smaller(self.best)):
             pass
 
     def record_events(self) -> None:
-        """Replaces the best scenario's random faults with the equivalent scripted events."""
+        """Replaces the random faults of the smallest failing scenario so far with
+        scripted events.
+        """
         if self.best.swarm is None:
             return
         recorder = ScenarioRecorder()
@@ -144,7 +148,9 @@ class _Search:
         return bool(left_out) and self.accepts(smaller)
 
     def accepts(self, candidate: Scenario) -> bool:
-        """Runs `candidate`. If it violates the same invariant, keeps it and returns True."""
+        """Runs the reduced scenario `candidate`. If it fails in the same way, keeps it and returns
+        True.
+        """
         is_known = candidate.swarm is None and _members(candidate) == _members(self.best)
         others = () if is_known else range(1, OTHER_SEEDS + 1)
         for seed in dict.fromkeys((candidate.seed, *others)):
@@ -218,7 +224,7 @@ def _with_fewer_members(scenario: Scenario) -> Iterator[Scenario]:
 
 
 def _with_fewer_faults(scenario: Scenario) -> Iterator[Scenario]:
-    """Yields candidates with better network conditions, fewer adversaries or no clock drift."""
+    """Yields variants of a scenario with a better network, fewer adversaries or no clock drift."""
     if scenario.conditions != _IDEAL:
         yield replace(scenario, conditions=NetworkConditions())
         for name, usual in vars_of(_IDEAL).items():

@@ -16,7 +16,9 @@ from simulator.upgrade.releases import Samples
 
 AFTER_MS: Final = (0, 0, 100, 500, 1_500, 4_000)
 CHANGE_FACTOR: Final = 4
-"""How much longer the activation delay is in runs that change the validator set before it."""
+"""The factor by which new rules are delayed in runs that change the validator set in
+the meantime.
+"""
 DOWNGRADE_SHARE: Final = 0.2
 """The probability that an operator downgrades a machine, if one can be downgraded."""
 ALL_IN_TIME_SHARE: Final = 0.4
@@ -50,7 +52,9 @@ class UpgradeChaos(Chaos):
         late = 0 if rng.random() < ALL_IN_TIME_SHARE else rng.randint(1, len(members) // 2 + 1)
         self._late = set(rng.sample(members, late))
         self._forced = [False, True] if rng.random() < 0.7 else [True]
-        """The `forced` flag of each rules activation still to be proposed, in order."""
+        """For each rules activation still to be proposed, whether it needs only a quorum of
+        validators to have upgraded (`forced`).
+        """
         self.is_proposed = False
         """Whether an activation was proposed and might therefore be decided."""
         once = 60 / profile.chaos_s
@@ -85,7 +89,7 @@ class UpgradeChaos(Chaos):
                 rng.choice((*faults, self._change_version, self._change_version, self._cut_power))()
 
     def _is_near(self) -> bool:
-        """Returns whether the chain is between the deciding vote and the activation height."""
+        """Returns whether the members have approved new rules that do not apply yet."""
         activation = self._simulation.parameters.activation
         decided = self._simulation.validators.decided
         return activation is not None and not activation.is_active(decided - 1)

@@ -156,7 +156,9 @@ def is_converted(machine: Machine) -> bool:
 
 
 def upgrade_invariants(samples: Samples) -> tuple[Callable[[], Invariant], ...]:
-    """Returns the upgrade invariants for the run that uses `samples`."""
+    """Returns the invariants to check during an upgrade. `samples` tracks the transactions that are
+    valid under only one rules version.
+    """
     return (
         ActivatedWhenReady,
         partial(ActiveRulesApply, samples),

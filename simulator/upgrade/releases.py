@@ -33,7 +33,7 @@ class Samples:
     def __init__(self, releases: Releases) -> None:
         self.releases = releases
         self.versions: dict[bytes, int] = {}
-        """The rules version that each raw transaction needs."""
+        """The rules version that each of the encoded test transactions needs."""
 
     def submit(self, simulation: Simulation, node: str, release: SoftwareVersion) -> Submission:
         """Submits a transaction to `node` that only the rules of `release` accept."""

@@ -32,8 +32,9 @@ from simulator.upgrade.invariants import upgrade_invariants
 from simulator.upgrade.releases import Releases, Samples
 
 CHAOS_S_MIN: Final = 15.0
-"""The minimum length of the fault phase, which leaves time to upgrade and vote. It applies only to
-networks of up to `SMALL` members, because larger ones are too slow to simulate."""
+"""The minimum time for which faults are injected, which leaves time to upgrade and vote. It applies
+only to networks of up to `SMALL` members, because larger ones are too slow to simulate.
+"""
 SMALL: Final = 7
 
 
@@ -85,7 +86,7 @@ def _upgrade(simulation: Simulation, releases: Releases, names: list[str]) -> No
 
 
 def _require_activation(simulation: Simulation, core: list[str], samples: Samples) -> None:
-    """Checks that the `core` nodes activate the new rules and then enforce them."""
+    """Checks that the quorum of recovered nodes in `core` activates and enforces the new rules."""
     releases, history, node = samples.releases, simulation.parameters, core[0]
     if history.activation is None:
         simulation.amendments.activate(releases.activation(1, forced=True))

@@ -63,7 +63,9 @@ async def open_author(testnet: Testnet, member: str) -> Author:
 
 
 def bodies(transactions: Sequence[BuiltTransaction]) -> list[bytes]:
-    """Returns request bodies of about `BODY_BYTES` each for `POST /v1/transactions/batch`."""
+    """Splits transactions into request bodies of about `BODY_BYTES` for the API's
+    batch endpoint.
+    """
     made: list[bytes] = []
     chunks: list[bytes] = []
     size = 0

@@ -53,7 +53,7 @@ READ_MS: Final = 40.0
 FHIR_RESOURCES_PER_S: Final = 200.0
 ITEMS_PER_S: Final = 8_000.0
 ITEMS_FROM: Final = 10_000
-"""The number of supply chain items at which the baseline cost of an event is measured."""
+"""The number of items on the ledger at which the CPU time per EPCIS event is first measured."""
 TRACE_MS: Final = 20.0
 RECALL_S: Final = 2.0
 

@@ -22,7 +22,9 @@ WAIT_S: Final = 120.0
 GROWTH_FROM: Final = 10_000
 GROWTH_STEP: Final = 10_000
 GROWTH_SAMPLES: Final = 3
-"""How many times the cost is measured. The median is reported, since LevelDB compacts in bursts."""
+"""How many times the CPU time per transaction is measured. The median is reported, since LevelDB
+compacts in bursts.
+"""
 MANY_ACTIONS: Final = 50
 """The number of actions in a large transaction, such as a bundle or a hospital's nightly batch."""
 IDLE_S: Final = 0.5
@@ -99,8 +101,9 @@ class Cost:
 
 @dataclass(frozen=True, slots=True)
 class Growth:
-    """The cost of a one-action transaction on a short and on a long chain, and of a transaction
-    with `MANY_ACTIONS` on the long one."""
+    """The CPU time of a one-action transaction on a short and on a long chain, and of a transaction
+    with `MANY_ACTIONS` actions on the long one.
+    """
 
     early: Cost
     late: Cost
@@ -260,7 +263,7 @@ async def _until_height(testnet: Testnet, name: str, height: int) -> None:
 
 
 async def _first_height(testnet: Testnet, name: str) -> int:
-    """Waits for a node's first response and returns the height that it reports."""
+    """Waits until a restarted node responds, and returns the height that it reports."""
     async with asyncio.timeout(WAIT_S):
         while True:
             seen = (await node_statuses(testnet, [name]))[0]

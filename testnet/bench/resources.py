@@ -97,7 +97,7 @@ def _run(folder: Path, patients: int) -> _Run:
 
 
 def _searches(patients: int) -> Iterator[tuple[str, str, float]]:
-    """Yields the name, URL and target CPU time in milliseconds of each search."""
+    """Yields the name, URL and target CPU time in milliseconds of each FHIR search to measure."""
     code = f"code={LOINC}|7-0"
     lately = datetime.fromtimestamp(written_ms(patients * 99 // 100) / 1_000, UTC)
     for name, url in {

@@ -45,7 +45,7 @@ LEVELS: Final = 3
 """The number of nested containers around the pack whose trace is measured."""
 PRODUCT_NUMBER: Final = 30_000
 SAMPLES: Final = 3
-"""The number of times that the cost of an event is measured. The median is reported."""
+"""How many times the CPU time per EPCIS event is measured. The median is reported."""
 SAMPLE_EVENTS: Final = 20
 SAMPLED_ITEMS: Final = SAMPLES * SAMPLE_EVENTS * EVENT_ITEMS
 STEP_EVENTS: Final = 50
@@ -61,11 +61,13 @@ class Goods:
     product: str
     administrator: Wallet
     lots: list[str] = field(default_factory=list)
-    """The lot numbers created so far, one for each call to `commissionings`, oldest first."""
+    """The lot numbers that the benchmark has commissioned so far, oldest first."""
 
     @staticmethod
     async def open(testnet: Testnet) -> "Goods":
-        """Creates an event category for each member and registers the manufacturer's product."""
+        """Creates a key for each member's EPCIS events, and registers the
+        manufacturer's product.
+        """
         authors = {
             each: await open_author(testnet, each) for each in (MANUFACTURER, *dict.fromkeys(ROUTE))
         }
@@ -106,7 +108,9 @@ class Goods:
         return builder
 
     async def commit(self, member: str, built: BuiltTransaction) -> None:
-        """Commits `built` through the node of `member`, and raises an error unless it succeeds."""
+        """Submits the transaction `built` to the node of `member`, and raises unless
+        it succeeds.
+        """
         async with operating(self.testnet, member, WAIT_S) as transport:
             submitted = await Client(transport).submit(built.raw, built.attachments)
         if submitted.result is None or not submitted.result.ok:
@@ -125,7 +129,9 @@ async def items_per_s(goods: Goods, count: int) -> float:
 
 
 async def travel(goods: Goods) -> str:
-    """Ships a new pack along `ROUTE` in `LEVELS` nested containers, and returns its name."""
+    """Ships a new pack through the members in `ROUTE`, inside `LEVELS` nested containers, and
+    returns its identifier.
+    """
     pack = names.pack(goods.product, os.urandom(7).hex())
     await _commit_capture(
         goods,

@@ -52,7 +52,7 @@ def link(name: str) -> str:
 
 
 def party(member: str) -> str:
-    """Returns the GS1 Digital Link that identifies a member as an organization (AI 417)."""
+    """Returns the GS1 Digital Link URI that identifies a member as an organization, by its GLN."""
     return link(f"417/{gln(member)}")
 
 

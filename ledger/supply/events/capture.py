@@ -45,7 +45,7 @@ CAPTURER_KINDS: Final[tuple[PrincipalKind, ...]] = (
     "service",
 )
 _ADDING: Final = ("commission", "pack", "attach")
-"""Kinds of event that add an item or device. They are applied before their sensor readings."""
+"""Kinds of event that add an item or device. Their temperature readings are applied afterward."""
 _REMOVING: Final = ("unpack", "detach")
 """Kinds of event that remove contents. Quality holds apply first, so the contents inherit them."""
 

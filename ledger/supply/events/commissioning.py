@@ -56,12 +56,12 @@ def make(
 
 
 def class_of(gtin: str, lot: LotFacts | None) -> str:
-    """Returns the class name `01/GTIN/10/LOT`, or `01/GTIN` if there is no lot."""
+    """Returns the identifier of a lot (`01/GTIN/10/LOT`), or `01/GTIN` if there is no lot."""
     return f"01/{gtin}" if lot is None else f"01/{gtin}/10/{lot.lot}"
 
 
 def label(context: EventContext, item: str) -> ItemEntry:
-    """Returns the entry for a new container or asset. Rejects an identifier still in use."""
+    """Returns the state entry for a new container or asset. Rejects an identifier still in use."""
     known = context.state.read(ITEM.key(item), ITEM)
     new = ItemEntry("", context.organization, None, None, "active", 0, 0, False, NO_HISTORY)
     if known is None:
@@ -200,7 +200,9 @@ class _Commissioner:
             raise Rejected("supply.amount_too_large", f"{field}.amount")
 
     def close(self) -> list[str]:
-        """Saves the lots, adds the goods to the sender's stock, and returns the lot names."""
+        """Saves the commissioned lots, adds the goods to the sender's stock, and
+        returns the lots.
+        """
         context = self._context
         for item_class, lot in self._lots.items():
             pieces = lot.pieces + self._pieces.pieces.get(item_class, 0)

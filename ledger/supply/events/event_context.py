@@ -37,7 +37,9 @@ EMPTY: Final = ContainerEntry(0, 0, 0, 0, (), (), 0, (), None, (), 0)
 
 
 class EventContext:
-    """The state of an EPCIS event being executed, with its sequence number and organization."""
+    """The working data of an EPCIS event being executed, such as its number and its
+    organization.
+    """
 
     __slots__ = (
         "_class_holds",
@@ -73,13 +75,17 @@ class EventContext:
         self.shipment: int | None = None
         """The number of the shipment that the event affects, if there is exactly one."""
         self.before: Status | None = None
-        """The items' status before this event gave them a final one. It is kept for reversals."""
+        """The status that the event's items had before it marked them as dispensed, destroyed or
+        similar. It is kept so that the event can be reversed.
+        """
         self.guard: Callable[[str], None] | None = None
         """An optional check that runs on each of the event's items before it is processed."""
         self._class_holds: dict[str, Hold | None] = {}
 
     def named(self) -> Iterator[str]:
-        """Yields the name of the event's parent container, if any, and then those of its items."""
+        """Yields the identifier of the event's parent container, if any, and then those of its
+        items.
+        """
         if self.action.parent is not None:
             yield self.action.parent
         yield from names_in(self.action.items)
@@ -257,7 +263,9 @@ class EventContext:
 
     @property
     def _moves_held(self) -> bool:
-        """True if this event may move amounts that are on quality hold. Packing never may."""
+        """True if this event may move unserialized goods that are on quality hold. Packing never
+        may.
+        """
         rule, action = self.rule, self.action
         if rule.effect == "ship":
             return action.declares_error or self.ships_held

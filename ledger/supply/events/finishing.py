@@ -162,8 +162,9 @@ def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]
 def _has_to_wait(
     context: EventContext, item: str, entry: ItemEntry, finished: Mapping[str, None]
 ) -> bool:
-    """Returns True if the organization's item cannot get a final status because it is packed or in
-    transit. `finished` lists the items to which this event has already given one."""
+    """Returns True if an item cannot be marked as destroyed or similar yet, because it is packed or
+    in transit. `finished` lists the items that this event has already marked.
+    """
     if entry.packed is None and entry.shipment is None:
         return False
     found = custody_of(context.state, item)
@@ -180,7 +181,9 @@ def reverse_finish(context: EventContext, number: int, before: Status) -> None:
 
 
 def restore_all(context: EventContext, status: Status, before: Status) -> Tally:
-    """Changes the event's goods from `status` back to `before`, and returns their quantities."""
+    """Changes the status of the event's goods from `status` back to the earlier one, `before`, and
+    returns their quantities.
+    """
     tally = Tally()
 
     def restore(item: str) -> None:

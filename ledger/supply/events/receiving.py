@@ -20,7 +20,7 @@ from ledger.supply.holdings import in_transit
 from ledger.supply.tallies import Tally
 
 LOOSE_SHIPMENTS_MAX: Final = 64
-"""The most shipments from which one received amount of unserialized goods can be taken."""
+"""The most shipments that one receipt of goods without serial numbers can draw from."""
 
 
 def receive(context: EventContext) -> None:
@@ -86,7 +86,7 @@ class Arrivals:
         self._arrivals: dict[int, _Arrival] = {}
 
     def take(self, item: str) -> None:
-        """Takes one item out of transit and gives the event's organization custody of it."""
+        """Marks one shipped item as arrived, and gives the event's organization custody of it."""
         context = self._context
         entry = context.find(item)
         if entry.packed is not None:
@@ -104,7 +104,9 @@ class Arrivals:
         context.write(item, replace(entry, custodian=context.organization, shipment=None))
 
     def take_amounts(self, receiver: str) -> None:
-        """Receives or returns the event's amounts, which were in transit to `receiver`."""
+        """Marks the event's unserialized goods, shipped to `receiver`, as received
+        or as returned.
+        """
         wanted = self._context.amounts(check_held=False)
         for index, quantity in enumerate(self._context.action.quantities):
             count = wanted.amounts.get(quantity.item_class, 0)

@@ -55,13 +55,16 @@ class Row(NamedTuple):
 
 _MOVED: Final[tuple[EventKind, ...]] = ("object", "aggregation", "transaction")
 _SEEN: Final[tuple[EventAction, ...]] = ("OBSERVE", "ADD")
-"""The EPCIS actions of events that concern existing items. Transaction events use ADD."""
+"""The values of the EPCIS `action` field in events about existing items. EPCIS transaction events
+use `ADD`.
+"""
 _ENDED: Final[tuple[EventAction, ...]] = ("ADD", "OBSERVE", "DELETE")
-"""The EPCIS actions of events that dispense or destroy a pack: DELETE in object events, and ADD in
-transaction events, such as a prescription."""
+"""The values of the EPCIS `action` field in events that dispense or destroy a pack: `DELETE` in
+object events, and `ADD` in transaction events, such as a prescription.
+"""
 ADMINISTERING: Final = "administering"
 PARTIALLY_DISPENSED: Final = "partially_dispensed"
-"""The disposition of a pack that stays in use for other patients."""
+"""The EPCIS disposition (condition of goods) for a pack that stays in use for other patients."""
 _OBSERVED: Final = Rule("observe", "custodian", held=True)
 
 TABLE: Final[tuple[Row, ...]] = (
@@ -137,10 +140,10 @@ TABLE: Final[tuple[Row, ...]] = (
 )
 
 EXPORTED: Final = "exported"
-"""The disposition of goods that leave the consortium. They cannot be moved again afterward."""
+"""The EPCIS disposition (condition of goods) for exported goods, which cannot be moved again."""
 
 RETURNED: Final = "returned"
-"""The disposition of goods that are sent back. It allows shipping them despite a quality hold."""
+"""The EPCIS disposition (condition of goods) for returns, which may ship despite a quality hold."""
 
 
 def rule_of(event: SupplyCapture | EventEntry) -> Rule:

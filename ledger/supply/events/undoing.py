@@ -127,7 +127,7 @@ def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # 
 
 
 def _mark(context: EventContext) -> None:
-    """Reverses an observation by adding its error declaration to the items' histories."""
+    """Reverses an event that changed nothing, by adding the correction to its items' histories."""
     context.guard = None
 
     def touch(item: str) -> None:

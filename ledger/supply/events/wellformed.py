@@ -1,7 +1,7 @@
-"""Stateless checks of events and products, beyond the types of their fields.
+"""Checks of events and products that need no state, beyond the types of their fields.
 
-Each item has one canonical name (`01/GTIN/21/serial` for packs, `01/GTIN/10/lot` for lots) and each
-group of items one encoding, so an event cannot name an item twice.
+Each item has only one valid identifier (`01/GTIN/21/serial` for packs, `01/GTIN/10/lot` for lots)
+and each group of items one encoding, so an event cannot list an item twice.
 """
 
 import re
@@ -21,7 +21,7 @@ from ledger.schema.supply_fields import (
 from ledger.supply.amounts import is_canonical
 
 ITEM_BYTES_MAX: Final = 160
-"""The maximum length of an item's full name, including its group's prefix (`stem`)."""
+"""The maximum length of an item's full identifier, such as `01/GTIN/21/SERIAL`."""
 _TRADE_ITEM: Final = "01/"
 _PACK: Final = re.compile(r"01/[0-9]{14}/21/[^/]+\Z")
 _PACKS: Final = re.compile(r"01/[0-9]{14}/21\Z")
@@ -66,7 +66,9 @@ def check_capture(action: SupplyCapture, field: str) -> None:
 
 
 def check_totals(totals: Totals, field: str) -> None:
-    """Raises `InvalidMessage` if units are unsorted or repeated, or an amount is not canonical."""
+    """Raises `InvalidMessage` if a list of amounts has unsorted or repeated units, or if an amount
+    has trailing zeros after the decimal point.
+    """
     units = [each.unit for each in totals]
     if units != sorted(set(units)):
         raise InvalidMessage("action.not_in_order", field, "units are unsorted or repeated")
@@ -116,7 +118,9 @@ def _check_kind(action: SupplyCapture, field: str) -> None:
 
 
 def _check_groups(groups: ItemGroups, field: str) -> int:
-    """Checks that item names are valid, sorted and unique, and returns the number of items."""
+    """Checks that an event's item identifiers are valid, sorted and unique. Returns
+    their number.
+    """
     stems = [group.stem for group in groups]
     if stems != sorted(set(stems)):
         raise InvalidMessage(

@@ -23,7 +23,7 @@ from ledger.supply.quality.holds import place_excursion
 
 
 class Limits(NamedTuple):
-    """The strictest temperature range and time limits among all products in an item."""
+    """The strictest temperature range and time limits among the products in a pack or container."""
 
     low_mc: int
     high_mc: int

@@ -129,7 +129,9 @@ def verdict_of(event: SupplyCapture | EventEntry) -> Verdict | None:
 
 
 def adverse_term(event: EventEntry) -> str | None:
-    """Returns the event's first disposition, alert or step that implies a hold, or None."""
+    """Returns the first EPCIS value in an event, such as `damaged`, that puts its goods on quality
+    hold, or None.
+    """
     return next((term for term, verdict in _terms(event) if verdict == "hold"), None)
 
 

@@ -109,7 +109,7 @@ def _inherited(request: Request, subject: str, organization: str) -> tuple[Right
 
 
 def _is_held_by_event(request: Request, subject: str, organization: str) -> bool:
-    """Returns True if an event put the item on hold and the organization may lift that hold."""
+    """Returns True if an event put the item on quality hold and the organization may lift it."""
     found = None if is_class(subject) else custody_of(request.state, subject)
     return (
         found is not None
@@ -144,7 +144,7 @@ def _rights(request: Request, subject: str, organization: str) -> tuple[Right, .
 
 
 def _parties(request: Request, subject: str) -> tuple[str | None, str | None]:
-    """Returns the manufacturer and the custodian of `subject`."""
+    """Returns the manufacturer and the custodian of the item, lot or product `subject`."""
     if is_class(subject):
         manufacturer = manufacturer_of_class(request.state, subject)
         if manufacturer is None:

@@ -67,7 +67,7 @@ def report(request: Request, action: SuspectReport) -> None:
 
 
 def _hold(request: Request, report: SuspectEntry) -> None:
-    """Puts goods that were reported as suspect on quality hold, and stores the report."""
+    """Stores a suspect report, and puts the reported goods on quality hold."""
     if is_class(report.item):
         change_holds(request, report.item, bit=HELD_SUSPECT, held=True)
     else:

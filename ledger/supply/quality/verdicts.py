@@ -40,7 +40,7 @@ def apply_verdict(context: EventContext) -> None:
 
 
 def _apply_to_amounts(context: EventContext) -> None:
-    """Places or lifts the quality hold on the event's unpacked amounts at their new location."""
+    """Places or lifts the quality hold on the event's unpacked goods without serial numbers."""
     action, effect, location = context.action, context.rule.effect, context.organization
     if action.parent is not None or effect in {"finish", "use"}:
         # The amounts are either used up, or in a container whose verdict they inherit.

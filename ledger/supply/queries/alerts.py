@@ -38,9 +38,9 @@ from ledger.supply.queries.quality import is_open, subject_of
 from ledger.supply.queries.recalled import LOTS_READ_MAX, covered_lots
 
 ENTRIES_READ_MAX: Final = 1_000
-"""The maximum number of state entries read for one page of alerts."""
+"""The maximum number of state entries that are read to build one page of alerts."""
 OPEN_RECALL_COST: Final = 50
-"""The number of entries that one open recall counts as, toward the limit per page of alerts."""
+"""How many state reads an open recall counts as, toward the read limit for a page of alerts."""
 DETAILS_MAX: Final = 16
 
 SupplyAlertKind = Literal[
@@ -273,5 +273,6 @@ _SOURCES: Final[tuple[Callable[[_View, bytes], _Found], ...]] = (
     _suspects,
     _verifications,
 )
-"""The alert sources, in page order. Cursors store an index into this tuple, so only append to
-it."""
+"""The functions that find each kind of alert, in page order. Page cursors store an index into this
+tuple, so only append to it.
+"""

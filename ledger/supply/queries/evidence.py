@@ -42,7 +42,9 @@ EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType
         "supply.not_enough": ("rejected.quantity", (*_LEAVING, "receive", "pack")),
     }
 )
-"""Maps each suspicious rejection code to its kind of evidence and the events it applies to."""
+"""Maps each rejection code that suggests counterfeit or misused goods to the kind of alert that it
+raises and the events that it applies to.
+"""
 
 _PATH: Final = re.compile(
     r"actions\[(?P<action>[0-9]{1,6})\]\."

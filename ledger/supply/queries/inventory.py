@@ -16,7 +16,7 @@ IN_TRANSIT: Final = "in transit"
 class Inventory(NamedTuple):
     """The quantity of a lot at one location.
 
-    `state` is "in hand", "in transit" to `receiver`, or a final status such as "dispensed". `held`
+    `state` is "in hand", "in transit" to `receiver`, or a final status such as `dispensed`. `held`
     is the part of `amount` that the custodian's events put on quality hold.
     """
 

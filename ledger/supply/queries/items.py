@@ -83,8 +83,9 @@ def product(state: StateReader, gtin: str) -> ProductEntry | None:
 
 
 def product_shares(state: StateReader, gtin: str) -> tuple[tuple[bytes, ShareEntry], ...]:
-    """Returns (owner id, share) for each organization that has the key for hidden serial
-    numbers."""
+    """Returns (owner id, sealed key) for each organization that can read a product's serial
+    numbers.
+    """
     return tuple(PRODUCT_SHARE.scan(state, gtin.encode()))
 
 

@@ -85,7 +85,7 @@ def quarantines_of(state: StateReader, subject: str) -> tuple[QuarantineEntry, .
 
 
 def subject_of(key: bytes) -> str:
-    """Extracts the name of the quarantined item or class from a `quarantine/` state key."""
+    """Extracts the quarantined item, lot or product from a `quarantine/` state key."""
     return key[len(QUARANTINE.prefix) : -OWNER_BYTES - 1].decode("ascii")
 
 

@@ -26,8 +26,9 @@ _PIECE: Final = 10**-EXPONENT_MIN
 
 
 class DispensingCursor(NamedTuple):
-    """A position in the list of a recall's dispensings: the last lot, its index, and its last
-    event."""
+    """A position in the list of events that dispensed recalled goods: the last lot read, its index
+    in the recall, and the last event read.
+    """
 
     position: int
     lot: str
@@ -48,7 +49,9 @@ class Dispensing(NamedTuple):
 
 
 class DispensingsPage(NamedTuple):
-    """A page of dispensings, which can be empty. `next` is the next cursor, or None at the end."""
+    """A page, possibly empty, of events that dispensed recalled goods. `next` is the cursor for the
+    following page, or None at the end.
+    """
 
     dispensings: tuple[Dispensing, ...]
     next: DispensingCursor | None
@@ -68,8 +71,9 @@ class Progress(NamedTuple):
 def covered(
     state: StateReader, recall: bytes, position: int = 0
 ) -> Iterator[tuple[int, CoveredEntry]]:
-    """Yields (index, entry) for each recalled lot or product, then for the lots made from them.
-    Starts at the index `position`."""
+    """Yields (index, entry) for each lot or product in a recall, and then for the lots made from
+    them. Starts at the index `position`.
+    """
     prefix = RECALL_COVERED.prefix_for(recall)
     after = RECALL_COVERED.key(recall, position - 1) if position else b""
     for key, raw in state.scan(prefix, after):
@@ -131,7 +135,9 @@ class _Figures:
 
     def __init__(self) -> None:
         self.held: dict[str, int] = {}
-        """The recalled goods in stock or in transit, in millionths of each unit."""
+        """The recalled goods that a member has in stock or in transit, in millionths
+        of each unit.
+        """
         self.dispensed: dict[str, int] = {}
         self.dispensings = 0
 

@@ -42,7 +42,9 @@ LOOK_BACK_MAX: Final = 256
 _FOREVER: Final = 1 << 62
 
 ActionAt = Callable[[Hash, int], SupplyCapture | None]
-"""Returns the action at an index of a committed transaction, or None if it is not a capture."""
+"""A function that returns the action at an index of a committed transaction, or None if that action
+does not record an EPCIS event.
+"""
 
 
 class Step(Record, frozen=True):
@@ -55,7 +57,7 @@ class Step(Record, frozen=True):
 
 
 Way = Literal["itself", "origin", "outcome"]
-"""How goods in a trace relate to the traced item: itself, an input to it, or made from it."""
+"""How goods relate to the item being traced: they are the item, an ingredient, or made from it."""
 
 
 class Leg(Record, frozen=True):
@@ -152,7 +154,9 @@ class _Tracer:
         return list(found.values())
 
     def _follow(self, subject: str, level: int, span: _Packing, steps: dict[int, Step]) -> None:
-        """Adds the events of an item during `span`, and those of the containers around it."""
+        """Adds to a trace the events of an item and its containers within the range of events
+        `span`.
+        """
         history = history_of(self.state, subject)
         if history is None:
             return

@@ -23,20 +23,25 @@ class Scope(Enum):
     """The scope for services and administrators: read everything that nodes store, including who is
     treated by whom. Content stays encrypted."""
     LEDGER_COMMON = "ledger.common"
-    """Read data that concerns no patient: goods, proposals and node status."""
+    """The token scope for reading data that concerns no patient: goods, proposals
+    and node status.
+    """
     LEDGER_SUBMIT = "ledger.submit"
-    """Submit signed transactions and their attachments, and check one's own transactions."""
+    """The token scope for submitting transactions and attachments, and checking one's own."""
     LEDGER_AUDIT = "ledger.audit"
-    """Read the cases that an organization's privacy officers review, and its staff's accesses."""
+    """The token scope for reading an organization's emergencies, disputes and staff accesses."""
     RECORDS_READ = "records.read"
-    """Read the ledger's entries about the caller and about patients whom the caller may see
-    (`node.api.auth.visibility`)."""
+    """The token scope for reading the ledger's entries about the caller, and about patients whom
+    the caller may see (`node.api.auth.visibility`).
+    """
     EPCIS_CAPTURE = "system/epcis.capture"
-    """Capture EPCIS events through the gateway, on behalf of its organization."""
+    """The token scope for recording EPCIS events through the gateway, as its organization."""
     EPCIS_QUERY = "system/epcis.query"
-    """Query the gateway for EPCIS events that its organization may read."""
+    """The token scope for querying the EPCIS events that the gateway's organization may read."""
     NODE_OPERATE = "node.operate"
-    """Inspect this node and its connections. Only for the staff of the node's own organization."""
+    """The token scope for inspecting this node and its connections. Only its own
+    staff can get it.
+    """
 
 
 AnyScope: TypeAlias = Scope | FhirScope
@@ -72,8 +77,8 @@ def scoped(*scopes: Scope) -> Access:
 
 
 def fhir(permissions: str, resource_type: str | None = None) -> Access:
-    """Returns an access rule that requires the FHIR `permissions` (letters of "cruds") for the
-    resource type in the URL, or else `resource_type`. With no permissions, any FHIR scope will do.
+    """Returns an access rule that requires FHIR `permissions`, such as `rs` for read and search,
+    for the resource type in the URL or else `resource_type`. With none, any FHIR scope will do.
     """
     return Access(fhir=FhirNeed(permissions, resource_type))
 
@@ -105,7 +110,7 @@ EPCIS_SCOPES_OF_KIND: Final[dict[PrincipalKind, frozenset[Scope]]] = {
     "device": frozenset({Scope.EPCIS_CAPTURE}),
     "auditor": frozenset({Scope.EPCIS_QUERY}),
 }
-"""The EPCIS scopes of each kind, granted only at the principal's own organization's gateway."""
+"""The EPCIS scopes that each kind of principal can get, only at their own organization's node."""
 REGISTRABLE_KINDS: Final = frozenset(get_args(StaffKind))
 """The kinds of staff for whom an operator can register keys. Patients must use their own keys."""
 FHIR_KINDS: Final = frozenset(READER_KINDS)

@@ -157,7 +157,7 @@ def _malformed(detail: str) -> Problem:
 
 
 def _key_id(assertion: str) -> str | None:
-    """Returns the key ID in the header, or None for EdDSA, because ledger keys have no ID."""
+    """Returns the key ID in a JWT's header, or None for EdDSA, because ledger keys have no ID."""
     try:
         header = jwt.get_unverified_header(assertion)
     except (jwt.PyJWTError, ValueError, RecursionError):
@@ -226,7 +226,7 @@ def _jti(claims: dict[str, Any]) -> str:
 
 
 def _times(claims: dict[str, Any], now_s: float) -> float:
-    """Validates the time claims and returns the time of issue."""
+    """Validates a JWT's time claims, such as its expiry, and returns its time of issue."""
     expires_s = _time(claims, "exp")
     if expires_s is None:
         raise oauth_error("times", "the JWT has no exp", "set exp to at most five minutes from now")

@@ -18,7 +18,7 @@ _SCOPE: Final = re.compile(r"system/(\*|[A-Z][A-Za-z]{1,63})\.(read|write|\*|c?r
 
 @dataclass(frozen=True, slots=True)
 class FhirScope:
-    """Permission letters for one resource type, or for all. `value` is the scope as requested."""
+    """A token's FHIR permissions for one resource type, or for all. `value` is the scope's text."""
 
     value: str
     resource_type: str
@@ -56,7 +56,9 @@ FHIR_SCOPES: Final = (
     *sorted(FHIR_ALL, key=lambda scope: scope.value),
     *(_scope(f"system/{ANY_TYPE}.{letters}") for letters in ("rs", "cud", LETTERS)),
 )
-"""The advertised scopes. Scopes for single types (`system/Observation.rs`) are also granted."""
+"""The FHIR scopes that the node advertises. It also grants scopes for a single resource type, such
+as `system/Observation.rs`.
+"""
 
 
 def granted_part(text: str, allowed_scopes: Collection[FhirScope]) -> Iterator[FhirScope]:

@@ -1,9 +1,9 @@
 """Public keys that an operator registers for staff whose software cannot sign with Ed25519.
 
-Each principal has one JWK Set (RFC 7517) in `DIR/clients/<principal>.jwks.json`. These keys can
-only sign assertions for this node's token endpoint. The files are checked on every use, so a
-removed key stops working immediately. `node.api.auth.authentication` decides whether a principal
-may have such a key; this module does not read the ledger.
+Each principal has one JWK Set (RFC 7517), `clients/<principal>.jwks.json` in the node's directory.
+These keys can only sign assertions for this node's token endpoint. The files are checked on every
+use, so a removed key stops working immediately. `node.api.auth.authentication` decides whether a
+principal may have such a key; this module does not read the ledger.
 """
 
 import logging

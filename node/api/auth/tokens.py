@@ -61,14 +61,16 @@ class Tokens:
         return token
 
     def find(self, token: str, now_s: float) -> Grant | None:
-        """Returns the grant of `token`, or None if it is unknown or has expired.
+        """Returns what `token` permits, or None if it is unknown or has expired.
 
         The lookup is by digest, so its timing reveals nothing about any token.
         """
         return self.find_digest(_digest(token), now_s)
 
     def find_digest(self, digest: bytes, now_s: float) -> Grant | None:
-        """Returns the grant of the token with this digest, or None if it is unknown or expired."""
+        """Returns what the token with this digest permits, or None if it is unknown
+        or has expired.
+        """
         grant = self._grants.get(digest)
         if grant is None or not hmac.compare_digest(grant.digest, digest):
             return None

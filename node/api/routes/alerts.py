@@ -123,7 +123,7 @@ class PatientAlert:
 class GoodsAlert:
     """An alert about goods, caused by a transaction that `sender` signed for `organization`.
 
-    `kind` is the action's kind, "excursion", or "rejected." plus the kind of an action rejected
+    `kind` is the action's kind, `excursion`, or `rejected.` plus the kind of an action rejected
     with `code`. `subject` is the ID of any recall, suspect report or verification. `things` are the
     affected items, lots or products.
     """
@@ -140,7 +140,7 @@ Alert: TypeAlias = PatientAlert | GoodsAlert
 
 
 class _Details(NamedTuple):
-    """The fields of a `GoodsAlert` that do not come from its transaction."""
+    """The fields of an alert about goods, other than those that identify its transaction."""
 
     kind: str
     subject: bytes | None

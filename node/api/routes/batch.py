@@ -40,7 +40,9 @@ _ACCEPTED: Final = b'{"id":"%s","status":"accepted"}\n'
 
 
 class Frames:
-    """Splits a stream into frames, buffering at most one incomplete frame and one chunk."""
+    """Splits a request body into length-prefixed frames, buffering at most one frame
+    and one chunk.
+    """
 
     def __init__(self) -> None:
         self._buffer = bytearray()
@@ -83,7 +85,9 @@ class Frames:
 
 
 class _ResponseLines:
-    """The streamed response to a batch. Until its first line, an error can still be a 4xx."""
+    """The streamed response to a batch of transactions. Until its first line is sent, an error can
+    still set a 4xx status.
+    """
 
     def __init__(self, request: web.Request) -> None:
         self._request = request
@@ -160,7 +164,7 @@ async def _pump(call: Call, output: _ResponseLines) -> None:
 
 
 async def _submit_arrived(call: Call, frames: Frames, output: _ResponseLines) -> None:
-    """Submits the complete frames, including those before a frame that cannot be read."""
+    """Submits a batch's transactions that have fully arrived, even if a later one is unreadable."""
     group: list[bytes] = []
     group_bytes = 0
     unreadable: InvalidMessage | None = None

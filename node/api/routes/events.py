@@ -1,7 +1,7 @@
 """The route that streams committed transactions, blocks and alerts as server-sent events.
 
-For each height, every transaction has an event (ID "height.index"), preceded by its alerts (no ID),
-and then the block has one (ID "height"). A client that reconnects with Last-Event-ID resumes
+For each height, every transaction has an event (ID `height.index`), preceded by its alerts (no ID),
+and then the block has one (ID `height`). A client that reconnects with Last-Event-ID resumes
 without a gap, because events are read from the chain and not stored per client. A client that
 disconnects between an alert and its transaction receives the alert again.
 
@@ -49,11 +49,11 @@ class Position:
 
     @property
     def before(self) -> int:
-        """The last height that the client has received in full."""
+        """The last height for which the client has received all server-sent events."""
         return self.height if self.index is None else self.height - 1
 
     def first_index(self, height: int) -> int:
-        """Returns the index of the first transaction at `height` that the client lacks."""
+        """Returns the index of the first transaction at `height` not yet streamed to the client."""
         return self.index + 1 if self.index is not None and height == self.height else 0
 
 
@@ -112,8 +112,9 @@ async def stream_events(call: Call) -> web.StreamResponse:
 
 @dataclass(frozen=True, slots=True)
 class _Subscription:
-    """Selects the alerts for one listener: those about them and the patients they are a proxy for.
-    The flags `patients` and `goods` add the alerts about all patients and about goods."""
+    """Selects the alerts for one client: those about them and the patients they are a proxy for.
+    The flags `patients` and `goods` add the alerts about all patients and about goods.
+    """
 
     principal: bytes
     patients: bool
@@ -191,7 +192,9 @@ async def _pump(call: Call, stream: _Stream, position: Position) -> None:
 
 
 def _events_of(store: Store, height: int, first: int, subscription: _Subscription) -> list[bytes]:
-    """Returns the listener's events at `height`, starting with transaction number `first`."""
+    """Returns a client's server-sent events at `height`, starting with transaction
+    number `first`.
+    """
     block, results = store.block(height), store.results(height)
     assert block is not None, "a committed block is missing from the store"
     header, lines = block.header, []

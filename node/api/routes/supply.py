@@ -78,13 +78,15 @@ ALERT_PAGES_MAX: Final = 16
 BLOCKS_MAX: Final = 1_000
 """The most blocks that one API response scans for rejected supply chain transactions."""
 ATTEMPTS_MAX: Final = 200
-"""A list of rejected transactions ends with the block in which it reaches this length."""
+"""A page of rejected supply chain transactions ends with the block that brings it to
+this length.
+"""
 _BLOCKS_CACHED: Final = 64
 _FOREVER_MS: Final = (1 << 63) - 1
 
 
 def _name(text: str, *, of_class: bool | None = None) -> str:
-    """Returns the ledger's name for a typed or scanned identifier.
+    """Converts a typed or scanned identifier to the form used on the ledger.
 
     `of_class` requires a lot or product (True) or a single item (False). The wrong kind is a 400
     error, because a 404 would wrongly suggest that the goods do not exist.
@@ -99,7 +101,7 @@ def _name(text: str, *, of_class: bool | None = None) -> str:
 
 
 def _code(text: str) -> str:
-    """Validates a scanned code. Raises `InvalidMessage`, which can point to a scanner fault."""
+    """Validates a scanned barcode. Raises `InvalidMessage`, which can point to a scanner fault."""
     scan(text, dt.datetime.now(dt.UTC).year, "query.code")
     return text
 

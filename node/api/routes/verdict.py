@@ -65,8 +65,9 @@ _NO_SEPARATOR: Final = f"a separator is missing after the {{}}: {_SCANNER}"
 
 @dataclass(frozen=True, slots=True)
 class Examined:
-    """The problems found with a scanned label, and the goods' name, lot, expiry and quality holds
-    on the ledger. The latter are None or empty if the ledger does not know the goods."""
+    """The problems found with a scanned label, and the goods' identifier, lot, expiry and quality
+    holds on the ledger. The latter are None or empty if the ledger does not know the goods.
+    """
 
     findings: tuple[Finding, ...]
     name: str | None = None
@@ -81,7 +82,9 @@ def year_of(at_ms: int) -> int:
 
 
 def not_compared(label: Scanned) -> tuple[str, ...]:
-    """Returns the fields that could not be compared because the scan lacked them."""
+    """Returns the label fields that were not checked against the ledger because the scan lacked
+    them.
+    """
     found = {"lot": label.lot, "expiry": label.expires_ms}
     if label.identifier.is_class:
         del found["lot"]  # The lot is the subject of the query.
@@ -131,8 +134,9 @@ class Examiner:
         return _STEP_AFTER.get(finding.code, "check_records" if is_ours else "report")
 
     def _ledger_name(self, label: Scanned) -> str | None:
-        """Returns the pack's name on the ledger, or None if it is hidden with an unavailable
-        key."""
+        """Returns the pack's identifier on the ledger, or None if this node lacks the key that
+        hides its serial number.
+        """
         gtin = label.identifier.gtin
         product = items.product(self.state, gtin) if label.shows_serial else None
         if product is None or product.seals is None:

@@ -29,7 +29,9 @@ class BodyMemory:
             held.hold(0)
 
     def change(self, client: Party, more: int) -> None:
-        """Reserves `more` bytes, or frees them if negative. Raises `Busy` if unavailable."""
+        """Reserves `more` bytes for request bodies, or frees them if negative. Raises `Busy` if
+        full.
+        """
         path = (client,)
         if more > 0 and more > self.budget.available(path):
             raise Busy(

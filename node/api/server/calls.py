@@ -88,7 +88,7 @@ class Cosignings:
             del self._parties[displaced.code]
 
     def find(self, code: bytes, now_ms: int) -> Cosigning | None:
-        """Returns the session with this code, or None if it is unknown or has ended."""
+        """Returns the co-signing session with this code, or None if it is unknown or has ended."""
         party = self._parties.get(code)
         found = None if party is None else self._shares.get(party, code)
         return found if found is not None and now_ms < found.expires_ms else None
@@ -104,7 +104,9 @@ class Cosignings:
         return Usage("co-signings", Producer.CALLERS, held, COSIGNINGS_MAX, COSIGNINGS_MAX)
 
     def _drop_expired(self, now_ms: int) -> None:
-        """Drops expired sessions. All have the same lifetime, so the oldest expire first."""
+        """Drops expired co-signing sessions. All have the same lifetime, so the oldest expire
+        first.
+        """
         while self._parties and self.find(oldest := next(iter(self._parties)), now_ms) is None:
             self.remove(oldest)
 

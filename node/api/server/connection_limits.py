@@ -84,7 +84,9 @@ class Slot:
     def __init__(self, limiter: "ConnectionLimiter", party: str) -> None:
         self.party = party
         self.paced_s = 0.0
-        """The time from which the connection's next response is within the anonymous rate limit."""
+        """The earliest time at which this connection may get its next response without having a
+        token.
+        """
         self.caller: Party | None = None
         self.task: asyncio.Task[None] | None = None
         self._limiter = limiter
@@ -101,7 +103,9 @@ class Slot:
 
 
 class LimitedConnection(Protocol):
-    """The part of a connection's protocol that the limiter uses."""
+    """The interface that an HTTP connection must provide so that open connections
+    can be limited.
+    """
 
     slot: Slot
 
@@ -137,7 +141,9 @@ class ConnectionLimiter:
         self._recent = RecentConnections(ANONYMOUS_WINDOW_S, ANONYMOUS_PARTIES_MAX)
         self._history = RecentConnections(ANONYMOUS_HISTORY_S, ANONYMOUS_PARTIES_MAX)
         self._handshakes: dict[asyncio.Future[None], tuple[int, int]] = {}
-        """The pending TLS handshakes, each with the priority of its client (`_rank`)."""
+        """The pending TLS handshakes, each with a priority that favors clients that
+        connect rarely.
+        """
         self._waiting: OrderedDict[Slot, asyncio.Future[None]] = OrderedDict()
         """The connections whose responses are being delayed, in order."""
         self._has_timer = False
@@ -234,7 +240,9 @@ class ConnectionLimiter:
                 self._queued.pop()[1].close()
 
     def _admit(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
-        """Starts serving a few queued connections. Returns the tasks of those evicted for them."""
+        """Starts serving a few queued connections. Returns the tasks of those closed
+        to make room.
+        """
         self._queued.sort(key=lambda each: self._rank(each[0]))
         count = min(_ADMITTED_AT_ONCE, max(1, self._anonymous_max // 16))
         first, self._queued = self._queued[:count], self._queued[count:]
@@ -315,7 +323,9 @@ class ConnectionLimiter:
         return max(self._recent.of(party), ANONYMOUS_CONNECTIONS_FEW), self._history.of(party)
 
     def _busiest(self) -> Slot:
-        """Returns the old anonymous connection whose address range has connected most often."""
+        """Returns, among the oldest anonymous connections, the one whose client connects most
+        often.
+        """
         oldest = islice(self._anonymous, _COMPARED)
         return max(oldest, key=lambda slot: self._recent.of(slot.party))
 
@@ -405,7 +415,7 @@ class ConnectionLimiter:
             self._attribute(slot, _party_of(source))
 
     def _attribute(self, slot: Slot, party: str) -> None:
-        """Counts a proxied connection against the client's address range, once that is known."""
+        """Counts a connection from a reverse proxy against its real client, once that is known."""
         if party != slot.party:
             slot.party = party
             self._connected(party, self._now_s())

@@ -80,7 +80,7 @@ CLOCK_LEEWAY_S: Final = 10
 JTI_TEXT_MAX: Final = 128
 JTI_MAX: Final = 65_536
 KEY_SETS_MAX: Final = 1_024
-"""The maximum number of JWK Set files, one per principal, in `DIR/clients`."""
+"""The maximum number of public key files, one per principal, in the node's `clients` directory."""
 KEY_SET_BYTES_MAX: Final = 1 << 16
 REGISTERED_KEYS_MAX: Final = 8
 """The maximum number of registered keys per principal."""

@@ -33,14 +33,16 @@ _STATUS: Final = {
     "transaction.failed": 500,
 }
 _OWN_FAULTS: Final = ("database.", "local_log.", "storage.", "wallet.")
-"""The prefixes of the codes that always mean a fault of this node."""
+"""The prefixes of the error codes that always mean a fault of this node, not of the request."""
 _OWN_FAULT_FIX: Final = (
     "the request is not at fault: ask this node's operator to run medlock status, and retry later "
     "or at another node"
 )
 _UNAVAILABLE: Final = frozenset({503, 504})
 _JUDGED: Final = frozenset({400, 401, 403, 404, 409, 422})
-"""The statuses of errors that can depend on the node's state or clock."""
+"""The HTTP statuses of errors that may be caused by this node being behind or having
+a wrong clock.
+"""
 _MISJUDGING: Final = CUT_OFF | {"clock.differs"}
 """The reasons for not being ready that can make a node reject a correct request."""
 
@@ -82,7 +84,7 @@ class Problem(Exception):  # noqa: N818 - RFC 9457's word
         }
 
     def explained(self, explain: "Explain") -> "Problem":
-        """Replaces the detail and fix with those from `explain`, and returns the problem."""
+        """Replaces this error's `detail` and `fix` texts with those that `explain` returns."""
         self.detail, self.fix = explain(self.status, self.code, self.detail, self.fix)
         return self
 
@@ -167,7 +169,9 @@ def of(error: Exception) -> Problem:
 
 
 Explain = Callable[[int, str, str, str], tuple[str, str]]
-"""Takes an error's status, code, detail and fix, and returns the detail and fix to send."""
+"""A function that takes an API error's status, code, detail and fix, and returns the detail and fix
+to send.
+"""
 Respond = Callable[[Exception, Explain], web.StreamResponse]
 
 

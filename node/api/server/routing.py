@@ -19,7 +19,7 @@ Handler = Callable[[Call], Awaitable[T]]
 Respond = Handler[web.StreamResponse]
 METHODS: Final = ("GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS")
 Interface = Literal["fhir", "epcis"]
-"""A standard API of the gateway, with its own error format."""
+"""A standard API that the gateway serves, FHIR or EPCIS, each with its own error format."""
 OBJECT: Final[dict[str, Any]] = {"type": "object"}
 TEXT: Final[dict[str, Any]] = {"type": "string"}
 BYTES: Final[dict[str, Any]] = {"type": "string", "contentMediaType": "application/octet-stream"}
