@@ -186,10 +186,11 @@ class _Decisions:
 
 
 class Visibility:
-    """Maintains the tables of who may see which indexed records. Sync methods block, thread-safely.
+    """Maintains the tables of who may see which indexed records.
 
-    Every decision is made inside the transaction that stores it. Write transactions are serialized,
-    so a decision never overwrites one that was based on a later state.
+    Its non-async methods are blocking and thread-safe. Each access decision is made inside the
+    database transaction that stores it. Those transactions run one at a time, so an older decision
+    never overwrites a newer one.
     """
 
     name = "permissions"

@@ -66,7 +66,7 @@ class Pattern:
 
 @dataclass(frozen=True, slots=True)
 class Matching:
-    """Matches an event if an item in the fields `facets` is in `values` or fits a pattern."""
+    """Matches an event if a field named in `facets` has one of `values` or fits an EPC pattern."""
 
     facets: tuple[str, ...]
     values: frozenset[str]
