@@ -75,8 +75,9 @@ async def greedy_caller(network: Testnet) -> AsyncIterator[None]:
     ):
         token = f"Bearer {(await api._transport.token()).text}"
         base = network.base(AT)
-        awaitables = [begin_upload(session, base, token, number) for number in range(UPLOADS)]
-        awaitables += [listen(session, base, token) for _ in range(STREAMS)]
+        # The streams go first, because the node rejects the requests beyond the caller's share.
+        awaitables = [listen(session, base, token) for _ in range(STREAMS)]
+        awaitables += [begin_upload(session, base, token, number) for number in range(UPLOADS)]
         tasks = [asyncio.ensure_future(each) for each in awaitables]
         try:
             yield
