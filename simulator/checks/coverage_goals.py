@@ -57,7 +57,7 @@ class CoverageTracker(Observer):
     def ended(self, machine: Machine, reason: str) -> None:
         if reason == "torn":
             self._torn.add(machine.name)
-        if reason.startswith("refuses"):
+        if "refuses to start" in reason:
             self.reached.add("failed start")
 
     def sent(self, machine: Machine, signed: Signed) -> None:

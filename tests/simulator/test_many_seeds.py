@@ -34,7 +34,7 @@ PINNED_SEEDS = {
     "rotated": 127,
     "change after view 0": 141,
     "change during partition": 88,
-    "chain ahead": 33,
+    "chain ahead": 120,
     "hours later": 101,
 }
 """A product change can alter what a seed does. To pin another, look for the goal in the output of

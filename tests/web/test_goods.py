@@ -16,7 +16,7 @@ from tests.web.labels import photograph
 YES, NO = "Yes, you may dispense it.", "No, do not dispense it."
 VERDICTS = {
     "recalled": (NO, "It has been recalled. Recorded by Manufacturer", "follow the recall"),
-    "good": (YES, "no recall or other hold is known", "Dispense it, and record"),
+    "good": (YES, "no recall or other hold is known", "Dispense the pack, and record"),
     "expired": (NO, "It has expired.", "out of stock for disposal"),
     "stolen": (NO, "Reason: stolen. Recorded by Manufacturer", "Lock the goods away"),
 }
