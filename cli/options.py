@@ -133,8 +133,9 @@ def entry_document(listed: Any, /, **fields: object) -> dict[str, Any]:
     return {"id": listed.id.hex(), **to_document(listed.entry), **fields}
 
 
-def format_purposes(purposes: Iterable[Purpose]) -> str:
-    return ", ".join(f"{PURPOSES[each]} ({each})" for each in purposes) or "any purpose"
+def format_purposes(purposes: Iterable[Purpose], *, deny: bool = False) -> str:
+    unnamed = "any purpose" if deny else "any purpose except research"
+    return ", ".join(f"{PURPOSES[each]} ({each})" for each in purposes) or unnamed
 
 
 def format_categories(categories: Sequence[bytes], patient: bytes, wallet: Wallet) -> str:

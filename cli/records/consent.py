@@ -76,8 +76,9 @@ async def grant(  # noqa: PLR0913 - one parameter per option
 ) -> None:
     """Permit or deny access to an organization (by name) or a clinician (by ID).
 
-    The consent covers all purposes and categories unless you limit it. It must be signed by the
-    patient, or by a proxy whose appointment covers it.
+    The consent covers all purposes and categories unless you limit it, but a permission covers
+    research only with --purpose HRESCH. It must be signed by the patient, or by a proxy whose
+    appointment covers it.
     """
     owner, builder = session.patient(patient), session.builder()
     covered = await session.categories(owner, categories)
@@ -102,7 +103,7 @@ async def grant(  # noqa: PLR0913 - one parameter per option
     made["exemptions"] = [each.explanation for each in stored.exemptions]
     text = (
         f"consent {made['consent']}\nas of height {made['height']}, {grantee} "
-        f"{'may not' if deny else 'may'} read for {format_purposes(purposes)}, "
+        f"{'may not' if deny else 'may'} read for {format_purposes(purposes, deny=deny)}, "
         f"until {'revoked' if until_ms is None else format_time(until_ms)}"
     )
     if made["exemptions"]:

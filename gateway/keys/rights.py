@@ -5,7 +5,7 @@ These blocking functions only read the state, using the rules that the ledger ap
 """
 
 from collections.abc import Iterator
-from typing import Final, NamedTuple, get_args
+from typing import Final, NamedTuple
 
 from chain.errors import Rejected
 from client.crypto.category import CategoryName
@@ -26,7 +26,6 @@ from ledger.identity.patients import FIRST_EPOCH
 from ledger.ids import OWNER_BYTES, grantee_of, organization_owner, owner_of
 from ledger.records.scopes import check_fresh, is_erased, scope_of
 from ledger.schema.consent import ACCESS, CONSENT, AccessedContent, AccessEntry, ConsentEntry
-from ledger.schema.fields import Purpose
 from ledger.schema.record import CATEGORY, EPOCH, RECORD, RELEASE, RecordEntry, ReleaseEntry
 from ledger.state import DecodedState, decoded
 
@@ -259,7 +258,7 @@ def _is_standing_consent_valid(
     if is_suspended(state, actor):
         return False
     target = Target(name.owner, name.category, name.author, None, None)
-    for purpose in entry.purposes or get_args(Purpose):
+    for purpose in entry.covered_purposes:
         fitting = applicable_consents(state, actor, target, purpose, at_ms)
         if permits(fitting) and consent in [each.consent for each in deciding(fitting)]:
             return True

@@ -1,8 +1,9 @@
 """Stores who may see which records in SQL tables, which searches join against (ADR 0045).
 
-Each row of the search index belongs to a group. Group 0 is visible to all staff. For other groups,
-`permission` lists the periods that each reader may see. Before each search, the tables are updated
-to the current tip and time. Records whose access is not yet evaluated are hidden.
+Each row of the search index belongs to a group. Group 0 is visible to all staff, and so is group -1
+except for research. For other groups, `permission` lists the periods that each reader may see.
+Before each search, the tables are updated to the current tip and time. Records whose access is not
+yet evaluated are hidden.
 
 This is deliberately not a `BlockConsumer`. A follower defers failed actions and waits for a quorum,
 but a revocation must never be deferred, and searches must work without a quorum.
@@ -40,7 +41,7 @@ from ledger.ids import owner_of
 from ledger.records.scopes import is_record_erased
 from ledger.schema.care import EmergencyClose, EmergencyOpen, ErasureApprove
 from ledger.schema.consent import ConsentGrant, ConsentRevoke
-from ledger.schema.fields import Purpose
+from ledger.schema.fields import RESEARCH, Purpose
 from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
 from ledger.schema.record import RecordAmend, RecordRetract
 from ledger.state import DecodedState
@@ -51,7 +52,7 @@ SCHEMA: Final = Schema(
     "permissions",
     1,
     (
-        # `carried` is the group number on this group's rows in the search index: `id` or 0.
+        # `carried` is the group number on this group's rows in the search index: `id`, 0 or -1.
         (
             "CREATE TABLE grp (id {id}, owner {bytes}, category {bytes}, author {bytes},"
             " carried bigint)"
@@ -115,6 +116,8 @@ _BITS: Final[Mapping[Purpose, int]] = MappingProxyType(
     {each: 1 << index for index, each in enumerate(get_args(Purpose))}
 )
 _EVERY_PURPOSE: Final = sum(_BITS.values())
+_SHARED_GROUPS: Final = MappingProxyType({_EVERY_PURPOSE: 0, _EVERY_PURPOSE - _BITS[RESEARCH]: -1})
+"""The groups that need no permission rows, by the purposes for which all staff may see them."""
 _UNDECIDED: Final = (
     "SELECT u.owner, u.reader FROM undecided u WHERE u.reader IN (0, ?) AND (u.purposes & ?) <> 0"
     " AND (u.reader <> 0 OR NOT EXISTS"
@@ -153,8 +156,9 @@ class RowFilter:
                 f" WHERE vg.id = {table}.grp AND vn.reader = {self.reader:d}"
                 " AND vn.owner = vg.owner), 0)"
             )
+        shared = "= 0" if self.purpose == _BITS[RESEARCH] else "<= 0"
         permitted = (
-            f"({table}.grp = 0 OR EXISTS (SELECT 1 FROM permission vp"  # noqa: S608
+            f"({table}.grp {shared} OR EXISTS (SELECT 1 FROM permission vp"  # noqa: S608
             f" WHERE vp.grp = {table}.grp AND vp.reader = {reader} AND vp.low <= {table}.id"
             f" AND vp.high > {table}.id AND (vp.purposes & {self.purpose:d}) <> 0))"
         )
@@ -177,12 +181,19 @@ class _Decisions:
     cost: int = 0
     failed: bool = False
 
-    def is_open(self, group: GroupKey) -> bool:
-        """Returns whether every reader may see all records in `group` for every purpose."""
-        return all(
-            self.permitted.get((group, reader, *ALWAYS[0])) == _EVERY_PURPOSE
-            for reader in self.undecided
-        )
+    def shared_groups(self, author: bytes) -> dict[GroupKey, int]:
+        """Returns the shared group for each of `author`'s groups that one describes exactly."""
+        masks: defaultdict[GroupKey, list[int]] = defaultdict(list)
+        for (group, *_), purposes in self.permitted.items():
+            masks[group].append(purposes)
+        return {
+            group: number
+            for purposes, number in _SHARED_GROUPS.items()
+            for group, found in masks.items()
+            if group.author == author
+            and found == [purposes] * len(self.undecided)
+            and all((group, reader, *ALWAYS[0]) in self.permitted for reader in self.undecided)
+        }
 
 
 class Visibility:
@@ -403,10 +414,11 @@ class Visibility:
         decided = self._decide(state, groups, all_readers, UPDATE_COST_MAX)
         _clear(rows, owner)
         rows.many("DELETE FROM permission WHERE grp = ?", [each[:1] for each in groups.values()])
+        # Other authors' records never share a group, so an ending consent rewrites no index rows.
+        is_decided = not any(decided.undecided.values())
+        shared = decided.shared_groups(self._submitter.owner) if is_decided else {}
         for key, (number, before) in groups.items():
-            # Other authors' records never join group 0, so an ending consent rewrites no index
-            # rows.
-            indexed = 0 if key.author == self._submitter.owner and decided.is_open(key) else number
+            indexed = shared.get(key, number)
             if indexed != before:
                 rows.run("UPDATE grp SET carried = ? WHERE id = ?", (indexed, number))
                 self._regroup(rows, *key, indexed)
@@ -460,7 +472,7 @@ class Visibility:
             [
                 (indexed, self._number(reader), start << ID_SHIFT, end << ID_SHIFT, purposes)
                 for (group, reader, start, end), purposes in decided.permitted.items()
-                if (indexed := groups[group][1])
+                if (indexed := groups[group][1]) > 0
             ],
         )
         if decided.until_ms < END_MS:

@@ -21,7 +21,7 @@ from ledger.ids import emergency_summary, grantee_of, organization_owner, owner_
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
 from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST
 from ledger.schema.consent import ACTIVE_CONSENTS, APPOINTMENT, CONSENT, ConsentEntry
-from ledger.schema.fields import BasisKind, Cited, ConsentId, Effect, Purpose
+from ledger.schema.fields import RESEARCH, BasisKind, Cited, ConsentId, Effect, Purpose
 from ledger.schema.identity import OWNER, PRINCIPAL, SUSPENSION
 from ledger.schema.policies import policies
 from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
@@ -277,7 +277,7 @@ def applicable_consents(
 def _fits(entry: ConsentEntry, target: Target, purpose: Purpose) -> bool:
     if entry.categories and target.category not in entry.categories:
         return False
-    if entry.purposes and purpose not in entry.purposes:
+    if purpose not in entry.covered_purposes:
         return False
     if entry.data_period is None:
         return True
@@ -307,10 +307,13 @@ def author_right(
     """Returns why staff may read a record that their organization wrote, or None if they may not.
 
     A denial that names the reader blocks every purpose. A denial for the whole organization does
-    not block treatment if the organization has a duty to treat.
+    not block treatment if the organization has a duty to treat. Research needs a permission, unless
+    the consortium has set `research_opt_out`.
     """
     assert actor.organization is not None, "a staff member must belong to an organization"
-    if not considered or permits(considered):
+    if not considered:
+        return "author" if purpose != RESEARCH or policies(state).research_opt_out else None
+    if permits(considered):
         return "author"
     names_clinician = considered[0].specificity.clinician
     if (
@@ -340,10 +343,10 @@ def exemptions(state: EntryReader, consent: bytes, entry: ConsentEntry) -> tuple
     if entry.effect == "permit" or not treats_patients(state, member):
         return ()
     found: list[Exemption] = []
-    treats = not entry.purposes or any(each in entry.purposes for each in TREATMENT)
+    treats = any(each in entry.covered_purposes for each in TREATMENT)
     if owner is not None and treats and has_duty_to_treat(state, member):
         found.append("author.duty_to_treat")
-    if not entry.purposes or EMERGENCY_PURPOSE in entry.purposes:
+    if EMERGENCY_PURPOSE in entry.covered_purposes:
         found.append("emergency")
     return tuple(found)
 

@@ -1,6 +1,6 @@
 """Proxies, consents, access requests, the access log and disputes."""
 
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final, TypeAlias, get_args
 
 from msgspec import Meta
 
@@ -18,6 +18,7 @@ from chain.types import (
 )
 from ledger.schema.fields import (
     ACCESSED_RECORDS_MAX,
+    RESEARCH,
     STANDING_KEYS_MAX,
     AccessId,
     BasisKind,
@@ -35,6 +36,9 @@ from ledger.schema.fields import (
     StandingKey,
 )
 from ledger.schema.table import Table, binary, uint64
+
+_ALL_PURPOSES: Final[tuple[Purpose, ...]] = get_args(Purpose)
+_GENERAL_PURPOSES: Final = tuple(each for each in _ALL_PURPOSES if each != RESEARCH)
 
 
 class ProxyKeys(Record, frozen=True):
@@ -76,7 +80,8 @@ class ProxyRevoke(Record, frozen=True, tag="proxy.revoke"):
 class ConsentGrant(Record, frozen=True, tag="consent.grant"):
     """Permits or denies access for the organization or clinician named in the consent id.
 
-    Empty `purposes` or `categories` mean all. By default the consent starts with this block.
+    Empty `purposes` or `categories` mean all, but only a permission that names research (HRESCH)
+    permits it. By default the consent starts with this block.
     `data_period` limits it to records whose current version was committed in that period.
     `standing` keys are granted with the consent, so that the grantee can read while the author's
     node is down.
@@ -231,6 +236,11 @@ class ConsentEntry(Record, frozen=True):
     granted_ms: Milliseconds
     revoked_by: PrincipalId | None
     revoked_ms: Milliseconds | None
+
+    @property
+    def covered_purposes(self) -> tuple[Purpose, ...]:
+        """The purposes that the consent applies to. A permission must name research to cover it."""
+        return self.purposes or (_ALL_PURPOSES if self.effect == "deny" else _GENERAL_PURPOSES)
 
     def is_active(self, at_ms: int) -> bool:
         """Returns True if the consent applies at block time `at_ms`."""

@@ -50,6 +50,7 @@ ItemId = Annotated[bytes, Meta(min_length=16, max_length=16, extra=HEX)]
 Purpose = Literal["TREAT", "ETREAT", "HPAYMT", "HOPERAT", "HRESCH", "PUBHLTH", "PATRQT"]
 """HL7 v3 PurposeOfUse codes: treatment, emergency treatment, payment, operations, research, public
 health, and the patient's own request."""
+RESEARCH: Final[Purpose] = "HRESCH"
 
 Effect = Literal["permit", "deny"]
 BasisKind = Literal["author", "patient", "proxy", "consent", "emergency"]
@@ -66,7 +67,7 @@ ProposalStatus = Literal["open", "approved", "enacted", "declined", "overtaken"]
 Categories = Annotated[tuple[CategoryId, ...], Meta(max_length=CATEGORIES_MAX)]
 """A sorted list of distinct categories. Empty means all categories, unless stated otherwise."""
 Purposes = Annotated[tuple[Purpose, ...], Meta(max_length=7)]
-"""A sorted list of distinct purposes. Empty means all purposes."""
+"""A sorted list of distinct purposes. Empty means all, but a permission must name research."""
 
 
 class Period(Record, frozen=True):

@@ -6,6 +6,7 @@ from client.builder import Provision
 from client.wallets.wallet import Wallet
 from ledger.access import patient_queries
 from ledger.access.decision import Actor, Decision
+from ledger.ids import organization_owner
 from ledger.schema.consent import AccessedContent, AccessEntry
 from ledger.schema.fields import Purpose
 from tests.gateway.http.harness import Harness, Hospital, transaction
@@ -31,7 +32,7 @@ class Person:
 
 @dataclass
 class Table:
-    """Liz's records at hospital A. She permits research by hospital B, but not by A's clinician."""
+    """Liz's records at hospital A. She permits research by A and B, but not by A's clinician."""
 
     harness: Harness
     liz: bytes
@@ -81,6 +82,7 @@ async def decision_table(harness: Harness) -> Table:
     wallet = harness.wallet(liz)
     await harness.grant(wallet, purposes=("HRESCH",))
     builder = harness.builder(wallet)
+    builder.grant_consent(liz, organization_owner("hospital-a"), Provision(purposes=("HRESCH",)))
     denied = harness.a.staff["clinician"].principal
     builder.grant_consent(liz, denied, Provision("deny", purposes=("HRESCH",)))
     await harness.finish(builder)

@@ -241,13 +241,28 @@ def test_data_period_includes_its_start_and_excludes_its_end(hospital: Hospital)
 
 
 def test_own_records_need_no_rows_unless_a_denial_applies(hospital: Hospital) -> None:
-    assert (hospital.count("resource WHERE grp = 0"), hospital.count("permission")) == (2, 0)
+    assert (hospital.count("resource WHERE grp <= 0"), hospital.count("permission")) == (2, 0)
     denial = hospital.consent("doctor-a", "deny")
     hospital.check()
-    assert hospital.count("resource WHERE grp = 0") == 1
+    assert hospital.count("resource WHERE grp <= 0") == 1
     hospital.submit("anna", revoke(denial))
     hospital.check()
-    assert (hospital.count("resource WHERE grp = 0"), hospital.count("permission")) == (2, 0)
+    assert (hospital.count("resource WHERE grp <= 0"), hospital.count("permission")) == (2, 0)
+
+
+@pytest.mark.parametrize("grantee", ["hospital-a", "doctor-a"])
+@pytest.mark.parametrize("period", [None, Period(1, 2**42), Period(0, 1)])
+def test_research_finds_only_what_the_patient_permits_for_it(
+    hospital: Hospital, grantee: str, period: Period | None
+) -> None:
+    hospital.consent(grantee, "permit")
+    assert hospital.found(purpose="HRESCH") == (set(), False)
+    permission = hospital.consent(grantee, "permit", purposes=("HRESCH",), data_period=period)
+    expected = set() if period == Period(0, 1) else set(hospital.records[:2])
+    assert hospital.found(purpose="HRESCH") == (expected, False)
+    hospital.check()
+    assert hospital.submit("anna", revoke(permission)).ok
+    assert hospital.found(purpose="HRESCH") == (set(), False)
 
 
 @pytest.mark.parametrize("suspended", [person("doctor-a"), HOSPITAL_A], ids=["reader", "hospital"])
@@ -266,7 +281,7 @@ def test_expensive_decisions_are_postponed_until_a_search(
     assert hospital.found() == (set(hospital.records[:3]), False)
     assert hospital.count("undecided") == 1, "the other purposes are still undecided"
     monkeypatch.setattr(visibility, "SEARCH_COST_MAX", 1)
-    assert hospital.found(purpose="HRESCH") == ({hospital.records[2]}, True)
+    assert hospital.found(purpose="PATRQT") == ({hospital.records[2]}, True)
     assert hospital.found() == (set(hospital.records[:3]), False)
 
 

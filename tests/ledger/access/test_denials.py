@@ -47,6 +47,7 @@ def may(harness: Harness, reader: str, purpose: Purpose = "TREAT") -> bool:
 
 
 def test_denied_clinician_cannot_read_own_hospitals_records(harness: Harness) -> None:
+    assert harness.submit("anna", grant(WHOLE, purposes=("HRESCH",))) == OK
     assert harness.submit("anna", grant(IN_PERSON, "deny")) == OK
     assert [each for each in PURPOSES if may(harness, "doctor-a", each)] == []
     assert all(may(harness, "nurse-a", each) for each in PURPOSES), "a colleague"
@@ -129,3 +130,28 @@ def test_permission_has_no_exemptions(harness: Harness) -> None:
     entry = queries.consent(harness.state, WHOLE)
     assert entry is not None
     assert queries.exemptions_from(harness.state, WHOLE, entry) == ()
+
+
+@pytest.mark.parametrize("hospital", "ab")
+def test_research_needs_a_permission_that_names_it(harness: Harness, hospital: str) -> None:
+    reader, grantee = f"doctor-{hospital}", f"hospital-{hospital}"
+    assert not decision(harness, reader, RECORD, "HRESCH").permit
+    general = (grant(consent_of("anna", each, "general")) for each in (reader, grantee))
+    assert harness.submit("anna", *general) == OK
+    assert decision(harness, reader, RECORD, "HOPERAT").permit
+    assert not decision(harness, reader, RECORD, "HRESCH").permit
+    assert not may(harness, "doctor-a", "HRESCH")
+    assert harness.submit("anna", grant(consent_of("anna", grantee), purposes=("HRESCH",))) == OK
+    assert decision(harness, reader, RECORD, "HRESCH").permit
+    assert may(harness, "doctor-a", "HRESCH") == (hospital == "a")
+    assert harness.submit("anna", grant(consent_of("anna", reader), "deny")) == OK
+    assert not decision(harness, reader, RECORD, "HRESCH").permit
+
+
+def test_opt_out_policy_lets_only_the_author_do_research_until_denied(harness: Harness) -> None:
+    harness.set_policies(Policies(research_opt_out=True))
+    assert harness.submit("anna", grant(consent_of("anna", "hospital-b"))) == OK
+    assert may(harness, "doctor-a", "HRESCH")
+    assert not decision(harness, "doctor-b", RECORD, "HRESCH").permit
+    assert harness.submit("anna", grant(WHOLE, "deny")) == OK
+    assert not may(harness, "doctor-a", "HRESCH")

@@ -75,7 +75,8 @@ class Consent:
         in_time = self.from_ms <= now and (self.until_ms is None or now < self.until_ms)
         for_him = self.grantee in {reader, READERS[reader]}
         about = not self.categories or category in self.categories
-        why = not self.purposes or purpose in self.purposes
+        implied = not self.purposes and (self.effect == "deny" or purpose != "HRESCH")
+        why = implied or purpose in self.purposes
         if self.period is None:
             when = True
         elif made_ms is None:
@@ -330,7 +331,7 @@ class Consents(RuleBasedStateMachine):
         hospital blocks everything but treatment."""
         permit, deciding = self.expected(reader, category, purpose, made_ms, self.now)
         if permit or not deciding:
-            return True
+            return permit or purpose != "HRESCH"
         in_person = any(
             each.grantee == reader for each in self.model.consents if each.id in deciding
         )

@@ -12,9 +12,10 @@ import { entriesModule, hasEnded } from "./patient.js";
 export const DAY_MS = 86_400_000;
 const OFFERED_PURPOSES = ["TREAT", "HPAYMT", "HRESCH"];
 
-/** @param {string[]} purposes */
-export const purposesInWords = (purposes) =>
-  listed(purposes.map((each) => t(`patient.purposes.${each}`))) || t("patient.purposes.any");
+/** @param {string[]} purposes @param {string} effect */
+export const purposesInWords = (purposes, effect = "permit") =>
+  listed(purposes.map((each) => t(`patient.purposes.${each}`))) ||
+  t(`patient.purposes.any.${effect}`);
 
 /** @param {string[]} categories @param {Map<string, string>} parts */
 export const partsInWords = (categories, parts) =>

@@ -110,7 +110,7 @@ function sentenceOf({ who, consent }, parts, tense) {
     t(`patient.permissions.${effect}.${tense}`, {
       who,
       parts: partsInWords(consent.categories, parts),
-      purposes: purposesInWords(consent.purposes),
+      purposes: purposesInWords(consent.purposes, effect),
       until: untilInWords(consent.revoked_ms ?? consent.valid_until_ms),
     }),
     startMs > consent.granted_ms && t("patient.permissions.start", { date: date(startMs) }),

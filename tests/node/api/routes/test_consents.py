@@ -153,7 +153,7 @@ async def test_decision_lists_consents_and_uses_the_next_blocks_time(
     found = await decision(node, query)
     assert (found.permit, found.why) == (False, "consent.denies")
     assert [each.consent for each in found.considered] == [no, yes]
-    assert (await decision(node, query + "&purpose=HRESCH")).permit
+    assert (await decision(node, query + "&purpose=HPAYMT")).permit
     node.clock.now_s += HOUR_MS / 1_000
     node.tokens.clear()  # They expired after five minutes.
-    assert (await decision(node, query + "&purpose=HRESCH")).why == "nothing_permits"
+    assert (await decision(node, query + "&purpose=HPAYMT")).why == "nothing_permits"
