@@ -154,6 +154,8 @@ class TransactionBuilder:
     network: Network
     sender: Wallet
     random: Random
+    actor: bytes | None = None
+    """The colleague for whom a service writes records, or None if the sender writes for itself."""
     _actions: list[Action] = field(default_factory=list)
     _attachments: dict[bytes, bytes] = field(default_factory=dict, repr=False)
     _uploaded: dict[bytes, int] = field(default_factory=dict)
@@ -424,8 +426,11 @@ class TransactionBuilder:
         sealed = seal_content(content, content_id, key, self.random, label_of(content))
         self._attach(sealed.attachment)
         self._references[record, 1] = sealed.reference
+        name = key.name
         self._actions.append(
-            RecordPut(record, key.name.category, key.name.epoch, sealed.hash, sealed.key_commitment)
+            RecordPut(
+                record, name.category, name.epoch, sealed.hash, sealed.key_commitment, self.actor
+            )
         )
         return record
 
@@ -446,7 +451,7 @@ class TransactionBuilder:
         self._uploaded[digest] = size
         self._references[record, 1] = data_key.reference
         self._actions.append(
-            RecordPut(record, name.category, name.epoch, digest, data_key.commitment)
+            RecordPut(record, name.category, name.epoch, digest, data_key.commitment, self.actor)
         )
 
     def reference(self, record: bytes, version: int = 1) -> bytes:
@@ -466,13 +471,19 @@ class TransactionBuilder:
         name = key.name
         self._actions.append(
             RecordAmend(
-                record, version, name.category, name.epoch, sealed.hash, sealed.key_commitment
+                record,
+                version,
+                name.category,
+                name.epoch,
+                sealed.hash,
+                sealed.key_commitment,
+                self.actor,
             )
         )
 
     def retract(self, record: bytes, version: int) -> None:
         """Marks `record` as entered in error, with `version` as its final version."""
-        self._actions.append(RecordRetract(record, version))
+        self._actions.append(RecordRetract(record, version, self.actor))
 
     def enroll(self, principal: GenesisPrincipal) -> None:
         """Enrolls a person, device or service of the sender's organization.

@@ -483,6 +483,11 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "A record with this id already exists.",
             "Amend that record if it is yours, or generate a new random id.",
         ),
+        "record.not_actor": Explanation(
+            "The sender cannot write in this actor's name.",
+            "Omit the actor. Only a service can name one, and only a clinician, device or service "
+            "of its own organization.",
+        ),
         "record.not_author": Explanation(
             (
                 "Only the organization that wrote a record, or the patient for a self-report, "

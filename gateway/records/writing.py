@@ -241,22 +241,29 @@ class RecordWriter:
         destinations: Sequence[Destination],
         compose: Callable[[Draft], T],
         *,
+        actor: bytes | None = None,
         patients: Sequence[NewPatient] = (),
         timeout_s: float = COMMIT_S,
     ) -> Written[T]:
-        """Commits one transaction that registers `patients` and writes records.
+        """Commits one transaction that registers `patients` and writes records in the name of
+        `actor`, who is by default the gateway's service.
 
         The callback `compose` adds the records to a `Draft` that has the keys for `destinations`.
         It runs in a thread, and again if a key is rotated meanwhile. Raises `Rejected`,
         `InvalidMessage`, `Busy` or `NoQuorum` (after which the write may still be committed).
         """
+
+        def attributed(draft: Draft) -> T:
+            draft.builder.actor = actor
+            return compose(draft)
+
         backend, folder = self._submitter.backend, self._wallets
         wallets = [each.demo_wallet for each in patients if each.demo_wallet is not None]
         if folder is None or not wallets:
-            return await self._write(destinations, compose, patients, timeout_s)
+            return await self._write(destinations, attributed, patients, timeout_s)
         await backend.in_thread(lambda: folder.keep(wallets))
         try:
-            return await self._write(destinations, compose, patients, timeout_s)
+            return await self._write(destinations, attributed, patients, timeout_s)
         except NoQuorum as no_quorum:
             if not no_quorum.submitted:
                 await backend.in_thread(lambda: folder.discard(wallets))

@@ -8,6 +8,7 @@ from ledger.identity.patients import check_owner
 from ledger.ids import owner_of
 from ledger.records.scopes import check_fresh, check_open, is_record_erased
 from ledger.request import Request
+from ledger.schema.identity import PRINCIPAL
 from ledger.schema.record import (
     CATEGORY,
     RECORD,
@@ -20,36 +21,49 @@ from ledger.schema.record import (
 )
 
 WRITER_KINDS: Final = ("clinician", "device", "service", "patient")
+ACTOR_KINDS: Final = ("clinician", "device", "service")
 FIRST_VERSION: Final = 1
 
 
 def put(request: Request, action: RecordPut) -> None:
     """Creates version 1 of a record. Its id can never be reused."""
-    _check_writer(request)
+    actor = _actor(request, action)
     check_owner(request, owner_of(action.record), "record")
     key = RECORD.key(action.record)
     if request.state.read(key, RECORD) is not None:
         raise Rejected("record.exists", "record")
-    request.state.write(key, RECORD, _version(request, FIRST_VERSION, _content(request, action)))
+    entry = _version(request, actor, FIRST_VERSION, _content(request, action))
+    request.state.write(key, RECORD, entry)
 
 
 def amend(request: Request, action: RecordAmend) -> None:
     """Adds the next version of a record, encrypted with the author's current category key."""
-    _check_writer(request)
+    actor = _actor(request, action)
     current = _current(request, action)
-    content = _content(request, action)
-    _add_version(request, action.record, current, content)
+    _add_version(request, actor, action.record, current, _content(request, action))
 
 
 def retract(request: Request, action: RecordRetract) -> None:
     """Adds a final version that marks the record as entered in error."""
-    _check_writer(request)
-    _add_version(request, action.record, _current(request, action), None)
+    actor = _actor(request, action)
+    _add_version(request, actor, action.record, _current(request, action), None)
 
 
-def _check_writer(request: Request) -> None:
+def _actor(request: Request, action: RecordPut | RecordAmend | RecordRetract) -> bytes:
+    """Returns who is writing: the sender, or the colleague on whose behalf a service signs."""
     if request.principal.kind not in WRITER_KINDS:
         raise Rejected("record.not_writer", "record")
+    if action.actor is None or action.actor == request.sender:
+        return request.sender
+    entry = PRINCIPAL.get(request.state, action.actor)
+    if (
+        request.principal.kind != "service"
+        or entry is None
+        or entry.organization != request.organization
+        or entry.kind not in ACTOR_KINDS
+    ):
+        raise Rejected("record.not_actor", "actor")
+    return action.actor
 
 
 def _current(request: Request, action: RecordAmend | RecordRetract) -> RecordEntry:
@@ -110,16 +124,23 @@ def _check_epoch(request: Request, owner: bytes, action: RecordPut | RecordAmend
 
 
 def _add_version(
-    request: Request, record: bytes, current: RecordEntry, content: RecordContent | None
+    request: Request,
+    actor: bytes,
+    record: bytes,
+    current: RecordEntry,
+    content: RecordContent | None,
 ) -> None:
     RECORD_VERSION.put(request.state, record, current.version, entry=current)
-    request.state.write(RECORD.key(record), RECORD, _version(request, current.version + 1, content))
+    RECORD.put(request.state, record, entry=_version(request, actor, current.version + 1, content))
 
 
-def _version(request: Request, version: int, content: RecordContent | None) -> RecordEntry:
+def _version(
+    request: Request, actor: bytes, version: int, content: RecordContent | None
+) -> RecordEntry:
     return RecordEntry(
         version,
         request.organization,
+        actor,
         request.sender,
         request.transaction_id,
         request.block.timestamp_ms,

@@ -27,6 +27,8 @@ class CategoryOpen(Record, frozen=True, tag="category.open"):
 class RecordPut(Record, frozen=True, tag="record.put"):
     """Creates version 1 of a record, under the current epoch of the author's category key.
 
+    `actor` is the colleague for whom a service writes, or None if the sender writes for itself.
+
     Sender: a clinician, device or service, or a patient for self-reports.
     """
 
@@ -35,10 +37,13 @@ class RecordPut(Record, frozen=True, tag="record.put"):
     epoch: Unsigned
     ciphertext: Hash
     key_commitment: KeyCommitment
+    actor: PrincipalId | None = None
 
 
 class RecordAmend(Record, frozen=True, tag="record.amend"):
     """Adds the next version of a record. `version` must be the current version plus one.
+
+    `actor` is as in `record.put`, and must be allowed to read the record for treatment.
 
     Sender: a clinician, device or service of the author, or the patient for self-reports.
     """
@@ -49,16 +54,20 @@ class RecordAmend(Record, frozen=True, tag="record.amend"):
     epoch: Unsigned
     ciphertext: Hash
     key_commitment: KeyCommitment
+    actor: PrincipalId | None = None
 
 
 class RecordRetract(Record, frozen=True, tag="record.retract"):
     """Marks a record as entered in error. The retraction is its last version.
+
+    `actor` is as in `record.put`, and must be allowed to read the record for treatment.
 
     Sender: a clinician, device or service of the author, or the patient for self-reports.
     """
 
     record: RecordId
     version: Version
+    actor: PrincipalId | None = None
 
 
 class CategoryRotate(Record, frozen=True, tag="category.rotate"):
@@ -109,12 +118,14 @@ class RecordContent(Record, frozen=True):
 class RecordEntry(Record, frozen=True):
     """One version of a record.
 
-    `organization` is the author, or None for a patient's self-report. `signer` signed this version
-    in `transaction`, at block time `timestamp_ms`. A version without `content` is a retraction.
+    `organization` is the author, or None for a patient's self-report. `actor` made this version,
+    and `signer` signed it in `transaction`, at block time `timestamp_ms`. A version without
+    `content` is a retraction.
     """
 
     version: Version
     organization: MemberId | None
+    actor: PrincipalId
     signer: PrincipalId
     transaction: Hash
     timestamp_ms: Milliseconds

@@ -142,7 +142,15 @@ class Hospital:
         for number in numbers:
             own = records_of(number)
             author = _OURS if own[0].author == organization_owner(_OURS) else _THEIRS
-            entry = RecordEntry(1, author, READER.principal, bytes(32), written_ms(number), content)
+            entry = RecordEntry(
+                1,
+                author,
+                READER.principal,
+                READER.principal,
+                bytes(32),
+                written_ms(number),
+                content,
+            )
             keys = (RECORD.key(each.record) for each in own)
             self._state.update(dict.fromkeys(keys, RECORD.encode(entry)))
             if number % 20 == 9:

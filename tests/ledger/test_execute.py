@@ -40,7 +40,7 @@ from tests.ledger.harness import (
     registration,
 )
 
-FIRST_STATE = "3fba19af89c570bea63cf27747d85ee7f5238add9431602cb0a58ff3e1446c2e"
+FIRST_STATE = "490329b7978997fec5cffd1d735ee9d71ca98e148d0f84ce13e92412096c4691"
 
 
 def test_scenario_covers_all_care_actions_and_both_outcomes() -> None:

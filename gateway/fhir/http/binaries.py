@@ -91,7 +91,9 @@ async def _create_resource(context: RequestContext) -> web.Response:
     content = canonical(bare)
     async with context.gateway.record_index.being_written([record]):
         written = await context.gateway.writer.write(
-            [destination], lambda draft: draft.put(destination, content, record)
+            [destination],
+            lambda draft: draft.put(destination, content, record),
+            actor=context.requester.principal,
         )
         key = await context.gateway.writer.key_for(owner, destination.category)
         return await _created(context, record, written.committed.height, key, bare)
@@ -143,7 +145,9 @@ async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
         draft.builder.put_uploaded(uploaded.data_key, key, uploaded.digest, uploaded.size)
 
     async with context.gateway.record_index.being_written([record]):
-        written = await context.gateway.writer.write([destination], compose, timeout_s=COMMIT_S)
+        written = await context.gateway.writer.write(
+            [destination], compose, actor=context.requester.principal, timeout_s=COMMIT_S
+        )
         described: Resource = {"contentType": media_type, **rest}
         return await _created(context, record, written.committed.height, key, described)
 

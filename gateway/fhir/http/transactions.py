@@ -322,7 +322,12 @@ class TransactionWriter:
                 draft.builder.add(request)
 
         async with gateway.record_index.being_written([each.record for each in changes]):
-            written = await gateway.writer.write(destinations, compose, patients=self._patients.new)
+            written = await gateway.writer.write(
+                destinations,
+                compose,
+                actor=self._exchange.requester.principal,
+                patients=self._patients.new,
+            )
             updated_ms = await self._exchange.in_thread(
                 lambda: _time_of(self._exchange, written.committed.height)
             )

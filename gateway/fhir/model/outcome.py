@@ -114,6 +114,7 @@ _FORBIDDEN: Final = frozenset(
         "patient.not_sender",
         "proxy.beyond_scope",
         "proxy.not_appointed",
+        "record.not_actor",
         "record.not_author",
         "record.not_writer",
     }

@@ -319,7 +319,7 @@ def retract_record(_: EdgeCaseHarness, run: str) -> Scenario:
     record = record_of(patient, "x-ray")
     yield step
     yield by("hospital-a-nurse", put(record))
-    yield example("hospital-a-nurse", RecordRetract(record, 2))
+    yield example("hospital-a-nurse", RecordRetract(record, 2, person("hospital-a-nurse")))
 
 
 def two_registered(run: str) -> Generator[Step, int, tuple[str, str]]:

@@ -229,3 +229,26 @@ def test_actions_see_earlier_actions_of_their_transaction(harness: Harness) -> N
         (3, False),
         (4, True),
     ]
+
+
+def test_service_writes_in_the_name_of_a_colleague(harness: Harness) -> None:
+    harness.register("anna")
+    actions = (
+        replace(put(X_RAY), actor=person("doctor-a")),
+        amend(2),
+        replace(retract(3), actor=person("nurse-a")),
+    )
+    assert harness.submit("gateway-a", *actions) == OK
+    assert [
+        (each.actor, each.signer) for each in queries.record_versions(harness.state, X_RAY, 9)
+    ] == [(person(name), person("gateway-a")) for name in ("doctor-a", "gateway-a", "nurse-a")]
+
+
+def test_nobody_else_writes_in_the_name_of_another(harness: Harness) -> None:
+    harness.register("anna")
+    assert harness.submit("gateway-a", put(X_RAY)) == OK
+    forged = [("gateway-a", each) for each in ("doctor-b", "admin-a", "anna", "guardian-a", "x")]
+    for sender, actor in (*forged, ("anna", "doctor-a")):
+        for action in (put(record_of("anna", "new")), amend(2), retract(2)):
+            result = harness.submit(sender, replace(action, actor=person(actor)))
+            assert result.code == "record.not_actor"

@@ -204,7 +204,7 @@ def attachment_cases(forge: Forger) -> list[Case]:
 def encoding_cases(forge: Forger) -> list[Case]:
     signed = forge.network.new_transaction()
     text = to_base64url(signed.raw).encode()
-    long_form = b"\x01\x93\xcd\x00\x01" + ACTION.encode(RecordRetract(bytes(32), 2))[2:]
+    long_form = b"\x01\x94\xcd\x00\x01" + ACTION.encode(RecordRetract(bytes(32), 2))[2:]
     return [
         Case("noise", b"\xc1" * 64, 400, "codec.malformed", ""),
         Case("trailing bytes", submission(signed.raw + b"\0"), 400, "codec.malformed", ""),

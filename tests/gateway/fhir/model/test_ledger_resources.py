@@ -145,7 +145,7 @@ def test_audit_event_shows_a_dispute_and_its_outcome() -> None:
 
 def version(number: int = 1, *, retracted: bool = False) -> RecordEntry:
     content = None if retracted else RecordContent(CATEGORY, 0, bytes(32), bytes(32))
-    return RecordEntry(number, "hospital-b", SERVICE, b"t" * 32, AT_MS, content)
+    return RecordEntry(number, "hospital-b", SERVICE, SERVICE, b"t" * 32, AT_MS, content)
 
 
 def test_provenance_has_author_signer_and_receipt() -> None:
