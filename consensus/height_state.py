@@ -77,6 +77,8 @@ class HeightState:
         """
         self.source: str | None = None
         self.finalizing = False
+        self.is_awaited = False
+        """Whether an abstaining validator needs this height to be decided (rule 18)."""
         self._term_blocks = term_blocks
         self._primaries = tuple(
             tip.validators.primary(self.height, view, tip.header.proposer, term_blocks)

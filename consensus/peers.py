@@ -13,6 +13,10 @@ from consensus.timing import Backoff, Timing
 
 RESPONSES_PER_PEER_MAX: Final = 16
 RECENT_HEIGHTS_MAX: Final = 1_000
+ABSTENTION_BLOCKS_MAX: Final = 4
+ABSTENTION_PERIOD_S: Final = 600.0
+"""An abstaining peer can cause up to `ABSTENTION_BLOCKS_MAX` empty blocks in this period. It needs
+two, and more if the first ones are decided before it has heard from enough validators."""
 T = TypeVar("T")
 
 
@@ -27,6 +31,8 @@ class Peers:
         self._status: dict[str, Status] = {}
         self._responded: dict[str, dict[int, float]] = {}
         self._pushes: dict[str, Backoff] = {}
+        self._abstentions: dict[str, tuple[float, int]] = {}
+        """The time and height at which each abstaining peer's current period began."""
         self._decided_at: OrderedDict[int, float] = OrderedDict()
         self._asked_at: float | None = None
 
@@ -70,6 +76,14 @@ class Peers:
 
     def status(self, member: str) -> Status | None:
         return self._status.get(member)
+
+    def needs_block(self, member: str, height: int, now: float) -> bool:
+        """Returns whether to decide `height` without a transaction because `member` is abstaining
+        there (rule 18). The limit keeps a Byzantine node from replacing primaries at will."""
+        period = self._abstentions.get(member)
+        if period is None or now - period[0] >= ABSTENTION_PERIOD_S:
+            period = self._abstentions[member] = (now, height)
+        return height < period[1] + ABSTENTION_BLOCKS_MAX
 
     def count_not_ahead(self, validators: ValidatorSet, height: int) -> int:
         """Counts the connected validators that report being at or below `height`."""
@@ -138,6 +152,7 @@ class Peers:
         self._status = _filtered(known, self._status)
         self._responded = _filtered(known, self._responded)
         self._pushes = _filtered(known, self._pushes)
+        self._abstentions = _filtered(known, self._abstentions)
 
 
 def _filtered(known: Container[str], table: dict[str, T]) -> dict[str, T]:

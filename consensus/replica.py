@@ -414,6 +414,8 @@ class Replica:
         if status.height == state.height:
             state.ballots.observe_view(sender, status.view)
             self._resend_missing(sender, status, now)
+            if status.phase == "abstaining" and self._peers.needs_block(sender, self.height, now):
+                state.is_awaited = True
         elif status.tip is not None:
             self._on_certificate(sender, status.tip)
 
@@ -722,7 +724,7 @@ class Replica:
         state = self._state
         if state.view > 0:
             return state.has_quorum_in_view
-        return self._work_pending or state.proposal is not None
+        return self._work_pending or state.proposal is not None or state.is_awaited
 
     def _idle_deadline(self, *, can_vote: bool) -> float | None:
         if not self._signer.can_sign:

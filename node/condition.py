@@ -173,10 +173,7 @@ def _participation_problems(facts: Facts, behind_s: float) -> Iterator[Reason]:
     if facts.vote_record != "ok":
         until = "it has caught up with the other validators"
         if facts.abstains_until is not None:
-            until = (
-                f"it has committed block {facts.abstains_until} (an idle network needs new "
-                "transactions to get there)"
-            )
+            until = f"it has committed block {facts.abstains_until}"
         fix = (
             f"the node will vote again once {until}; if too few other validators are voting to "
             "reach that point, stop it and run medlock votes accept-loss --dir DIR"

@@ -154,10 +154,10 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "proposal.too_few_voters": Explanation(
             (
-                "Too few members are eligible to vote. At least two must agree, and suspended "
-                "members and the member concerned cannot vote."
+                "Too few members are eligible to vote. More than half of all members must agree, "
+                "and suspended members and the member concerned cannot vote."
             ),
-            "Reinstate suspended members first.",
+            "Reinstate or remove suspended members first.",
         ),
         "proposal.too_many": Explanation(
             "A member can open 100 proposals in 30 days.",
@@ -167,8 +167,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "proposal.undecided": Explanation(
             (
                 "The recount did not find enough votes. An expired suspension needs more than two "
-                "thirds of the votes cast, from more than half of the members that are not "
-                "suspended."
+                "thirds of the votes cast, from more than half of all members."
             ),
             "Wait for more votes. If the proposal has expired, open a new one.",
         ),

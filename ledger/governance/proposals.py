@@ -15,7 +15,7 @@ from ledger.governance import amendments, decisions, departures, membership, org
 from ledger.governance.decisions import require_proposal
 from ledger.governance.rates import PROPOSALS
 from ledger.governance.succession import check_not_former
-from ledger.governance.voting import VOTES_MIN, Count, among_votes_cast, count
+from ledger.governance.voting import Count, among_votes_cast, count
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.request import Request
 from ledger.schema.consortium import (
@@ -81,7 +81,7 @@ def vote(request: Request, action: ProposalVote) -> None:
     entry, now_ms = require_proposal(request, action.proposal), request.block.timestamp_ms
     if not entry.is_open(now_ms):
         raise Rejected("proposal.ended", "proposal")
-    if member == _abstainer(entry.subject, len(_members(state))):
+    if request.author in _barred(state, entry.subject, _members(state)):
         raise Rejected("proposal.concerned", "proposal")
     earlier = VOTE.get(state, action.proposal, request.author)
     if earlier is not None and not decisions.is_void(state, earlier):
@@ -112,7 +112,9 @@ def recount(request: Request, action: ProposalRecount) -> None:
     _check_subject(request, entry.subject, "proposal")
     ready = membership.count_ready(request, entry.subject, action.readiness)
     counted = count_votes(request.state, action.proposal, entry.subject)
-    if (counted if is_open else among_votes_cast(counted, rules)).status != "enacted":
+    if not is_open:
+        counted = among_votes_cast(counted, len(_members(request.state)), rules)
+    if counted.status != "enacted":
         raise Rejected("proposal.undecided", "proposal")
     _decide(request, action.proposal, entry, "enacted", ready)
 
@@ -150,12 +152,9 @@ def _decide(
 def count_votes(state: Overlay, proposal: bytes, subject: Subject) -> Count:
     """Counts the votes on a proposal, excluding suspended members and the member it is about."""
     members = _members(state)
-    barred = set(_ids(state, SUSPENSION))
-    if (member := _abstainer(subject, len(members))) is not None:
-        barred.add(organization_owner(member))
     cast = state.scan(VOTE.prefix_for(proposal), VOTE)
     votes = {key[-OWNER_BYTES:]: it.side for key, it in cast if not decisions.is_void(state, it)}
-    return count(members, barred, votes, voting_rules(state))
+    return count(members, _barred(state, subject, members), votes, voting_rules(state))
 
 
 def _members(state: Overlay) -> list[bytes]:
@@ -165,13 +164,14 @@ def _members(state: Overlay) -> list[bytes]:
     return [each for each in known if each not in former]
 
 
-def _abstainer(subject: Subject, members: int) -> str | None:
-    """Returns the member that a proposal is about, which may not vote on it, or None. If there are
-    only two members, both vote on validator changes and removals, so that neither decides alone."""
-    both = OrganizationRelease | ValidatorAdmit | ValidatorRemove
-    if isinstance(subject, both) and members == VOTES_MIN:
-        return None
-    return concerned(subject)
+def _barred(state: Overlay, subject: Subject, members: list[bytes]) -> set[bytes]:
+    """Returns the members that may not vote: the suspended ones, and the one that the proposal is
+    about. That member does vote on its removal or its validator status if the others are too few
+    to form a majority, as in a consortium of two."""
+    suspended, member = set(_ids(state, SUSPENSION)), concerned(subject)
+    barred = suspended if member is None else suspended | {organization_owner(member)}
+    may_join = isinstance(subject, OrganizationRelease | ValidatorAdmit | ValidatorRemove)
+    return suspended if may_join and 2 * len(set(members) - barred) <= len(members) else barred
 
 
 def _successor(subject: Subject) -> str | None:

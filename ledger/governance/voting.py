@@ -1,14 +1,10 @@
 """Counts the votes on a proposal."""
 
 from collections.abc import Collection, Mapping
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from ledger.schema.fields import ProposalStatus, Side
 from ledger.schema.policies import VotingRules
-
-VOTES_MIN: Final = 2
-"""The fewest votes that can pass a proposal, so that one of two members cannot suspend the other. A
-consortium with a single member needs just one, or it could never admit a second."""
 
 
 class Count(NamedTuple):
@@ -36,21 +32,20 @@ def count(
     """Tallies the `votes` of `members`, ignoring members in `barred`, who may not vote."""
     voters = [member for member in members if member not in barred]
     sides = [votes.get(voter) for voter in voters]
-    needed = max(min(VOTES_MIN, len(members)), _threshold(len(voters), rules))
+    needed = _needed(len(members), len(voters), rules)
     return Count(len(voters), needed, sides.count("for"), sides.count("against"))
 
 
-def among_votes_cast(counted: Count, rules: VotingRules) -> Count:
+def among_votes_cast(counted: Count, members: int, rules: VotingRules) -> Count:
     """Recounts an expired proposal to suspend a member, applying the threshold to the votes cast.
 
-    More than half of the members that are not suspended must still be in favor.
+    More than half of all `members` must still be in favor.
     """
-    # Add the member to be suspended, which has no vote. Otherwise two members out of four could
-    # suspend the other two.
-    majority = (counted.voters + 1) // 2 + 1
     cast = counted.in_favor + counted.against
-    return counted._replace(voters=cast, needed=max(majority, _threshold(cast, rules)))
+    return counted._replace(voters=cast, needed=_needed(members, cast, rules))
 
 
-def _threshold(voters: int, rules: VotingRules) -> int:
-    return voters * rules.numerator // rules.denominator + 1
+def _needed(members: int, voters: int, rules: VotingRules) -> int:
+    # Suspended members and the member concerned count toward the majority, although they have no
+    # vote. Otherwise a minority could take over by suspending the others one at a time.
+    return max(members // 2, voters * rules.numerator // rules.denominator) + 1

@@ -70,19 +70,18 @@ class Executor:
         for entry in entries:
             (carried if self._is_admissible(state, context, entry) else stale).append(entry)
         prepared = [entry.prepared for entry in carried]
-        execution = None
-        while execution is None:
+        executed = None
+        while executed is None:
             try:
-                execution = execute_admissible(state, context, prepared)
+                executed = self._execute(tip, validators, context, proposer, prepared, state)
             except ExecutionFailed as failure:
                 transaction_failed(failure, self._metrics)
                 prepared = [each for at, each in enumerate(prepared) if at not in failure.errors]
-        executed = self._assemble(tip, validators, context, proposer, prepared, execution)
         # If the tip moved meanwhile, they were checked against the wrong state; keep them.
         return executed, stale if self._store.header(context.height) is None else []
 
     def failures(
-        self, tip: Header, entries: Sequence[Entry], timestamp_ms: int
+        self, tip: Header, validators: ValidatorSet, entries: Sequence[Entry], timestamp_ms: int
     ) -> dict[bytes, InvalidMessage]:
         """Executes each entry alone on `tip`, and returns the errors of those that hit a defect, by
         ID. Every node finds the same ones, and no transaction is blamed for another in its block.
@@ -93,7 +92,7 @@ class Executor:
         for entry in entries:
             try:
                 if self._is_admissible(state, context, entry):
-                    execute_admissible(state, context, (entry.prepared,))
+                    self._execute(tip, validators, context, tip.proposer, (entry.prepared,), state)
             except ExecutionFailed as failure:
                 errors[entry.id] = transaction_failed(failure, self._metrics)
         return errors if self._store.header(context.height) is None else {}
@@ -115,11 +114,10 @@ class Executor:
                 raise InvalidBlock("block.inadmissible", f"transactions[{index}]")
         prepared = [entry.prepared for entry in entries]
         try:
-            execution = execute_admissible(state, context, prepared)
+            # Use the header's time and proposer, so that every backup derives the same block.
+            executed = self._execute(tip, validators, context, header.proposer, prepared, state)
         except ExecutionFailed as failure:
             raise self._invalid_block(failure) from failure
-        # Use the header's time and proposer, so that every backup derives the same block.
-        executed = self._assemble(tip, validators, context, header.proposer, prepared, execution)
         return self._compare_roots(header, executed, block)
 
     def replay(
@@ -166,6 +164,27 @@ class Executor:
         except InvalidMessage:
             return False
         return entry.key in keys
+
+    def _execute(
+        self,
+        tip: Header,
+        validators: ValidatorSet,
+        context: BlockContext,
+        proposer: str,
+        prepared: Sequence[Prepared],
+        state: DecodedState,
+    ) -> Executed:
+        """Executes admissible transactions and assembles a block. Raises `ExecutionFailed`."""
+        try:
+            execution = execute_admissible(state, context, prepared)
+            return self._assemble(tip, validators, context, proposer, prepared, execution)
+        except Exception as error:
+            if isinstance(error, ExecutionFailed) or not prepared:
+                raise
+            # The steps after the last transaction failed, so any of them can be the cause. Leaving
+            # out half of them bounds the attempts, and `failures` then tries each one alone.
+            suspects = range(len(prepared) // 2, len(prepared))
+            raise ExecutionFailed(dict.fromkeys(suspects, error)) from error
 
     def _assemble(
         self,

@@ -134,25 +134,25 @@ class Proposals:
         self._mempool.remove([entry.id for entry in stale])
         handled = {each.id for each in executed.prepared} | {entry.id for entry in stale}
         if left_out := [entry for entry in entries if entry.id not in handled]:
-            await self._try_alone(tip.header, left_out)
+            await self._try_alone(tip, left_out)
         if not executed.prepared and not empty_allowed:
             return None
         return executed
 
-    async def drop_failing(self, tip: Header, parameters: Parameters, received_s: float) -> None:
+    async def drop_failing(self, tip: Tip, parameters: Parameters, received_s: float) -> None:
         """Drops the transactions that hit a defect, among those that this node would propose next
         and has had since `received_s`."""
         due = self._proposable(parameters, count_max=parameters.block_transactions_max)
         entries = [entry for entry in due if entry.received_s <= received_s]
-        trial = (tip.height, [entry.id for entry in entries])
+        trial = (tip.header.height, [entry.id for entry in entries])
         if entries and trial != self._tried:
             self._tried = trial
             await self._try_alone(tip, entries)
 
-    async def _try_alone(self, tip: Header, entries: Sequence[Entry]) -> None:
-        timestamp_ms = next_block_ms(self._clock.wall_ms(), tip)
+    async def _try_alone(self, tip: Tip, entries: Sequence[Entry]) -> None:
+        timestamp_ms = next_block_ms(self._clock.wall_ms(), tip.header)
         errors = await self._workers.run(
-            lambda: self._executor.failures(tip, entries, timestamp_ms)
+            lambda: self._executor.failures(tip.header, tip.validators, entries, timestamp_ms)
         )
         for transaction_id, error in errors.items():
             self._mempool.ban(transaction_id)

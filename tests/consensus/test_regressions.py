@@ -249,11 +249,14 @@ def test_r17_node_with_a_wiped_vote_record_abstains_until_safe() -> None:
     cluster.nodes["d"].record = None
     cluster.nodes["d"].blocks = {}
     cluster.start("d", abstaining=True)
+    replica = cluster.replica("d")
+    first = replica.height
     for number in range(4):
-        assert (cluster.replica("d").phase == "abstaining") is (number < 2)
+        assert (replica.phase == "abstaining") is (replica.height < first + 2)
         cluster.submit(b"%d" % number)
         cluster.run_until_committed(b"%d" % number, within=5)
-        cluster.run(4)
+        cluster.run(0.5)
+    assert replica.phase != "abstaining"
     cluster.crash("c")
     cluster.submit(b"x")
     cluster.run_until_committed(b"x", within=10)

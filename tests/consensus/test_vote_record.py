@@ -112,6 +112,22 @@ class TestAbstention:
         assert driver.record.height == 4
         assert len(sent(driver.propose_by("a", driver.block("a", b"y")), Prepare)) == 1
 
+    def test_a_peer_that_abstains_forever_gets_a_limited_number_of_blocks(self) -> None:
+        driver, sequence = Driver("b"), iter(range(1, 10_000))
+
+        def blocks_in(seconds: int) -> int:
+            before = driver.replica.height
+            for _ in range(seconds // 3):
+                height, tip = driver.replica.height, driver.replica.tip.certificate
+                for member in "acd":
+                    phase = "abstaining" if member == "d" else "new"
+                    driver.hear(member, status(height, 0, phase, tip, next(sequence)))
+                if sent(driver.sleep(3), ViewChange):
+                    adopt(driver, driver.block("a", b"x"))
+            return driver.replica.height - before
+
+        assert [blocks_in(300), blocks_in(270), blocks_in(300)] == [4, 0, 4]
+
     def test_unverifiable_claims_do_not_end_an_abstention(self) -> None:
         driver = Driver("b", abstaining=True)
         for member in "acd":

@@ -11,11 +11,12 @@ import pytest
 from chain.codec import Record
 from chain.errors import InvalidMessage
 from chain.transaction import SIGNED
+from chain.validators import Validators
 from ledger.actions import Action
 from ledger.request import Request
 from ledger.rules import RULES
 from ledger.schema.goods import PARTY, PartyRegister
-from ledger.schema.identity import PrincipalEnroll
+from ledger.schema.identity import VALIDATOR_SET, PrincipalEnroll
 from ledger.versions import RULE_SETS
 from node.member import MemberNode
 from simulator.adversary import Adversary
@@ -139,6 +140,23 @@ def test_defect_in_a_stateless_check_fails_only_its_transaction(
         gossip(simulation, raw)
         assert_healthy(simulation, raw)
     assert failures(simulation) == 5, "once for the client, and once on each node for gossip"
+
+
+def test_defect_outside_the_rules_fails_only_its_transaction(simulation: Simulation) -> None:
+    def apply(request: Request, action: PartyRegister) -> None:
+        """Writes a validator set that can be decoded, but fails when the header is built."""
+        RULES[PartyRegister].apply(request, action)
+        present = VALIDATOR_SET.get(request.state)
+        assert present is not None
+        if action == FIRST:
+            VALIDATOR_SET.put(request.state, entry=Validators(present.validators * 2))
+
+    with plant(PartyRegister, apply=apply):
+        first, second = submit_together(simulation, "b")
+        assert answered(simulation, second) == "acknowledged"
+        assert answered(simulation, first) == FAILED
+        simulation.advance(DROPPED_S)
+        assert_healthy(simulation, first.raw)
 
 
 def test_defect_in_the_recheck_after_a_vote_fails_only_its_transaction() -> None:

@@ -29,6 +29,22 @@ def test_node_on_an_old_disk_image_abstains(seed: int) -> None:
         simulation.until(lambda: not simulation.is_abstaining("d"))
 
 
+@pytest.mark.parametrize("name", "abcd")
+def test_abstention_ends_on_an_idle_chain(name: str) -> None:
+    with Simulation(seed=1) as simulation:
+        simulation.start()
+        _commit(simulation, 1)
+        simulation.crash(name)
+        simulation.wipe(name, "votes")
+        simulation.start(name)
+        assert simulation.is_abstaining(name)
+        simulation.until(lambda: not simulation.is_abstaining(name), 30)
+        simulation.advance(10)
+        height = simulation.height(name)
+        simulation.advance(60)
+        assert simulation.height(name) == height, "the chain should be idle again"
+
+
 def _commit(simulation: Simulation, count: int) -> None:
     for _ in range(count):
         submission = simulation.submit("a")

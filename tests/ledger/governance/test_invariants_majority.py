@@ -1,5 +1,5 @@
 """After any history, a majority can take back control of the consortium, and half of the members
-cannot decide anything (invariant 15 of docs/ledger.md). Suspended members count for neither."""
+cannot decide anything (invariant 15 of docs/ledger.md). Suspended members count as members."""
 
 from collections.abc import Iterable, Sequence
 from random import Random
@@ -127,7 +127,7 @@ histories = st.integers(0, 2**32).map(lambda seed: Consortium(Random(seed)))
 @given(histories)
 def test_honest_majority_can_suspend_remove_and_replace_the_others(consortium: Consortium) -> None:
     rng, active, state = consortium.rng, consortium.active(), consortium.harness.state
-    honest = rng.sample(active, len(active) // 2 + 1)
+    honest = rng.sample(active, len(consortium.members()) // 2 + 1)
     others = [each for each in consortium.members() if each not in honest]
     # As many members vote against as still leave the honest ones more than two thirds of the votes.
     hostile = [each for each in others if each in active][: (len(honest) - 1) // 2]
@@ -154,8 +154,7 @@ def test_honest_majority_can_suspend_remove_and_replace_the_others(consortium: C
 @settings(max_examples=20, deadline=None)
 @given(histories)
 def test_half_of_the_members_cannot_pass_anything(consortium: Consortium) -> None:
-    active = consortium.active()
-    half = consortium.rng.sample(active, len(active) // 2)
+    half = consortium.rng.sample(consortium.active(), len(consortium.members()) // 2)
     for proposal in (
         *(each for member in consortium.members() for each in consortium.subjects_about(member)),
         consortium.newcomer(),

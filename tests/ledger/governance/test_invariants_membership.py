@@ -150,12 +150,19 @@ class Membership(RuleBasedStateMachine):
             case ValidatorRemove():
                 return member in self.validators and len(self.validators) > 1
 
-    def voters(self, concerned: str) -> list[str]:
-        return [each for each in MEMBERS if each != concerned and each not in self.suspended]
+    def voters(self, subject: Subject) -> list[str]:
+        active = [each for each in MEMBERS if each not in self.suspended]
+        others = [each for each in active if each != subject.organization]
+        is_needed = 2 * len(others) <= len(MEMBERS)
+        return (
+            active
+            if is_needed and isinstance(subject, ValidatorAdmit | ValidatorRemove)
+            else others
+        )
 
-    def needed(self, concerned: str) -> int:
-        voters = len(self.voters(concerned))
-        return next(number for number in range(2, 9) if 3 * number > 2 * voters)
+    def needed(self, subject: Subject) -> int:
+        voters = len(self.voters(subject))
+        return next(n for n in range(9) if 3 * n > 2 * voters and 2 * n > len(MEMBERS))
 
     @rule(by=st.sampled_from(MEMBERS), subject=SUBJECTS)
     def open(self, by: str, subject: Subject) -> None:
@@ -163,11 +170,10 @@ class Membership(RuleBasedStateMachine):
 
     def opened(self, by: str, subject: Subject) -> Proposed | None:
         now, name = self.harness.next_block.timestamp_ms, str(len(self.proposals))
-        concerned = subject.organization
         allowed = (
             by not in self.suspended
             and self.changes(subject)
-            and len(self.voters(concerned)) >= self.needed(concerned)
+            and len(self.voters(subject)) >= self.needed(subject)
         )
         code = self.submit(by, ProposalOpen(person(name), subject))
         assert (code == "ok") == allowed, code
@@ -207,8 +213,7 @@ class Membership(RuleBasedStateMachine):
         asked = self.asked(subject)
         words, true, ready = self.words(asked, shown)
         may = (
-            by not in self.suspended
-            and by != subject.organization
+            by in self.voters(subject)
             and by not in proposal.votes
             and not proposal.decided
             and self.harness.next_block.timestamp_ms < proposal.until_ms
@@ -283,7 +288,7 @@ class Membership(RuleBasedStateMachine):
                 return tuple(wrong), not asked, 0
 
     def outcome(self, subject: Subject, votes: dict[str, Side]) -> str:
-        voters, needed = self.voters(subject.organization), self.needed(subject.organization)
+        voters, needed = self.voters(subject), self.needed(subject)
         sides = [votes.get(each) for each in voters]
         if sides.count("for") >= needed:
             return "enacted"

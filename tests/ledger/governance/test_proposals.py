@@ -10,7 +10,7 @@ from ledger.access.patient_queries import attestations
 from ledger.actions import ACTION, Action, decode_action
 from ledger.execute import check
 from ledger.governance import queries as governance_queries
-from ledger.governance.voting import VOTES_MIN, count
+from ledger.governance.voting import count
 from ledger.ids import organization_owner
 from ledger.schema.care import ErasureApprove, ErasureAttest
 from ledger.schema.consortium import OrganizationSuspend, ProposalEntry
@@ -217,30 +217,29 @@ def test_suspended_members_vote_stops_counting(harness: Harness) -> None:
     assert harness.submit("admin-b", vote("out")) == SUSPENDED
     assert harness.submit("admin-a", vote("first")) == OK
     entry = standing(harness, "first")
-    assert entry.status == "open"
+    assert entry.status == "declined", "the two remaining voters are not a majority of four"
     counted = governance_queries.count_on(harness.state, person("first"), entry)
-    assert (counted.voters, counted.needed, counted.in_favor) == (2, 2, 1)
-    assert harness.submit("admin-r", vote("first")) == OK
-    assert governance_queries.suspended_members(harness.state) == ("hospital-b", "wholesaler")
+    assert (counted.voters, counted.needed, counted.in_favor) == (2, 3, 1)
 
 
-def test_no_member_decides_alone(harness: Harness) -> None:
+def test_half_of_the_members_cannot_take_over_after_a_suspension(harness: Harness) -> None:
     decide(harness, suspension("w", "wholesaler"), ("admin-a", "admin-b", "admin-r"))
-    decide(harness, suspension("r", "regulator"), ("admin-a", "admin-b"))
-    for member, administrator in (("hospital-b", "admin-a"), ("hospital-a", "admin-b")):
-        alone = harness.submit(administrator, suspension(member, member), vote(member))
-        assert alone == Result("proposal.too_few_voters", "actions[0].subject")
-    assert decide(harness, reinstatement("back", "regulator"), ("admin-a", "admin-b")) == OK
-    assert governance_queries.suspended_members(harness.state) == ("wholesaler",)
+    second = harness.submit("admin-a", suspension("r", "regulator"), vote("r"))
+    assert second == Result("proposal.too_few_voters", "actions[0].subject")
+    everyone = ("admin-a", "admin-b", "admin-r")
+    assert decide(harness, reinstatement("back", "wholesaler"), everyone) == OK
+    assert governance_queries.suspended_members(harness.state) == ()
 
 
 def test_threshold_and_period_come_from_the_state(harness: Harness) -> None:
     assert VOTING_RULES.key() not in harness.state.entries
     rules = VotingRules(1, 2, DAY_MS)
     harness.state.entries[VOTING_RULES.key()] = VOTING_RULES.encode(rules)
-    assert decide(harness, suspension("out", "hospital-b"), ("admin-a", "admin-r")) == OK
+    assert decide(harness, suspension("out", "hospital-b"), OTHERS_THAN_B) == OK
     entry = standing(harness, "out")
     assert (entry.status, entry.expires_ms - entry.opened_ms) == ("enacted", DAY_MS)
+    members = [bytes([number]) for number in range(9)]
+    assert [count(members, (), {}, each).needed for each in (rules, VotingRules())] == [5, 7]
 
 
 def test_sole_member_decides_alone_except_about_itself() -> None:
@@ -267,7 +266,6 @@ def test_threshold_is_over_two_thirds_of_eligible_members(voters: int, needed: i
         assert count(members, (), against, VotingRules()).status == "declined"
         against.popitem()
         assert count(members, (), against, VotingRules()).status == "open"
-    assert needed >= VOTES_MIN
 
 
 def test_unknown_subject_is_malformed() -> None:

@@ -26,11 +26,13 @@ export async function proposalsFor(session) {
     if (each.state !== "open") continue;
     Object.assign(each, await session.get(`/v1/proposals/${each.id}`));
     const voted = each.votes.map((/** @type {any} */ vote) => vote.organization);
-    // In a consortium of two, a member votes on its own removal.
-    const isOfTwo =
-      /^(validator\.|organization\.release)/.test(subject.type) && consortium.members.length === 2;
-    const concerned = isOfTwo ? [] : [subject.organization];
-    each.isWaiting = ![...concerned, ...consortium.suspended, ...voted].includes(own);
+    // A member votes on its own removal if the others are too few to form a majority.
+    const { members, suspended } = consortium;
+    const isNeeded =
+      /^(validator\.|organization\.release)/.test(subject.type) &&
+      2 * new Set([...suspended, subject.organization]).size >= members.length;
+    const concerned = isNeeded ? [] : [subject.organization];
+    each.isWaiting = ![...concerned, ...suspended, ...voted].includes(own);
   }
   return {
     consortium,
