@@ -16,6 +16,7 @@ from chain.genesis import PARAMETER_RANGES
 from cli.main import cli, walk
 from ledger.codes import INVALID, REJECTIONS
 from ledger.rules import RULES, TABLES
+from ledger.senders import Senders
 from node.operator.config import SETTINGS
 from node.operator.errors import ERRORS
 
@@ -102,6 +103,9 @@ def actions() -> Iterator[str]:
         weight = f"{rule.weight}{' plus a variable part' if rule.more else ''}"
         fields = ", ".join(f"`{name}`" for name in kind.__struct_fields__)
         yield f"## {kind.__struct_config__.tag}\n\n{inspect.getdoc(kind)}"
+        senders = ", ".join(str(each.name).lower() for each in rule.senders & ~Senders.LEASED)
+        keys = "wallet or leased" if Senders.LEASED in rule.senders else "wallet only"
+        yield f"- Kinds of sender: {senders}\n- Signing key: {keys}"
         yield f"- Fields: {fields}\n- Lane: {rule.lane.name.lower()}\n- Weight: {weight}"
 
 

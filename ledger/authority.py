@@ -31,9 +31,6 @@ changes, so a reviewer cannot be the clinician whose access is being reviewed.""
 OUTSIDERS: Final = bytes(OWNER_BYTES)
 """The placeholder reviewer id for emergencies and disputes that need an outside reviewer."""
 
-DATA_CONTROLLER_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor")
-"""The kinds of principal that approve erasures and manage legal holds for an organization."""
-
 ALLOWED_WHILE_SUSPENDED: Final = (ErasureAttest, HandoverOffer)
 """The actions that a suspended organization can still send: confirming an erasure and handing its
 keys to a successor. Both are duties to its patients."""
@@ -94,15 +91,13 @@ def may_review(request: Request, reviewer: str | None, accused: str | None) -> b
 def is_data_controller(request: Request, home: str) -> bool:
     """Returns True if the sender may manage erasures and legal holds for patients of `home`.
 
-    This requires an administrator or auditor of that hospital or of a regulator. If the hospital
-    left without a successor, any organization that treats patients can take its place.
+    The sender must belong to that hospital or to a regulator. If the hospital left without a
+    successor, any organization that treats patients can take its place.
     """
-    if request.principal.kind not in DATA_CONTROLLER_KINDS or request.organization is None:
-        return False
     controller = acting_for(request.state, home)
-    if controller is None and treats_patients(request.state, request.organization):
+    if controller is None and treats_patients(request.state, request.member):
         return True
-    return request.organization == controller or is_regulator(request)
+    return request.member == controller or is_regulator(request)
 
 
 def sender_suspended(request: Request) -> bool:

@@ -117,10 +117,6 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Only the organization that proposed a care plan can revise it.",
             "Propose a new plan instead.",
         ),
-        "careplan.not_clinician": Explanation(
-            "Only clinicians can propose and revise care plans.",
-            "Send the transaction as a clinician.",
-        ),
         "careplan.unknown": Explanation(
             "No care plan has this id.", "Check the id, or propose the plan first."
         ),
@@ -145,13 +141,6 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "category.epoch_out_of_order": Explanation(
             "A new epoch must be the current epoch plus one.",
             "Fetch the current epoch and submit again.",
-        ),
-        "category.not_author": Explanation(
-            (
-                "Only an organization's staff, or patients for their own data, can open and "
-                "rotate categories."
-            ),
-            "Send the transaction as a staff member or as the patient.",
         ),
         "category.not_open": Explanation(
             "The author has not opened this category for this owner.",
@@ -197,17 +186,16 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "An emergency can be reviewed only after it has ended.",
             "Close the emergency, or wait until it expires.",
         ),
-        "emergency.not_clinician": Explanation(
-            "Only a clinician can open an emergency, and only a clinician of the same "
-            "organization can close it.",
-            "Send the transaction as a clinician of the right organization.",
-        ),
         "emergency.not_first": Explanation(
             "Opening an emergency must be the first action of its transaction.",
             "Open each emergency in a separate transaction.",
         ),
         "emergency.not_open": Explanation(
             "The emergency has already ended.", "No action is needed."
+        ),
+        "emergency.not_opener": Explanation(
+            "Only the organization that opened an emergency can close it.",
+            "Send the transaction as a clinician of that organization.",
         ),
         "emergency.not_reviewer": Explanation(
             (
@@ -271,8 +259,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "period.",
         ),
         "erasure.not_storing": Explanation(
-            "Only an administrator or service of a member that runs a node can attest an erasure.",
-            "Send the transaction as a principal with that role.",
+            "Only a member that runs a node can attest an erasure.",
+            "Do nothing. A member without a node stores no attachments.",
         ),
         "erasure.on_hold": Explanation(
             "A legal hold protects this data from erasure.", "Wait until the legal hold is lifted."
@@ -332,13 +320,6 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "within five minutes."
             ),
         ),
-        "key.not_author": Explanation(
-            (
-                "Only the author can grant a category key: an administrator, clinician or "
-                "service of the organization, or the patient for self-reports."
-            ),
-            "Send the transaction as the author.",
-        ),
         "key.not_logged": Explanation(
             "The logged access does not cover this category and author.",
             "Grant only the keys that the access covers.",
@@ -368,10 +349,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Fetch the current epoch and submit again.",
         ),
         "lease.needs_wallet": Explanation(
-            (
-                "Only an administrator with a wallet can enroll administrators, replace the keys "
-                "of an administrator or a sign-in service, or change who may sign in."
-            ),
+            "This action needs a wallet, because it sets a key that would outlast a leased one.",
             "Ask an administrator to sign with their wallet.",
         ),
         "lease.not_delegated": Explanation(
@@ -442,10 +420,6 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "This id is reserved for an organization or for a member card.",
             "Generate a new random id.",
         ),
-        "principal.not_administrator": Explanation(
-            "Only an administrator can enroll principals, and only in their own organization.",
-            "Send the transaction as an administrator.",
-        ),
         "principal.unknown": Explanation(
             "No principal has this id.", "Check the id, or enroll the principal first."
         ),
@@ -463,10 +437,6 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "proxy.not_party": Explanation(
             "Only the patient or the proxy can end an appointment.",
             "Send the transaction as the patient or the proxy.",
-        ),
-        "proxy.not_patient": Explanation(
-            "Only patients can appoint proxies, and only for themselves.",
-            "Send the transaction as the patient.",
         ),
         "proxy.self_appointed": Explanation(
             "Patients cannot appoint themselves as proxies.", "Appoint someone else."
@@ -502,18 +472,10 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             "Write every version again under a new id, then move the record.",
         ),
-        "record.not_mover": Explanation(
-            "Only administrators, clinicians and services can move records.",
-            "Send the transaction as a principal with that role.",
-        ),
         "record.not_separated": Explanation(
             "Records can be moved only between two patients whom their hospital has recorded as "
             "different people.",
             "Ask the hospital to separate the patients first.",
-        ),
-        "record.not_writer": Explanation(
-            "Only clinicians, devices, services and patients can write records.",
-            "Send the transaction as a principal with that role.",
         ),
         "record.retracted": Explanation(
             "The record was retracted as entered in error and cannot be changed.",
@@ -539,6 +501,10 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "or read."
             ),
             "Use another category. If all of the patient's data was erased, nothing can be added.",
+        ),
+        "sender.wrong_kind": Explanation(
+            "This kind of principal may not send this action.",
+            "Sign as a kind of principal that the reference of ledger actions lists for it.",
         ),
         "validity.ended": Explanation(
             "The validity period is empty or has already ended.", "Choose a later end time."

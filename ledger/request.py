@@ -65,6 +65,12 @@ class Request:
         self.author = sender if patient else organization_owner(principal.organization)
         """The 16-byte id under which the sender writes: the patient's or the organization's."""
 
+    @property
+    def member(self) -> str:
+        """The sender's organization, for rules whose senders are all staff."""
+        assert self.organization is not None, "the action's senders must exclude patients"
+        return self.organization
+
     def require_proof(self, principal: bytes, public_key: bytes, field: str) -> None:
         """Rejects the transaction unless `principal` co-signed it with their new `public_key`."""
         for approval in self._approvals:

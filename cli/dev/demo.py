@@ -255,7 +255,7 @@ def _use_emergency_access(runner: DemoRunner, patient: Patient) -> None:
     runner.expect_error(
         "The clinician cannot review their own emergency access.",
         *("emergency", "review", emergency, "--outcome", "justified", "--as", "doctor-b"),
-        code="emergency.not_reviewer",
+        code="sender.wrong_kind",
     )
     runner.expect_success(
         "A privacy officer at the patient's hospital reviews the access.",

@@ -10,7 +10,6 @@ from ledger.access import local_log
 from ledger.access.cases import list_case
 from ledger.access.decision import (
     EMERGENCY_PURPOSE,
-    READER_KINDS,
     Actor,
     Target,
     applicable_consents,
@@ -69,8 +68,6 @@ read later: it wrote the records, or it already has the keys for an emergency th
 
 def request_access(request: Request, action: AccessRequest) -> None:
     """Records a request for a patient's consent."""
-    if request.organization is None or request.principal.kind not in READER_KINDS:
-        raise Rejected("access.not_reader", "request")
     if sender_suspended(request):
         raise Rejected("access.reader_suspended", "request")
     patient = owner_of(action.request)
@@ -80,7 +77,7 @@ def request_access(request: Request, action: AccessRequest) -> None:
     if ACCESS_REQUEST.get(request.state, action.request) is not None:
         raise Rejected("access.exists", "request")
     entry = RequestEntry(
-        request.organization,
+        request.member,
         request.sender,
         action.purposes,
         action.categories,
@@ -216,12 +213,10 @@ def _list_for_staff(request: Request, entry: StaffAccessEntry) -> None:
 def _actor(request: Request, action: AccessLog) -> Actor:
     """Returns who is reading: the sender, or the colleague on whose behalf a service signs."""
     kind = request.principal.kind
-    if kind in PROXY_KINDS:
-        if action.actor != request.sender:
-            raise Rejected("access.not_reader", "actor")
-        return Actor(action.actor, None)
-    if kind != "service" and (action.actor != request.sender or kind not in READER_KINDS):
+    if kind != "service" and action.actor != request.sender:
         raise Rejected("access.not_reader", "actor")
+    if kind in PROXY_KINDS:
+        return Actor(action.actor, None)
     if sender_suspended(request):
         raise Rejected("access.reader_suspended", "actor")
     return Actor(action.actor, request.organization)

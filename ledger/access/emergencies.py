@@ -39,9 +39,7 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
     if request.action_index > 0:
         # This limits a transaction to one emergency, and so to one patient.
         raise Rejected("emergency.not_first", "emergency")
-    if request.organization is None or request.principal.kind != "clinician":
-        raise Rejected("emergency.not_clinician", "emergency")
-    if not treats_patients(request.state, request.organization):
+    if not treats_patients(request.state, request.member):
         raise Rejected("emergency.not_treating", "emergency")
     if sender_suspended(request):
         raise Rejected("access.reader_suspended", "emergency")
@@ -59,8 +57,8 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
         raise Rejected("emergency.review_overdue", "emergency")
     _check_none_open(request, patient, now_ms)
     entry = EmergencyEntry(
-        request.organization,
-        reviewer_of(request.state, home, request.organization),
+        request.member,
+        reviewer_of(request.state, home, request.member),
         _recent(request, rules, now_ms) + 1,
         request.sender,
         now_ms,
@@ -78,7 +76,7 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
     named = CaseEntry(action.emergency)
     EMERGENCY_LATEST.put(request.state, patient, request.author, entry=named)
     _index_unreviewed(request, action.emergency, entry, named)
-    list_case(request, "emergency", action.emergency, home, request.organization)
+    list_case(request, "emergency", action.emergency, home, request.member)
     keep_note(request, patient, action.note)
 
 
@@ -127,8 +125,8 @@ def _check_none_open(request: Request, patient: bytes, now_ms: int) -> None:
 def close(request: Request, action: EmergencyClose) -> None:
     """Ends an emergency early. Keys granted during it cannot decrypt records written afterward."""
     entry = _read(request, action.emergency)
-    if request.organization != entry.organization or request.principal.kind != "clinician":
-        raise Rejected("emergency.not_clinician", "emergency")
+    if request.member != entry.organization:
+        raise Rejected("emergency.not_opener", "emergency")
     now_ms = request.block.timestamp_ms
     if now_ms >= entry.ends_ms:
         raise Rejected("emergency.not_open", "emergency")

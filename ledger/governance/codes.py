@@ -58,10 +58,6 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Another node already uses this consensus key.",
             "Generate a new key for this node.",
         ),
-        "node.not_administrator": Explanation(
-            "Only an administrator can announce an organization's node.",
-            "Send the transaction as an administrator.",
-        ),
         "node.too_many_key_changes": Explanation(
             (
                 "A validator can change its consensus key four times in 30 days, because each "
@@ -143,10 +139,6 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "proposal.no_change": Explanation(
             "The proposed change is already in effect or already approved.", "No action is needed."
-        ),
-        "proposal.not_administrator": Explanation(
-            "Only administrators can open proposals and vote.",
-            "Send the transaction as an administrator.",
         ),
         "proposal.overtaken": Explanation(
             "After this proposal was opened, the members decided another one on the same matter.",

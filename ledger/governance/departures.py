@@ -2,7 +2,6 @@
 This module must not depend on vote counting."""
 
 from collections.abc import Iterable
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -31,8 +30,6 @@ from ledger.schema.succession import (
     KeyRange,
 )
 from ledger.state import EntryReader
-
-HANDOVER_KINDS: Final = ("administrator", "service")
 
 
 def check_departure(state: EntryReader, subject: OrganizationRelease, field: str) -> None:
@@ -91,7 +88,7 @@ def check_successor_agrees(state: EntryReader, proposal: bytes, successor: str) 
 def offer(request: Request, action: HandoverOffer) -> None:
     """Records a departing member's key handover, replacing an earlier offer."""
     _, subject = _approved_removal(request, action.proposal)
-    if not _signs_for(request, subject.organization):
+    if request.member != subject.organization:
         raise Rejected("handover.not_party", "proposal")
     _check_complete(request.state, subject, action.keys, "keys")
     HANDOVER.put(request.state, action.proposal, entry=HandoverEntry(action.keys, action.sealed))
@@ -103,7 +100,7 @@ def check_acceptance(request: Request, action: HandoverAccept) -> ProposalEntry:
     The rules cannot read attachments, so they rely on the successor to have opened the handover.
     """
     entry, subject = _approved_removal(request, action.proposal)
-    if not _signs_for(request, subject.successor):
+    if request.member != subject.successor:
         raise Rejected("handover.not_party", "proposal")
     handover = HANDOVER.get(request.state, action.proposal)
     if handover is None or handover.sealed != action.sealed:
@@ -152,10 +149,6 @@ def _approved_removal(
     check_departure(request.state, subject, "proposal")
     check_successor_agrees(request.state, proposal, subject.successor)
     return entry, subject
-
-
-def _signs_for(request: Request, member: str | None) -> bool:
-    return request.principal.kind in HANDOVER_KINDS and request.organization == member
 
 
 def give_inherited(request: Request, action: KeyInherited) -> None:

@@ -47,10 +47,7 @@ def announce(request: Request, action: NodeAnnounce) -> None:
     A validator that changes its key must have caught up with the chain. Other nodes only prove that
     they have the key, because a node cannot connect until its TLS certificate is on the chain.
     """
-    if request.principal.kind != "administrator":
-        raise Rejected("node.not_administrator", "node")
-    assert request.organization is not None, "an administrator must belong to an organization"
-    member, node, statement = request.organization, action.node, action.readiness.readiness
+    member, node, statement = request.member, action.node, action.readiness.readiness
     if statement.member != member:
         raise Rejected("readiness.other_member", "readiness.readiness.member")
     if statement.consensus_key != node.consensus_key:

@@ -50,7 +50,7 @@ from ledger.state import Overlay
 
 def open_proposal(request: Request, action: ProposalOpen) -> None:
     """Opens a proposal if it would change something and enough members are eligible to vote."""
-    member = _require_administrator(request)
+    member = request.member
     if PROPOSAL.get(request.state, action.proposal) is not None:
         raise Rejected("proposal.exists", "proposal")
     _check_subject(request, action.subject, "subject")
@@ -77,7 +77,7 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
 def vote(request: Request, action: ProposalVote) -> None:
     """Records a vote, and applies the proposal once enough members are in favor. If the deciding
     vote lacks required readiness statements, it is rejected and can be cast again."""
-    member, state = _require_administrator(request), request.state
+    member, state = request.member, request.state
     entry, now_ms = require_proposal(request, action.proposal), request.block.timestamp_ms
     if not entry.is_open(now_ms):
         raise Rejected("proposal.ended", "proposal")
@@ -99,7 +99,6 @@ def vote(request: Request, action: ProposalVote) -> None:
 
 def recount(request: Request, action: ProposalRecount) -> None:
     """Applies a proposal that has enough votes now, for example because a member was suspended."""
-    _require_administrator(request)
     entry, now_ms = require_proposal(request, action.proposal), request.block.timestamp_ms
     rules, is_open = voting_rules(request.state), entry.is_open(now_ms)
     # Suspending absent members is enough to let all other proposals pass again. The deadline keeps
@@ -180,15 +179,6 @@ def _successor(subject: Subject) -> str | None:
 
 def _ids(state: Overlay, table: Table[Any, bytes]) -> list[bytes]:
     return [key[len(table.prefix) :] for key, _ in state.scan(table.prefix, table)]
-
-
-def _require_administrator(request: Request) -> str:
-    """Returns the sender's organization. Raises `Rejected` unless the sender is an
-    administrator."""
-    if request.principal.kind != "administrator":
-        raise Rejected("proposal.not_administrator", "proposal")
-    assert request.organization is not None, "an administrator must belong to an organization"
-    return request.organization
 
 
 def _check_subject(request: Request, subject: Subject, field: str) -> None:  # noqa: C901 - one match

@@ -10,7 +10,7 @@ from typing import Final
 
 from chain.errors import Rejected
 from ledger.authority import organization_of
-from ledger.identity.principals import add_staff, check_not_leased
+from ledger.identity.principals import add_staff
 from ledger.request import Request, valid_keys
 from ledger.schema.identity import (
     DELEGATION,
@@ -28,9 +28,6 @@ LEASE_MS_MAX: Final = 300_000
 
 def delegate(request: Request, action: LeaseDelegate) -> None:
     """Sets the kinds of staff for whom a service may issue short-lived signing keys."""
-    if request.principal.kind != "administrator":
-        raise Rejected("principal.not_administrator", "service")
-    check_not_leased(request, "service")
     service = PRINCIPAL.get(request.state, action.service)
     if service is None or (service.kind, service.organization) != ("service", request.organization):
         raise Rejected("lease.not_own_service", "service")

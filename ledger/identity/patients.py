@@ -45,7 +45,7 @@ def _check_registrar(request: Request) -> None:
     sender = request.principal
     organization = ORGANIZATION.get(request.state, sender.organization)
     assert organization is not None, "a principal's organization is missing from the state"
-    if sender.kind not in REGISTRAR_KINDS or organization.role not in REGISTRAR_ROLES:
+    if organization.role not in REGISTRAR_ROLES:
         raise Rejected("patient.not_registrar", "patient")
 
 

@@ -89,8 +89,6 @@ def separate(request: Request, action: PatientSeparate) -> None:
 
 def move(request: Request, action: RecordMove) -> None:
     """Erases a record after its author has rewritten it for the right patient."""
-    if request.principal.kind not in REGISTRAR_KINDS:
-        raise Rejected("record.not_mover", "record")
     old, new = (_own(request, *each) for each in ((action.record, "record"), (action.to, "to")))
     patient = owner_of(action.record)
     if not are_separated(request.state, patient, owner_of(action.to)):

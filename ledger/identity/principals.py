@@ -7,7 +7,6 @@ from ledger.identity import key_changes
 from ledger.ids import RESTORED_SUFFIX, organization_owner
 from ledger.request import Request, is_blocked, valid_keys
 from ledger.schema.identity import (
-    DELEGATION,
     OWNER,
     PRINCIPAL,
     RESERVED_ID,
@@ -25,10 +24,6 @@ from ledger.state import Overlay
 
 def enroll(request: Request, action: PrincipalEnroll) -> None:
     """Adds a principal to the administrator's organization."""
-    if request.principal.kind != "administrator":
-        raise Rejected("principal.not_administrator", "principal")
-    if action.kind == "administrator":
-        check_not_leased(request, "kind")
     entry = PrincipalEntry(
         request.principal.organization,
         action.kind,
@@ -45,13 +40,6 @@ def add_staff(state: Overlay, principal: bytes, entry: PrincipalEntry) -> None:
     PRINCIPAL.put(state, principal, entry=entry)
     listed = STAFF.key(organization_owner(entry.organization), principal)
     state.write(listed, STAFF, StaffEntry(entry.kind))
-
-
-def check_not_leased(request: Request, field: str) -> None:
-    """Rejects a sender who has only a short-lived key from the identity provider. Such a sender
-    must not make their access permanent, or lock out the administrators who can end it."""
-    if request.principal.leased:
-        raise Rejected("lease.needs_wallet", field)
 
 
 def check_new(state: Overlay, principal: bytes, field: str) -> None:
@@ -76,7 +64,7 @@ def rotate(request: Request, action: KeyRotate) -> None:
         raise Rejected("principal.unknown", "principal")
     _check_not_just_replaced(request)
     if action.principal != request.sender:
-        _check_administrator_of(request, action.principal, entry)
+        _check_administrator_of(request, entry)
     if entry.leased:
         raise Rejected("key.leased", "principal")
     if action.overlap_ms > request.parameters.key_overlap_ms_max:
@@ -109,8 +97,8 @@ def _check_not_just_replaced(request: Request) -> None:
         raise Rejected("key.just_replaced", "principal")
 
 
-def _check_administrator_of(request: Request, principal: bytes, entry: PrincipalEntry) -> None:
-    """Requires `principal` to be staff, and the sender an administrator of their organization."""
+def _check_administrator_of(request: Request, entry: PrincipalEntry) -> None:
+    """Requires `entry` to be staff, and the sender an administrator of their organization."""
     administrator = request.principal
     if (
         administrator.kind != "administrator"
@@ -118,10 +106,6 @@ def _check_administrator_of(request: Request, principal: bytes, entry: Principal
         or entry.kind not in STAFF_KINDS
     ):
         raise Rejected("key.not_permitted", "principal")
-    # With the key of a leasing service, a leased administrator could renew their lease forever.
-    leases = DELEGATION.get(request.state, principal) is not None
-    if entry.kind == "administrator" or leases:
-        check_not_leased(request, "principal")
 
 
 def _rotated_keys(

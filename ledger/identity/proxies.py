@@ -28,8 +28,6 @@ PROXY_KINDS: Final[tuple[PrincipalKind, ...]] = ("patient", "proxy")
 
 def appoint(request: Request, action: ProxyAppoint) -> None:
     """Appoints a proxy, who must co-sign. Replaces an earlier appointment of the same proxy."""
-    if request.principal.kind != "patient":
-        raise Rejected("proxy.not_patient", "proxy")
     if action.proxy == request.sender:
         raise Rejected("proxy.self_appointed", "proxy")
     now_ms = request.block.timestamp_ms
@@ -106,8 +104,7 @@ def require_patient(
     Pass None if the action involves no category, and an empty tuple if it involves all of them.
     """
     if request.sender == patient:
-        if request.principal.kind != "patient":
-            raise Rejected("patient.unknown", field)
+        check_registered(request.state, patient, field)
         return
     entry = APPOINTMENT.get(request.state, patient, request.sender)
     if entry is None:

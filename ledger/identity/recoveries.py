@@ -18,7 +18,6 @@ from ledger.identity.patients import REGISTRAR_KINDS
 from ledger.identity.proxies import check_registered, is_active
 from ledger.ids import organization_owner
 from ledger.queries import predecessors
-from ledger.records.categories import RELEASER_KINDS
 from ledger.records.scopes import check_open
 from ledger.request import Request
 from ledger.schema.consent import APPOINTMENT
@@ -160,8 +159,6 @@ def reseal(request: Request, action: KeyReseal, predecessor: bytes | None = None
     """Grants a category key to a patient's new encryption key, without logging an access. If the
     sender acts as a former member's successor, `predecessor` is that member's owner id."""
     author = predecessor or request.author
-    if request.principal.kind not in RELEASER_KINDS:
-        raise Rejected("key.not_author", "patient")
     patient = action.patient
     check_open(request.state, patient, (action.category,), "category")
     current = CATEGORY.get(request.state, patient, action.category, author)

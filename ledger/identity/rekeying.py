@@ -44,8 +44,6 @@ def check_interval(last: Rekeying | None, at_ms: int) -> None:
 
 def rekey(request: Request, action: OrganizationRekey) -> None:
     """Replaces the encryption key of the administrator's organization."""
-    if request.principal.kind != "administrator":
-        raise Rejected("key.not_permitted", "encryption_key")
     if action.overlap_ms > request.parameters.key_overlap_ms_max:
         raise Rejected("key.overlap_too_long", "overlap_ms")
     member, now_ms = request.principal.organization, request.block.timestamp_ms

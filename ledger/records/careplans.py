@@ -30,7 +30,6 @@ FIRST_VERSION: Final = 1
 
 
 def propose(request: Request, action: CarePlanPropose) -> None:
-    _check_clinician(request)
     patient = owner_of(action.plan)
     check_registered(request.state, patient, "plan")
     check_open(request.state, patient, (), "plan")
@@ -42,7 +41,6 @@ def propose(request: Request, action: CarePlanPropose) -> None:
 
 def revise(request: Request, action: CarePlanRevise) -> None:
     """Adds the next version of a care plan, to which the patient must respond again."""
-    _check_clinician(request)
     entry = _current(request, action.plan)
     if request.organization != entry.organization:
         raise Rejected("careplan.not_author", "plan")
@@ -51,11 +49,6 @@ def revise(request: Request, action: CarePlanRevise) -> None:
     CARE_PLAN_VERSION.put(request.state, action.plan, entry.version, entry=entry)
     following = _version(request, action.version, action.document)
     CARE_PLAN.put(request.state, action.plan, entry=following)
-
-
-def _check_clinician(request: Request) -> None:
-    if request.organization is None or request.principal.kind != "clinician":
-        raise Rejected("careplan.not_clinician", "plan")
 
 
 def _version(request: Request, version: int, document: bytes) -> CarePlanEntry:

@@ -1,10 +1,7 @@
 """Rules for creating and rotating category keys, and for granting them to readers whose access is
 already logged (invariant 4 of docs/ledger.md)."""
 
-from typing import Final
-
 from chain.errors import Rejected
-from chain.types import PrincipalKind
 from ledger.access.accesses import basis_permits
 from ledger.access.decision import Actor, Target, target_of
 from ledger.identity import key_changes
@@ -13,7 +10,6 @@ from ledger.ids import organization_owner, owner_of
 from ledger.records.scopes import check_open, note_opening
 from ledger.request import Request
 from ledger.schema.consent import ACCESS, AccessedContent, AccessEntry
-from ledger.schema.identity import STAFF_KINDS
 from ledger.schema.record import (
     CATEGORY,
     EPOCH,
@@ -26,17 +22,9 @@ from ledger.schema.record import (
     ReleaseEntry,
 )
 
-RELEASER_KINDS: Final[tuple[PrincipalKind, ...]] = (
-    "administrator",
-    "clinician",
-    "patient",
-    "service",
-)
-
 
 def open_category(request: Request, action: CategoryOpen) -> None:
     """Registers an author's first key (epoch 0) for a category, so that it can write records."""
-    _check_author(request)
     check_owner(request, action.owner, "owner")
     check_open(request.state, action.owner, (action.category,), "category")
     key = CATEGORY.key(action.owner, action.category, request.author)
@@ -46,14 +34,8 @@ def open_category(request: Request, action: CategoryOpen) -> None:
     note_opening(request, action.owner, action.category, action.seals)
 
 
-def _check_author(request: Request) -> None:
-    if request.organization is not None and request.principal.kind not in STAFF_KINDS:
-        raise Rejected("category.not_author", "owner")
-
-
 def rotate(request: Request, action: CategoryRotate) -> None:
     """Starts a category key's next epoch. The old key cannot decrypt later records."""
-    _check_author(request)
     check_open(request.state, action.owner, (action.category,), "category")
     key = CATEGORY.key(action.owner, action.category, request.author)
     current = request.state.read(key, CATEGORY)
@@ -80,8 +62,6 @@ def release(request: Request, action: KeyRelease, predecessor: bytes | None = No
     """Grants a category key to the reader of a logged access, if that access is still permitted. If
     the sender acts as a former member's successor, `predecessor` is that member's owner id."""
     author = predecessor or request.author
-    if request.principal.kind not in RELEASER_KINDS:
-        raise Rejected("key.not_author", "access")
     access = ACCESS.get(request.state, action.access)
     if access is None:
         raise Rejected("access.unknown", "access")

@@ -43,7 +43,6 @@ STEP_HASHES_MAX: Final = 64
 """The most attachments that one `erasure.approve` action marks as erased."""
 STEP_ENTRIES_MAX: Final = 256
 """The maximum number of entries that one `erasure.approve` reads."""
-ATTESTER_KINDS: Final = ("administrator", "service")
 
 
 def request_erasure(request: Request, action: ErasureRequest) -> None:
@@ -93,7 +92,7 @@ def approve(request: Request, action: ErasureApprove) -> None:
     if entry is None:
         raise Rejected("erasure.unknown", "erasure")
     home = check_registered(request.state, owner_of(action.erasure), "erasure").organization
-    if not is_data_controller(request, home) or request.organization is None:
+    if not is_data_controller(request, home):
         raise Rejected("erasure.not_approver", "erasure")
     if entry.status == "requested":
         entry = _begin(request, action.erasure, entry)
@@ -179,7 +178,7 @@ def _advance(
     request: Request, entry: ErasureEntry, status: ErasureStatus, walk: Walk, hashes: int = 0
 ) -> ErasureEntry:
     ended = request.block.timestamp_ms if status in {"erased", "refused"} else None
-    approver = entry.approved_by or request.organization
+    approver = entry.approved_by or request.member
     return replace(
         entry, status=status, approved_by=approver, walk=walk, hashes=hashes, ended_ms=ended
     )
@@ -190,14 +189,12 @@ def attest(request: Request, action: ErasureAttest) -> None:
     entry = ERASURE.get(request.state, action.erasure)
     if entry is None:
         raise Rejected("erasure.unknown", "erasure")
-    if request.organization is None or request.principal.kind not in ATTESTER_KINDS:
-        raise Rejected("erasure.not_storing", "erasure")
-    if organization_of(request.state, request.organization).node is None:
+    if organization_of(request.state, request.member).node is None:
         raise Rejected("erasure.not_storing", "erasure")
     if entry.status != "erased":
         raise Rejected("erasure.not_erased", "erasure")
     if ATTESTATION.get(request.state, action.erasure, request.author) is not None:
         raise Rejected("erasure.attested_already", "erasure")
     now_ms = request.block.timestamp_ms
-    attestation = AttestationEntry(request.organization, request.sender, now_ms)
+    attestation = AttestationEntry(request.member, request.sender, now_ms)
     ATTESTATION.put(request.state, action.erasure, request.author, entry=attestation)

@@ -29,7 +29,7 @@ def place(request: Request, action: HoldPlace) -> None:
     """Protects a category, or all of a patient's data, from erasure."""
     patient = owner_of(action.hold)
     home = check_registered(request.state, patient, "hold").organization
-    if not is_data_controller(request, home) or request.organization is None:
+    if not is_data_controller(request, home):
         raise Rejected("hold.not_permitted", "hold")
     categories = () if action.category is None else (action.category,)
     check_open(request.state, patient, categories, "category")
@@ -40,7 +40,7 @@ def place(request: Request, action: HoldPlace) -> None:
         raise Rejected("hold.too_many", "hold")
     now_ms = request.block.timestamp_ms
     entry = HoldEntry(
-        action.category, request.organization, request.sender, now_ms, action.note, None, None
+        action.category, request.member, request.sender, now_ms, action.note, None, None
     )
     HOLD.put(request.state, action.hold, entry=entry)
     held = (*listed, HeldScope(action.hold, action.category))

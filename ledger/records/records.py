@@ -20,7 +20,6 @@ from ledger.schema.record import (
     RecordRetract,
 )
 
-WRITER_KINDS: Final = ("clinician", "device", "service", "patient")
 ACTOR_KINDS: Final = ("clinician", "device", "service")
 FIRST_VERSION: Final = 1
 
@@ -51,8 +50,6 @@ def retract(request: Request, action: RecordRetract) -> None:
 
 def _actor(request: Request, action: RecordPut | RecordAmend | RecordRetract) -> bytes:
     """Returns who is writing: the sender, or the colleague on whose behalf a service signs."""
-    if request.principal.kind not in WRITER_KINDS:
-        raise Rejected("record.not_writer", "record")
     if action.actor is None or action.actor == request.sender:
         return request.sender
     entry = PRINCIPAL.get(request.state, action.actor)

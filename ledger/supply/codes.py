@@ -12,10 +12,6 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "This Global Location Number is already registered.",
             "Check the number. GS1 assigns each GLN to one company.",
         ),
-        "party.not_registrar": Explanation(
-            "Only administrators and services can register locations and products.",
-            "Send the transaction as an administrator or a service.",
-        ),
         "product.exists": Explanation(
             "This GTIN is already registered.",
             "Check the GTIN. GS1 assigns each GTIN to one company.",
@@ -139,13 +135,6 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "needs a patient tag so that a recall can reach the patient."
             ),
             "Specify the patient with --patient, or with the gateway's Medlock-Patient header.",
-        ),
-        "supply.not_capturer": Explanation(
-            (
-                "Only an organization's administrators, clinicians, services and devices can "
-                "capture events."
-            ),
-            "Send the transaction as a principal with that role.",
         ),
         "supply.not_custodian": Explanation(
             "Another member has custody of the item.",

@@ -1,9 +1,6 @@
 """Rules for registering locations and products, and sharing keys for hidden serial numbers."""
 
-from typing import Final
-
 from chain.errors import Rejected
-from chain.types import PrincipalKind
 from ledger.authority import organization_of
 from ledger.governance.succession import check_not_former
 from ledger.ids import organization_owner
@@ -21,27 +18,18 @@ from ledger.schema.goods import (
 )
 from ledger.schema.identity import ORGANIZATION
 
-REGISTRAR_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "service")
-
 
 def register_party(request: Request, action: PartyRegister) -> None:
     """Permanently registers a Global Location Number to the sender's organization."""
-    organization = _registrar(request, "gln")
+    organization = request.member
     if PARTY.get(request.state, action.gln) is not None:
         raise Rejected("party.exists", "gln")
     PARTY.put(request.state, action.gln, entry=PartyEntry(organization))
 
 
-def _registrar(request: Request, field: str) -> str:
-    """Returns the sender's organization, requiring that the sender may register GLNs and GTINs."""
-    if request.organization is None or request.principal.kind not in REGISTRAR_KINDS:
-        raise Rejected("party.not_registrar", field)
-    return request.organization
-
-
 def register_product(request: Request, action: ProductRegister) -> None:
     """Permanently registers a GTIN to the sender's organization, which must be a manufacturer."""
-    organization = _registrar(request, "gtin")
+    organization = request.member
     if organization_of(request.state, organization).role != "manufacturer":
         raise Rejected("product.not_manufacturer", "gtin")
     if PRODUCT.get(request.state, action.gtin) is not None:
@@ -62,7 +50,7 @@ def register_product(request: Request, action: ProductRegister) -> None:
 
 def share_product(request: Request, action: ProductShare) -> None:
     """Gives an organization the key that hides a product's serials, replacing any old copy."""
-    organization = _registrar(request, "gtin")
+    organization = request.member
     product = PRODUCT.get(request.state, action.gtin)
     if product is None:
         raise Rejected("supply.unknown_product", "gtin")

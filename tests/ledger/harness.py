@@ -190,6 +190,11 @@ class Harness:
         (result,) = self.commit(self.prepared(sender, *actions, approvals=approvals)).results
         return result
 
+    def bars(self, action: Action, *senders: str) -> bool:
+        """Returns True if `action` is rejected for each sender because of the sender's kind."""
+        barred = Result("sender.wrong_kind", "actions[0].type")
+        return all(self.submit(each, action) == barred for each in senders)
+
     def commit(self, *transactions: Prepared) -> Execution:
         """Commits a block."""
         block = self.next_block

@@ -22,6 +22,7 @@ from ledger.request import Request
 from ledger.rules import RULES, Lane, Rule
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.table import Table, binary
+from ledger.senders import Senders
 from ledger.versions import RULE_SETS, RuleSet
 from ledger.wellformed import check_action
 from node import software
@@ -87,7 +88,7 @@ def _conversion(_: KeyValues) -> Iterator[Sequence[tuple[bytes, bytes | None]]]:
 @contextmanager
 def installed() -> Iterator[None]:
     """Turns this process into the next version. A node that is given `OLD` uses nothing new."""
-    rules = {**RULES, NoticePost: Rule(_post, 1, None, lambda _: (), Lane.NORMAL)}
+    rules = {**RULES, NoticePost: Rule(_post, ~Senders.DEVICE, 1, None, lambda _: (), Lane.NORMAL)}
     with ExitStack() as stack:
         for change in (
             patch.dict(RULE_SETS, {2: RuleSet(NEW.name, _ACTION, _check, rules)}),

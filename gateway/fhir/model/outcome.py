@@ -105,8 +105,6 @@ _FORBIDDEN: Final = frozenset(
         "access.not_reader",
         "access.reader_suspended",
         "careplan.not_author",
-        "careplan.not_clinician",
-        "category.not_author",
         "organization.former",
         "organization.suspended",
         "owner.foreign",
@@ -116,7 +114,7 @@ _FORBIDDEN: Final = frozenset(
         "proxy.not_appointed",
         "record.not_actor",
         "record.not_author",
-        "record.not_writer",
+        "sender.wrong_kind",
     }
 )
 _GONE: Final = frozenset({"attachment.erased", "record.retracted", "scope.erased"})

@@ -9,7 +9,6 @@ can take another's id, and a non-binding event cannot block a binding one.
 from typing import Final, assert_never
 
 from chain.errors import Rejected
-from chain.types import PrincipalKind
 from ledger.records.scopes import check_fresh
 from ledger.request import Request
 from ledger.schema.goods import (
@@ -38,12 +37,6 @@ from ledger.supply.events.steps import rule_of
 from ledger.supply.quality.cold_chain import measure
 from ledger.supply.quality.verdicts import apply_verdict
 
-CAPTURER_KINDS: Final[tuple[PrincipalKind, ...]] = (
-    "administrator",
-    "clinician",
-    "device",
-    "service",
-)
 _ADDING: Final = ("commission", "pack", "attach")
 """Kinds of event that add an item or device. Their temperature readings are applied afterward."""
 _REMOVING: Final = ("unpack", "detach")
@@ -54,9 +47,7 @@ _NOTHING: Final = NumberEntry(0)
 
 def capture(request: Request, action: SupplyCapture) -> None:
     """Records an EPCIS event on the ledger and, if it is binding, updates the goods it lists."""
-    organization = request.organization
-    if organization is None or request.principal.kind not in CAPTURER_KINDS:
-        raise Rejected("supply.not_capturer", "event")
+    organization = request.member
     _check_content(request, action)
     number = (EVENT_COUNT.get(request.state) or _NOTHING).number + 1
     rule = rule_of(action)

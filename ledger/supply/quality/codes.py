@@ -70,13 +70,6 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "suspect.exists": Explanation(
             "A report with this id already exists.", "Generate a new random id."
         ),
-        "suspect.not_permitted": Explanation(
-            (
-                "Only an organization's administrators, auditors, clinicians and services can "
-                "report suspect items."
-            ),
-            "Send the transaction as a principal with that role.",
-        ),
         "verification.answered": Explanation(
             "The manufacturer has already responded to this request.",
             "Read the response, or send a new request.",

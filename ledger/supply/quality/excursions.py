@@ -14,10 +14,8 @@ from ledger.supply.custody import Custody, item_of
 from ledger.supply.events.event_context import is_empty
 from ledger.supply.quality.holds import lift_hold
 from ledger.supply.quality.roles import (
-    QUALITY_KINDS,
     manufacturer_of_item,
     require_active,
-    signs_for,
 )
 
 
@@ -28,9 +26,9 @@ def dispose(request: Request, action: ExcursionDispose) -> None:
     item stays on hold, and can only be destroyed or returned.
     """
     found = require_active(request.state, action.item, "item")
-    organization = signs_for(request, QUALITY_KINDS)
+    organization = request.member
     manufacturer = manufacturer_of_item(request.state, action.item, found.entry)
-    if organization is None or organization != manufacturer:
+    if organization != manufacturer:
         raise Rejected("excursion.not_permitted", "item")
     if not found.entry.holds & HELD_EXCURSION:
         raise Rejected("excursion.unknown", "item")

@@ -27,13 +27,10 @@ from ledger.supply.naming import is_class
 from ledger.supply.quality.classes import change_holds
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.roles import (
-    PERSON_KINDS,
-    SITE_KINDS,
     decides_for,
     manufacturer_of_class,
     manufacturer_of_item,
     require_active,
-    signs_for,
 )
 
 BITS: Final[Mapping[Right, int]] = MappingProxyType(
@@ -47,9 +44,7 @@ BITS: Final[Mapping[Right, int]] = MappingProxyType(
 
 def place(request: Request, action: QuarantinePlace) -> None:
     """Quarantines an item, lot or product, as its regulator, manufacturer or custodian."""
-    organization = signs_for(request, SITE_KINDS)
-    if organization is None:
-        raise Rejected("quarantine.not_permitted", "subject")
+    organization = request.member
     rights = _rights(request, action.subject, organization)
     if not rights:
         raise Rejected("quarantine.not_permitted", "subject")
@@ -72,8 +67,8 @@ def release(request: Request, action: QuarantineRelease) -> None:
     now has the same role, such as its new custodian. A custodian's action also lifts the holds that
     its own events placed on the goods.
     """
-    organization = signs_for(request, PERSON_KINDS)
-    if organization is None or not decides_for(request, PERSON_KINDS, action.organization):
+    organization = request.member
+    if not decides_for(request, action.organization):
         raise Rejected("quarantine.not_permitted", "subject")
     key = QUARANTINE.key(action.subject, organization_owner(action.organization))
     entry = request.state.read(key, QUARANTINE)

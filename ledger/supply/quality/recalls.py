@@ -32,11 +32,8 @@ from ledger.supply.naming import gtin_of, is_class, is_product
 from ledger.supply.outcomes import next_outcome, whole_product
 from ledger.supply.quality.classes import recall_class, with_recall
 from ledger.supply.quality.roles import (
-    QUALITY_KINDS,
-    SITE_KINDS,
     decides_for,
     manufacturer_of_class,
-    signs_for,
 )
 
 FOLLOWED_MAX: Final = 256
@@ -45,9 +42,7 @@ FOLLOWED_MAX: Final = 256
 
 def open_recall(request: Request, action: RecallOpen) -> None:
     """Opens a recall, or extends an existing one to more of the lots made from its goods."""
-    organization = signs_for(request, QUALITY_KINDS)
-    if organization is None:
-        raise Rejected("recall.not_permitted", "recall")
+    organization = request.member
     known = RECALL.get(request.state, action.recall)
     if known is None:
         entry = _open(request, action, organization)
@@ -134,8 +129,6 @@ def _is_covered(state: Overlay, item_class: str, recall: bytes) -> bool:
 
 def acknowledge(request: Request, action: RecallAcknowledge) -> None:
     """Records or updates an organization's counts of goods and patients for an open recall."""
-    if signs_for(request, SITE_KINDS) is None:
-        raise Rejected("recall.not_permitted", "recall")
     if _read(request, action.recall).closed_ms is not None:
         raise Rejected("recall.closed", "recall")
     entry = AcknowledgementEntry(
@@ -154,7 +147,7 @@ def close(request: Request, action: RecallClose) -> None:
     A closed recall can still be lifted if it turns out to be a mistake.
     """
     entry = _read(request, action.recall)
-    if not decides_for(request, QUALITY_KINDS, entry.organization):
+    if not decides_for(request, entry.organization):
         raise Rejected("recall.not_permitted", "recall")
     closed_ms = entry.closed_ms
     if closed_ms is None:

@@ -17,31 +17,13 @@ from ledger.state import EntryReader
 from ledger.supply.custody import Custody, custody_of, lot_of
 from ledger.supply.naming import gtin_of, is_class, is_product
 
-SITE_KINDS: Final[tuple[PrincipalKind, ...]] = (
-    "administrator",
-    "auditor",
-    "clinician",
-    "service",
-)
-"""The kinds of principal that can report, quarantine or verify goods and acknowledge recalls."""
-PERSON_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor", "clinician")
-"""The kinds of principal that can lift a quarantine."""
 QUALITY_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor")
 """The kinds of principal in a quality unit (21 CFR 211.22), who issue recalls and release goods."""
 
 
-def signs_for(request: Request, kinds: tuple[PrincipalKind, ...]) -> str | None:
-    """Returns the sender's organization, or None if the sender's kind is not in `kinds`."""
-    return request.organization if request.principal.kind in kinds else None
-
-
-def decides_for(request: Request, kinds: tuple[PrincipalKind, ...], member: str) -> bool:
-    """Returns True if the sender may make quality decisions for `member`. The sender must be of one
-    of `kinds`, and belong to that member, its successor or a regulator."""
-    organization = signs_for(request, kinds)
-    return organization is not None and (
-        organization == acting_for(request.state, member) or is_regulator(request)
-    )
+def decides_for(request: Request, member: str) -> bool:
+    """Returns True if the sender belongs to `member`, its successor or a regulator."""
+    return request.member == acting_for(request.state, member) or is_regulator(request)
 
 
 def require_active(state: EntryReader, item: str, field: str) -> Custody:

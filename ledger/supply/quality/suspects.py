@@ -31,11 +31,9 @@ from ledger.supply.naming import is_class
 from ledger.supply.quality.classes import change_holds, own_holds
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.roles import (
-    SITE_KINDS,
     check_serial,
     manufacturer_of_class,
     manufacturer_of_item,
-    signs_for,
 )
 
 _VERDICT: Final = b"verdict on a suspect item"
@@ -44,9 +42,7 @@ _ID_BYTES: Final = 16
 
 def report(request: Request, action: SuspectReport) -> None:
     """Records a suspect report, and places a quality hold if the reporter is entitled to."""
-    organization = signs_for(request, SITE_KINDS)
-    if organization is None:
-        raise Rejected("suspect.not_permitted", "report")
+    organization = request.member
     if SUSPECT.get(request.state, action.report) is not None:
         raise Rejected("suspect.exists", "report")
     check_serial(request.state, action.item, "item")

@@ -21,19 +21,15 @@ from ledger.schema.quality import (
 from ledger.supply.custody import item_of
 from ledger.supply.quality.roles import (
     QUALITY_KINDS,
-    SITE_KINDS,
     check_serial,
     manufacturer_of_item,
-    signs_for,
 )
 from ledger.supply.quality.suspects import clear, is_held_as_suspect, mark_suspect
 
 
 def request_verification(request: Request, action: VerificationRequest) -> None:
     """Records a verification request for the item's manufacturer."""
-    organization = signs_for(request, SITE_KINDS)
-    if organization is None:
-        raise Rejected("verification.not_permitted", "verification")
+    organization = request.member
     if VERIFICATION.get(request.state, action.verification) is not None:
         raise Rejected("verification.exists", "verification")
     check_serial(request.state, action.item, "item")
@@ -64,8 +60,8 @@ def respond(request: Request, action: VerificationRespond) -> None:
     entry = VERIFICATION.get(request.state, action.verification)
     if entry is None:
         raise Rejected("verification.unknown", "verification")
-    manufacturer = signs_for(request, SITE_KINDS)
-    if manufacturer is None or manufacturer != acting_for(request.state, entry.manufacturer):
+    manufacturer = request.member
+    if manufacturer != acting_for(request.state, entry.manufacturer):
         raise Rejected("verification.not_permitted", "verification")
     if entry.verdict is not None:
         raise Rejected("verification.answered", "verification")

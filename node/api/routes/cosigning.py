@@ -74,7 +74,7 @@ async def open_cosigning(call: Call) -> web.Response:
         assert sender is not None, "the authenticated caller is missing from the state"
         if invitation.purpose == "proxy.appoint":
             if sender.kind != "patient" or invitation.patient != caller.principal:
-                raise Rejected("proxy.not_patient", "patient")
+                raise Rejected("sender.wrong_kind", "patient")
         elif sender.kind not in REGISTRAR_KINDS:
             raise Rejected("recovery.not_hospital", "patient")  # Hides whether the patient exists.
         else:

@@ -301,7 +301,7 @@ def test_invalid_arguments_are_usage_errors(cli: GovernanceCommands) -> None:
     by_doctor = cli.fails(
         "consortium", "validator", "admit", "hospital-b", "--as", "hospital-b-doctor"
     )
-    assert by_doctor["cause"].startswith("rejected: proposal.not_administrator")
+    assert by_doctor["cause"].startswith("rejected: sender.wrong_kind")
 
 
 def test_members_admit_an_organization_by_its_card(cli: GovernanceCommands) -> None:

@@ -241,8 +241,8 @@ def test_emergency_access_covers_only_the_summary_and_is_reviewed(cli: PatientCo
     assert "emergency.in_force" in early["cause"]
     cli.ok("emergency", "close", opened["emergency"], "--as", "hospital-b-doctor")
     assert cli.fails("record", "get", summary, *read)["code"] == "E032"
-    for partial in ("hospital-b-doctor", "hospital-b-auditor"):
-        assert "emergency.not_reviewer" in cli.fails(*review, partial)["cause"]
+    assert "sender.wrong_kind" in cli.fails(*review, "hospital-b-doctor")["cause"]
+    assert "emergency.not_reviewer" in cli.fails(*review, "hospital-b-auditor")["cause"]
     seen = cli.ok("emergency", "list", "--patient", cli.pseudonym, "--as", "hospital-a")
     assert seen["emergencies"][0]["reason"] == CANARY, "the reviewer can read the reason"
     words = cli.file("words", "She was unconscious.")
@@ -518,7 +518,7 @@ def test_administrator_enrolls_staff_from_a_card(cli: PatientCommands) -> None:
     assert cli.ok("wallet", "show", "nurse", "--card") == card
     file = cli.file("card.json", json.dumps(card))
     foreign = cli.fails("principal", "enroll", file, "--as", "hospital-b-doctor")
-    assert "principal.not_administrator" in foreign["cause"]
+    assert "sender.wrong_kind" in foreign["cause"]
     made = cli.ok("principal", "enroll", file, "--as", "hospital-b-administrator")
     assert (made["organization"], made["kind"]) == ("hospital-b", "clinician")
     shown = cli.ok("principal", "show", card["id"], "--as", "hospital-a")

@@ -136,12 +136,12 @@ def test_checks_who_may_sign_for_the_reader(harness: Harness) -> None:
         ("gateway-b", "admin-b"),
         ("gateway-b", "anna"),
         ("gateway-b", "nobody"),
-        ("admin-b", "admin-b"),
-        ("auditor-b", "auditor-b"),
         ("anna", "doctor-b"),
     ):
         refused = harness.submit(sender, access("2", RECORD, actor=actor, cited=FOR_B))
         assert refused == Result("access.not_reader", "actions[0].actor")
+    for sender in ("admin-b", "auditor-b"):
+        assert harness.bars(access("2", RECORD, actor=sender, cited=FOR_B), sender)
 
 
 @pytest.mark.parametrize(
@@ -205,7 +205,7 @@ def test_only_the_author_grants_keys_for_an_access(
     for other in ("doctor-b", "anna"):
         assert harness.submit(other, release(at)) == Result("key.not_logged", "actions[0].category")
     for other in ("auditor-a", "sensor-a", "guardian-a"):
-        assert harness.submit(other, release(at)) == Result("key.not_author", "actions[0].access")
+        assert harness.submit(other, release(at)) == Result("sender.wrong_kind", "actions[0].type")
     assert harness.submit("gateway-a", release(at)) == OK
     assert harness.submit("gateway-a", release(at)) == Result(
         "key.released_already", "actions[0].access"
@@ -274,7 +274,7 @@ def test_epochs_are_consecutive_and_keep_their_seals(harness: Harness) -> None:
         assert harness.submit("gateway-a", rotation(wrong)) == Result(
             "category.epoch_out_of_order", "actions[0].epoch"
         )
-    assert harness.submit("guardian-a", rotation(1)).code == "category.not_author"
+    assert harness.submit("guardian-a", rotation(1)).code == "sender.wrong_kind"
     assert harness.submit("gateway-a", rotation(1), rotation(2)) == OK
     seals = []
     for number in range(3):
@@ -295,8 +295,8 @@ def test_epochs_are_consecutive_and_keep_their_seals(harness: Harness) -> None:
 def test_only_the_readers_organization_discloses_the_name(harness: Harness) -> None:
     at = committed(harness, RECORD)
     name = ReaderIntroduce(at, digest("Dr B"))
-    for other in ("gateway-a", "anna", "auditor-r"):
-        assert harness.submit(other, name) == Result("reader.not_colleague", "actions[0].access")
+    assert harness.bars(name, "anna", "auditor-r", "doctor-b")
+    assert harness.submit("gateway-a", name) == Result("reader.not_colleague", "actions[0].access")
     assert harness.submit("gateway-b", name) == OK
     entry = queries.reader(harness.state, ANNA, person("doctor-b"))
     assert entry is not None
@@ -313,9 +313,9 @@ def test_introduces_only_staff_readers_and_not_after_erasure(harness: Harness) -
     own = access("own", RECORD, actor="anna", basis="patient")
     assert harness.submit("anna", own) == OK
     herself = ReaderIntroduce(logged(harness, own), digest("Anna"))
-    for sender in ("gateway-a", "anna"):
-        refused = harness.submit(sender, herself)
-        assert refused.code == "reader.not_colleague", "patients need no introduction"
+    assert harness.bars(herself, "anna")
+    refused = harness.submit("gateway-a", herself)
+    assert refused.code == "reader.not_colleague", "patients need no introduction"
     at = committed(harness, RECORD)
     assert harness.submit("anna", erasure()) == OK
     assert harness.submit("admin-a", ErasureApprove(erasure().erasure)) == OK
@@ -474,11 +474,11 @@ def test_independent_officer_resolves_a_dispute(
     at = committed(harness, RECORD)
     disputing, answer = AccessDispute(at, digest("why?")), AccessResolve(at, "justified", None)
     assert harness.submit("auditor-a", answer) == Result("access.not_disputed", "actions[0].access")
-    assert harness.submit("doctor-a", disputing).code == "patient.not_sender"
+    assert harness.submit("doctor-a", disputing).code == "sender.wrong_kind"
     assert harness.submit("anna", disputing) == OK
     assert harness.submit("anna", disputing).code == "access.disputed_already"
-    for partial in ("auditor-b", "doctor-a", "admin-a", "anna"):
-        assert harness.submit(partial, answer) == Result("access.not_resolver", "actions[0].access")
+    assert harness.bars(answer, "doctor-a", "admin-a", "anna")
+    assert harness.submit("auditor-b", answer) == Result("access.not_resolver", "actions[0].access")
     assert harness.submit("auditor-a", answer) == OK
     assert harness.submit("auditor-r", answer).code == "access.resolved_already"
     entry = queries.dispute(harness.state, at)

@@ -298,18 +298,20 @@ def test_rejects_retroactive_or_empty_validity_period(harness: Harness) -> None:
 
 def test_only_the_patient_grants_or_revokes(harness: Harness) -> None:
     harness.register("ben")
-    for stranger in ("ben", "doctor-a", "doctor-b", "admin-a", "gateway-b", "guardian-a"):
+    assert harness.bars(grant(FOR_B), "doctor-a", "doctor-b", "admin-a", "gateway-b")
+    for stranger in ("ben", "guardian-a"):
         assert harness.submit(stranger, grant(FOR_B)) == Result(
             "patient.not_sender", "actions[0].consent"
         )
     harness.submit("anna", grant(FOR_B))
-    for stranger in ("ben", "doctor-a", "doctor-b", "guardian-a"):
+    assert harness.bars(revoke(FOR_B), "doctor-a", "doctor-b")
+    for stranger in ("ben", "guardian-a"):
         assert harness.submit(stranger, revoke(FOR_B)).code == "patient.not_sender"
 
 
 def test_staff_cannot_grant_consents_as_patients(harness: Harness) -> None:
     own = consent_of("doctor-b", "hospital-b")
-    assert harness.submit("doctor-b", grant(own)).code == "patient.unknown"
+    assert harness.submit("doctor-b", grant(own)).code == "sender.wrong_kind"
 
 
 def test_grantee_must_be_a_known_clinician_or_organization(harness: Harness) -> None:
@@ -419,9 +421,7 @@ def test_request_is_decided_once_with_a_matching_consent(harness: Harness) -> No
     )
     unknown = consent_of("anna", "hospital-b", "unknown")
     assert harness.submit("anna", AccessDecide(asked, "permit", unknown)).code == "consent.unknown"
-    assert (
-        harness.submit("doctor-b", AccessDecide(asked, "deny", None)).code == "patient.not_sender"
-    )
+    assert harness.submit("doctor-b", AccessDecide(asked, "deny", None)).code == "sender.wrong_kind"
     for_doctor = consent_of("anna", "nurse-b")
     assert (
         harness.submit("anna", grant(for_doctor), AccessDecide(asked, "permit", for_doctor)) == OK
@@ -433,7 +433,7 @@ def test_request_is_decided_once_with_a_matching_consent(harness: Harness) -> No
 
 def test_checks_requester_and_patient_of_a_request(harness: Harness) -> None:
     for sender in ("admin-b", "auditor-b", "anna", "guardian-a", "sensor-a"):
-        assert harness.submit(sender, request("please")).code == "access.not_reader"
+        assert harness.submit(sender, request("please")).code == "sender.wrong_kind"
     assert harness.submit("doctor-b", request("please", "nobody")).code == "patient.unknown"
     ended = request("please", until_ms=harness.next_block.timestamp_ms)
     assert harness.submit("doctor-b", ended).code == "validity.ended"

@@ -96,8 +96,8 @@ def test_emergency_overrides_a_denial(harness: Harness) -> None:
 
 def test_closing_an_emergency_ends_access_and_the_epoch(harness: Harness) -> None:
     harness.submit("doctor-b", emergency("crash"))
-    for stranger in ("doctor-a", "admin-b", "anna"):
-        assert harness.submit(stranger, EmergencyClose(CRASH)).code == "emergency.not_clinician"
+    assert harness.bars(EmergencyClose(CRASH), "admin-b", "anna")
+    assert harness.submit("doctor-a", EmergencyClose(CRASH)).code == "emergency.not_opener"
     assert harness.submit("nurse-b", EmergencyClose(CRASH)) == OK
     assert not decision(harness, "doctor-b", SUMMED_UP, "ETREAT").permit
     assert harness.submit("nurse-b", EmergencyClose(CRASH)) == Result(
@@ -112,7 +112,7 @@ def test_closing_an_emergency_ends_access_and_the_epoch(harness: Harness) -> Non
 def test_only_clinicians_open_emergencies_for_registered_patients(harness: Harness) -> None:
     for other in ("gateway-b", "admin-b", "auditor-b", "anna", "guardian-a"):
         assert harness.submit(other, emergency("crash")) == Result(
-            "emergency.not_clinician", "actions[0].emergency"
+            "sender.wrong_kind", "actions[0].type"
         )
     assert harness.submit("doctor-b", emergency("x", "nobody")).code == "patient.unknown"
     harness.suspend(person("doctor-b"))
@@ -219,10 +219,10 @@ def test_outsider_reviews_an_ended_emergency_once(harness: Harness) -> None:
         "emergency.in_force", "actions[0].emergency"
     )
     harness.pass_time(4 * HOUR_MS)
-    for other in ("doctor-b", "nurse-b", "admin-b", "auditor-b", "doctor-a", "admin-a", "anna"):
-        assert harness.submit(other, review()) == Result(
-            "emergency.not_reviewer", "actions[0].emergency"
-        )
+    assert harness.bars(review(), "doctor-b", "nurse-b", "admin-b", "doctor-a", "admin-a", "anna")
+    assert harness.submit("auditor-b", review()) == Result(
+        "emergency.not_reviewer", "actions[0].emergency"
+    )
     assert harness.submit("auditor-r", review()) == OK
     assert harness.submit("auditor-a", review()).code == "emergency.reviewed_already"
     entry = queries.emergency(harness.state, CRASH)

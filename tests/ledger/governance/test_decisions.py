@@ -59,7 +59,7 @@ def test_absent_members_are_suspended_by_a_recount(seven: Harness) -> None:
     assert seven.submit("admin-a", recount("no x")) == UNDECIDED
     seven.pass_time(PERIOD_MS)
     assert seven.submit("admin-a", recount("c")) == ENDED
-    assert seven.submit("doctor-a", recount("no x")).code == "proposal.not_administrator"
+    assert seven.submit("doctor-a", recount("no x")).code == "sender.wrong_kind"
     assert seven.submit("admin-a", recount("no x"), recount("no y")) == OK
     assert queries.suspended_members(seven.state) == ("x", "y")
     assert seven.submit("admin-a", recount("no x")) == ENDED

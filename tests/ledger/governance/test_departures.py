@@ -293,8 +293,8 @@ def test_only_the_last_successor_grants_keys_for_logged_accesses(
     assert harness.submit("anna", grant(CONSENT)) == OK
     assert harness.submit("doctor-b", read) == OK
     given = KeyInherited("hospital-a", release(logged(harness, read)))
-    for sender in ("clinic-c service", "anna"):
-        assert harness.submit(sender, given).code == "successor.other"
+    assert harness.bars(given, "anna")
+    assert harness.submit("clinic-c service", given).code == "successor.other"
     unlogged = KeyInherited("hospital-a", release(logged(harness, access("other", X_RAY))))
     assert harness.submit("gateway-b", unlogged) == Result(
         "access.unknown", "actions[0].action.access"

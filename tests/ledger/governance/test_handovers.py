@@ -66,8 +66,8 @@ def test_keys_are_handed_over_only_after_the_vote(harness: Harness) -> None:
     assert harness.submit(STAYING[-1], vote("p")) == OK
     assert (status(harness), queries.former_members(harness.state)) == ("approved", ())
     assert harness.submit("gateway-b", ACCEPT).code == "handover.missing"
-    for sender in ("gateway-b", "doctor-a"):
-        assert harness.submit(sender, offer(1)).code == "handover.not_party"
+    assert harness.bars(offer(1), "doctor-a")
+    assert harness.submit("gateway-b", offer(1)).code == "handover.not_party"
     assert harness.submit("gateway-a", offer(1)) == OK
     assert harness.submit("gateway-a", ACCEPT).code == "handover.not_party"
     other = HandoverAccept(person("p"), digest("other"))

@@ -89,7 +89,7 @@ def test_new_node_need_not_have_caught_up(
 def test_only_administrators_announce_nodes(harness: Harness, sender: str) -> None:
     member = "regulator" if sender == "auditor-r" else "hospital-a"
     assert harness.submit(sender, announcement(harness, member, 1)) == Result(
-        "node.not_administrator", "actions[0].node"
+        "sender.wrong_kind", "actions[0].type"
     )
 
 

@@ -161,7 +161,7 @@ def test_one_vote_against_declines_a_unanimous_decision(harness: Harness) -> Non
     "sender", ["doctor-a", "gateway-a", "auditor-r", "sensor-a", "anna", "guardian-a"]
 )
 def test_only_administrators_open_proposals_and_vote(harness: Harness, sender: str) -> None:
-    refused = Result("proposal.not_administrator", "actions[0].proposal")
+    refused = Result("sender.wrong_kind", "actions[0].type")
     assert harness.submit(sender, suspension("out", "hospital-b")) == refused
     harness.submit("admin-a", suspension("out", "hospital-b"))
     assert harness.submit(sender, vote("out")) == refused

@@ -4,6 +4,7 @@ import pytest
 
 from chain.block import OK
 from chain.errors import InvalidMessage
+from chain.keys import EncryptionKey
 from ledger import queries
 from ledger.identity.leases import LEASE_MS_MAX
 from ledger.schema.identity import (
@@ -12,6 +13,7 @@ from ledger.schema.identity import (
     KeyRotate,
     LeaseDelegate,
     LeasedKind,
+    OrganizationRekey,
     PrincipalEnroll,
 )
 from tests.ledger.harness import BLOCK_MS, ENCRYPTION, Harness, key, person
@@ -54,7 +56,7 @@ def test_each_browsers_key_expires_independently(harness: Harness) -> None:
 def test_leases_require_a_delegation(harness: Harness) -> None:
     assert harness.submit("gateway-a", lease("ada", "auditor")).code == "lease.not_delegated"
     assert harness.submit("gateway-b", lease("ada")).code == "lease.not_delegated"
-    assert harness.submit("gateway-a", DELEGATION).code == "principal.not_administrator"
+    assert harness.submit("gateway-a", DELEGATION).code == "sender.wrong_kind"
     for other in ("gateway-b", "doctor-a", "nobody"):
         refused = harness.submit("admin-a", LeaseDelegate(person(other), ("clinician",)))
         assert refused.code == "lease.not_own_service"
@@ -74,10 +76,8 @@ def test_lease_cannot_take_over_an_existing_principal(harness: Harness) -> None:
 def test_leased_principal_cannot_get_a_permanent_key(harness: Harness) -> None:
     assert harness.submit("gateway-a", lease("ada")) == OK
     lasting = KeyRotate(person("ada"), key("kept").public, None, 0)
-    for sender in ("ada", "admin-a"):
-        assert (
-            harness.submit(sender, lasting, approvals=[("ada", key("kept"))]).code == "key.leased"
-        )
+    for sender, code in (("ada", "lease.needs_wallet"), ("admin-a", "key.leased")):
+        assert harness.submit(sender, lasting, approvals=[("ada", key("kept"))]).code == code
 
 
 def test_leased_administrator_cannot_extend_their_privileges(harness: Harness) -> None:
@@ -86,10 +86,12 @@ def test_leased_administrator_cannot_extend_their_privileges(harness: Harness) -
     for action in (
         PrincipalEnroll(person("ada again"), "administrator", kept, ENCRYPTION),
         KeyRotate(person("admin-a"), kept, None, 0),
+        PrincipalEnroll(person("a service"), "service", kept, ENCRYPTION),
+        KeyRotate(person("doctor-a"), kept, None, 0),
+        OrganizationRekey(EncryptionKey(1, b"k" * 32), 0),
         DELEGATION,
     ):
         assert harness.submit("ada", action).code == "lease.needs_wallet"
-    assert harness.submit("ada", KeyRotate(person("sensor-a"), kept, None, 0)) == OK
 
 
 def test_leased_administrator_cannot_take_over_the_leasing_service(harness: Harness) -> None:

@@ -97,11 +97,11 @@ def test_actor_must_be_hospital_staff_and_is_recorded(harness: Harness, made: ty
         return str(harness.submit(sender, made("anna", "bert", actor)).code)
 
     assert code("doctor-b", "doctor-b") == "patient.other_hospital"
-    assert code("auditor-a", "auditor-a") == "patient.not_registrar"
+    assert code("auditor-a", "auditor-a") == "sender.wrong_kind"
     assert code("doctor-a", "nurse-a") == "patient.not_registrar"
     assert code("gateway-a", "doctor-b") == "patient.not_registrar"
     assert code("gateway-a", "nobody") == "patient.not_registrar"
-    assert code("anna", "anna") == "patient.other_hospital"
+    assert code("anna", "anna") == "sender.wrong_kind"
     assert code("gateway-a", "doctor-a") == OK
 
 
@@ -170,7 +170,7 @@ def test_move_copies_all_versions_and_erases_the_original(harness: Harness) -> N
     assert harness.submit("nurse-a", move).code == "record.not_separated"
     assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
     assert harness.submit("nurse-b", move).code == "record.not_author"
-    assert harness.submit("auditor-a", move).code == "record.not_mover"
+    assert harness.submit("auditor-a", move).code == "sender.wrong_kind"
     assert (
         harness.submit("nurse-a", RecordMove(move.record, 1, move.to)).code == "record.not_copied"
     )

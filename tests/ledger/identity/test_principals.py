@@ -60,7 +60,7 @@ def test_enrolled_staff_can_sign(harness: Harness) -> None:
 def test_only_administrators_enroll(harness: Harness) -> None:
     for other in ("doctor-a", "gateway-a", "auditor-a", "guardian-a"):
         assert harness.submit(other, enrollment("friend")) == Result(
-            "principal.not_administrator", "actions[0].principal"
+            "sender.wrong_kind", "actions[0].type"
         )
 
 
@@ -104,11 +104,12 @@ def test_registration_requires_the_patients_cosignature(harness: Harness) -> Non
 def test_only_hospital_registrars_register_patients(harness: Harness) -> None:
     for registrar in ("doctor-a", "admin-a", "gateway-a"):
         assert harness.register(f"patient of {registrar}", registrar) == OK
-    for other in ("sensor-a", "auditor-a", "guardian-a", "gateway-w", "admin-w"):
+    assert harness.bars(registration("ben"), "sensor-a", "auditor-a", "guardian-a")
+    for other in ("gateway-w", "admin-w"):
         assert harness.register(f"patient of {other}", other) == Result(
             "patient.not_registrar", "actions[0].patient"
         )
-    assert harness.register("ben", "patient of doctor-a").code == "patient.not_registrar"
+    assert harness.register("ben", "patient of doctor-a").code == "sender.wrong_kind"
 
 
 def test_category_opens_once_per_author(harness: Harness) -> None:
@@ -121,7 +122,7 @@ def test_category_opens_once_per_author(harness: Harness) -> None:
     assert harness.submit("anna", opening(person("anna"))) == OK
     assert harness.submit("doctor-b", opening(person("anna"))).code == "category.already_open"
     assert harness.submit("guardian-a", opening(person("anna"))) == Result(
-        "category.not_author", "actions[0].owner"
+        "sender.wrong_kind", "actions[0].type"
     )
     assert harness.submit("doctor-a", opening(person("nobody"))).code == "owner.unknown"
     harness.register("ben")

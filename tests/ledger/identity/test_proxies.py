@@ -87,7 +87,7 @@ def test_only_patients_appoint_and_never_themselves(harness: Harness) -> None:
     for stranger in ("carol", "doctor-a", "admin-a", "guardian-a"):
         assert harness.submit(
             stranger, appointment("ben"), approvals=[("ben", key("ben"))]
-        ).code == ("proxy.not_patient")
+        ).code == ("sender.wrong_kind")
 
 
 def test_staff_cannot_be_proxies(harness: Harness) -> None:
@@ -147,16 +147,16 @@ def test_only_patient_or_proxy_ends_an_appointment(harness: Harness) -> None:
     end = ProxyRevoke(ANNA, person("carol"))
     assert harness.submit("anna", end).code == "proxy.not_appointed"
     harness.submit("anna", appointment("carol", new=True), approvals=COSIGNED)
-    for stranger in ("ben", "doctor-a"):
-        assert harness.submit(stranger, end) == Result("proxy.not_party", "actions[0].patient")
+    assert harness.bars(end, "doctor-a")
+    assert harness.submit("ben", end) == Result("proxy.not_party", "actions[0].patient")
     assert harness.submit("carol", end) == OK
     assert harness.submit("carol", end).code == "proxy.not_appointed"
 
 
 def test_proxy_cannot_write_records_or_open_categories(harness: Harness) -> None:
     harness.submit("anna", appointment("carol", new=True), approvals=COSIGNED)
-    assert harness.submit("carol", put(record_of("anna", "x"))).code == "record.not_writer"
-    assert harness.submit("carol", opening(ANNA, IMAGING)).code == "category.not_author"
+    assert harness.submit("carol", put(record_of("anna", "x"))).code == "sender.wrong_kind"
+    assert harness.submit("carol", opening(ANNA, IMAGING)).code == "sender.wrong_kind"
 
 
 def test_only_the_proxy_rotates_their_keys(harness: Harness) -> None:

@@ -84,9 +84,15 @@ def test_rejects_merging_a_patient_with_keys_into_one_without(harness: Harness) 
     assert harness.submit("doctor-a", PatientMerge(ANNA, bert, doctor)).ok
 
 
-@pytest.mark.parametrize("sender", ["doctor-b", "admin-r", "auditor-a", "sensor-a", "bert"])
+@pytest.mark.parametrize("sender", ["doctor-b", "admin-r"])
 def test_only_the_patients_hospital_sets_keys(waiting: Harness, sender: str) -> None:
     waiting.register("bert")
+    assert all(
+        waiting.bars(each, "auditor-a", "sensor-a") for each in (ACTIVATE, OPEN, COMPLETE, CANCEL)
+    )
+    assert all(waiting.bars(each, "bert") for each in (ACTIVATE, OPEN))
+    assert waiting.submit("bert", COMPLETE).code == "recovery.not_hospital"
+    assert waiting.submit("bert", CANCEL).code == "recovery.not_party"
     waiting.pass_time(waiting.parameters.recovery_wait_ms)
     for action in (ACTIVATE, OPEN, COMPLETE):
         assert waiting.submit(sender, action, approvals=SIGNS).code == "recovery.not_hospital"
@@ -133,8 +139,8 @@ def test_outside_auditor_overrules_a_thiefs_objection(waiting: Harness) -> None:
     assert waiting.submit("auditor-b", OVERRULE).code == "recovery.not_objected"
     assert waiting.submit("anna", CANCEL).ok
     waiting.pass_time(waiting.parameters.recovery_wait_ms)
-    for sender in ("auditor-a", "doctor-b"):
-        assert waiting.submit(sender, OVERRULE).code == "recovery.not_judge"
+    assert waiting.bars(OVERRULE, "doctor-b")
+    assert waiting.submit("auditor-a", OVERRULE).code == "recovery.not_judge"
     assert waiting.submit("auditor-b", OVERRULE).ok
     assert waiting.submit("anna", CANCEL).code == "recovery.overruled"
     assert waiting.submit("gateway-a", COMPLETE).code == "recovery.not_due"
@@ -175,7 +181,7 @@ def test_epoch_is_resealed_once_per_key_and_all_seals_are_erased(harness: Harnes
         )
         assert harness.submit("gateway-a", late).code == "key.not_present"
         assert harness.submit("gateway-b", reseal).code == "key.unknown_epoch"
-        assert harness.submit("sensor-a", reseal).code == "key.not_author"
+        assert harness.submit("sensor-a", reseal).code == "sender.wrong_kind"
         assert harness.submit("gateway-a", reseal).ok
         assert harness.submit("gateway-a", reseal).code == "key.released_already"
     assert harness.submit("anna", erasure()).ok

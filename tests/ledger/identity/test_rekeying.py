@@ -75,7 +75,7 @@ def test_only_an_administrator_rekeys_and_at_most_hourly(harness: Harness) -> No
     def code(sender: str, key: EncryptionKey, overlap_ms: int = 0) -> str:
         return harness.submit(sender, OrganizationRekey(key, overlap_ms)).code
 
-    assert code("gateway-b", NEW) == "key.not_permitted"
+    assert code("gateway-b", NEW) == "sender.wrong_kind"
     assert code("admin-b", ENCRYPTION) == "key.in_use"
     assert code("admin-b", NEW, harness.parameters.key_overlap_ms_max + 1) == "key.overlap_too_long"
     assert code("admin-b", NEW) == "ok"

@@ -62,16 +62,14 @@ def test_response_applies_to_the_current_version_and_can_change(harness: Harness
 
 def test_checks_who_proposes_revises_and_responds(harness: Harness) -> None:
     for other in ("gateway-a", "admin-a", "anna", "guardian-a"):
-        assert harness.submit(other, plan("hip")) == Result(
-            "careplan.not_clinician", "actions[0].plan"
-        )
-        assert harness.submit(other, revision(2)).code == "careplan.not_clinician"
+        assert harness.submit(other, plan("hip")) == Result("sender.wrong_kind", "actions[0].type")
+        assert harness.submit(other, revision(2)).code == "sender.wrong_kind"
     assert harness.submit("doctor-b", revision(2)) == Result(
         "careplan.not_author", "actions[0].plan"
     )
     assert harness.submit("doctor-b", plan("knee")).code == "careplan.exists"
     assert harness.submit("doctor-b", plan("x", "nobody")).code == "patient.unknown"
-    assert harness.submit("doctor-a", answer(1)).code == "patient.not_sender"
+    assert harness.submit("doctor-a", answer(1)).code == "sender.wrong_kind"
     for wrong in (1, 3):
         assert harness.submit("doctor-a", revision(wrong)).code == "careplan.version_out_of_order"
 
@@ -90,8 +88,8 @@ def test_goal_reports_require_an_accepted_plan(harness: Harness) -> None:
     assert harness.submit("anna", report("1")) == OK
     assert harness.submit("nurse-a", report("2")) == OK
     assert harness.submit("anna", report("2")) == Result("goal.exists", "actions[0].report")
-    for stranger in ("doctor-b", "gateway-a"):
-        assert harness.submit(stranger, report("3")).code == "patient.not_sender"
+    assert harness.bars(report("3"), "gateway-a")
+    assert harness.submit("doctor-b", report("3")).code == "patient.not_sender"
     reports = GOAL_REPORT.page(harness.state, KNEE, limit=9)
     assert {(each, entry.reported_by) for each, entry in reports} == {
         (person("1"), ANNA),

@@ -323,8 +323,8 @@ def test_retention_found_in_a_later_step_reopens_the_scope(
 
 
 def test_checks_who_requests_an_erasure(harness: Harness) -> None:
-    for stranger in ("doctor-a", "admin-a", "guardian-a"):
-        assert harness.submit(stranger, erasure()).code == "patient.not_sender"
+    assert harness.bars(erasure(), "doctor-a", "admin-a")
+    assert harness.submit("guardian-a", erasure()).code == "patient.not_sender"
     cosigned = [("carol", key("carol"))]
     scope = appointment("carol", "erasure", categories=[IMAGING], new=True)
     harness.submit("anna", scope, approvals=cosigned)
@@ -340,16 +340,16 @@ def test_checks_who_approves_and_attests(harness: Harness) -> None:
     assert harness.submit("admin-a", APPROVAL).code == "erasure.unknown"
     assert harness.submit("gateway-a", ATTESTATION).code == "erasure.unknown"
     harness.submit("anna", erasure())
-    for other in ("admin-b", "doctor-a", "gateway-a", "anna"):
-        assert harness.submit(other, APPROVAL) == Result(
-            "erasure.not_approver", "actions[0].erasure"
-        )
+    assert harness.bars(APPROVAL, "doctor-a", "gateway-a", "anna")
+    assert harness.submit("admin-b", APPROVAL) == Result(
+        "erasure.not_approver", "actions[0].erasure"
+    )
     assert harness.submit("auditor-a", APPROVAL) == OK
     assert harness.submit("auditor-a", APPROVAL).code == "erasure.not_pending"
-    for other in ("admin-r", "doctor-a", "anna"):
-        assert harness.submit(other, ATTESTATION) == Result(
-            "erasure.not_storing", "actions[0].erasure"
-        )
+    assert harness.bars(ATTESTATION, "doctor-a", "anna")
+    assert harness.submit("admin-r", ATTESTATION) == Result(
+        "erasure.not_storing", "actions[0].erasure"
+    )
     assert harness.submit("gateway-a", ATTESTATION) == OK
     assert harness.submit("admin-a", ATTESTATION).code == "erasure.attested_already"
 
@@ -373,13 +373,13 @@ def test_legal_holds_block_only_their_scope(harness: Harness) -> None:
 def test_checks_who_places_and_lifts_legal_holds(harness: Harness) -> None:
     release_it = HoldRelease(case_of("anna", "hold"))
     assert harness.submit("admin-a", release_it).code == "hold.unknown"
-    for other in ("admin-b", "doctor-a", "gateway-a", "anna"):
-        assert harness.submit(other, hold()) == Result("hold.not_permitted", "actions[0].hold")
+    assert harness.bars(hold(), "doctor-a", "gateway-a", "anna")
+    assert harness.submit("admin-b", hold()) == Result("hold.not_permitted", "actions[0].hold")
     assert harness.submit("admin-a", hold("x", "nobody")).code == "patient.unknown"
     assert harness.submit("admin-r", hold()) == OK
     assert harness.submit("admin-r", hold()).code == "hold.exists"
-    for other in ("admin-a", "anna"):
-        assert harness.submit(other, release_it).code == "hold.not_permitted"
+    assert harness.bars(release_it, "anna")
+    assert harness.submit("admin-a", release_it).code == "hold.not_permitted"
     assert harness.submit("auditor-r", release_it) == OK
     assert harness.submit("auditor-r", release_it).code == "hold.released_already"
 

@@ -167,9 +167,9 @@ def test_checks_which_kinds_write_records(harness: Harness) -> None:
         assert harness.submit(writer, put(record_of("anna", writer))) == OK
     for other in ("admin-a", "auditor-a", "guardian-a"):
         result = harness.submit(other, put(record_of("anna", other)))
-        assert result == Result("record.not_writer", "actions[0].record")
-        assert harness.submit(other, amend(2)).code == "record.not_writer"
-        assert harness.submit(other, retract(2)).code == "record.not_writer"
+        assert result == Result("sender.wrong_kind", "actions[0].type")
+        assert harness.submit(other, amend(2)).code == "sender.wrong_kind"
+        assert harness.submit(other, retract(2)).code == "sender.wrong_kind"
 
 
 def test_content_needs_the_authors_current_epoch(harness: Harness) -> None:

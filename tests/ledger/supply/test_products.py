@@ -26,9 +26,9 @@ def test_a_location_belongs_to_one_organization(chain: SupplyHarness) -> None:
 def test_administrators_and_services_register(chain: SupplyHarness) -> None:
     for who in ("manufacturer-nurse", "manufacturer-logger", "manufacturer-auditor"):
         assert chain.submit(who, PartyRegister(GLN)) == Result(
-            "party.not_registrar", "actions[0].gln"
+            "sender.wrong_kind", "actions[0].type"
         )
-        assert chain.submit(who, registration()) == Result("party.not_registrar", "actions[0].gtin")
+        assert chain.submit(who, registration()) == Result("sender.wrong_kind", "actions[0].type")
 
 
 def test_a_gtin_belongs_to_one_manufacturer(chain: SupplyHarness) -> None:

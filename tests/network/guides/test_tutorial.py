@@ -45,7 +45,7 @@ def test_every_step_of_the_demo_passes(shell: Shell) -> None:
         "5 resources: ",
         "hospital-b read all of general based on a consent",
         "no: the record is sealed only to the patient and hospital A",
-        "emergency.not_reviewer",
+        "sender.wrong_kind",
         "erasure.on_hold",
         "4 of 4 have attested",
         "no, no disk contains it",

@@ -153,7 +153,7 @@ async def test_the_more_specific_consent_wins_and_a_tie_is_denied(
     for stranger in (gateways.network.wallet(A), gateways.staff["doctor-b"]):
         builder = gateways.builder(stranger)
         builder.grant_consent(case.pseudonym, owner, Provision())
-        assert await gateways.rejection_code(B, builder) == "patient.not_sender"
+        assert await gateways.rejection_code(B, builder) == "sender.wrong_kind"
     builder = gateways.builder(patient_wallet)
     scope = ProxyScope(("consent",))
     builder.appoint_proxy(card(patient_wallet), patient_wallet.signing_key, scope, new=False)

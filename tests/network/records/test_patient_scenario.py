@@ -238,7 +238,7 @@ async def test_an_emergency_opens_the_summary_and_nothing_else(
     await gateways.commit(B, builder)
     builder = gateways.builder(doctor)
     builder.add(EmergencyReview(emergency, "justified", None))
-    assert await gateways.rejection_code(B, builder) == "emergency.not_reviewer"
+    assert await gateways.rejection_code(B, builder) == "sender.wrong_kind"
     builder = gateways.builder(gateways.staff["auditor-a"])
     builder.add(EmergencyReview(emergency, "justified", None))
     await gateways.commit(B, builder)

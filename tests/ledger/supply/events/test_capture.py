@@ -48,11 +48,11 @@ def test_administrators_clinicians_services_and_devices_capture(chain: SupplyHar
         assert chain.submit(who, event) == OK
     event = chain.event("object", "ADD", "commissioning", [pack("x")])
     assert chain.submit("manufacturer-auditor", event) == Result(
-        "supply.not_capturer", "actions[0].event"
+        "sender.wrong_kind", "actions[0].type"
     )
     approvals = [("anna", signing_key("anna"))]
     assert chain.submit("hospital-nurse", registration("anna"), approvals=approvals) == OK
-    assert chain.submit("anna", event).code == "supply.not_capturer"
+    assert chain.submit("anna", event).code == "sender.wrong_kind"
 
 
 def test_event_ids_are_unique_per_organization(chain: SupplyHarness) -> None:

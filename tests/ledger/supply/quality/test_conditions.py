@@ -185,7 +185,7 @@ def test_favorable_term_lifts_no_quarantine_but_a_release_lifts_both(made: Suppl
     assert not is_held(made)
     assert made.observe("manufacturer", "inspecting", TWO, disposition="damaged") == OK
     assert made.submit("manufacturer-service", QuarantineRelease(TWO, "manufacturer")).code == (
-        "quarantine.not_permitted"
+        "sender.wrong_kind"
     )
     assert made.submit("manufacturer-admin", QuarantineRelease(TWO, "manufacturer")) == OK
     assert not is_held(made, TWO)

@@ -23,13 +23,13 @@ from tests.ledger.supply.quality_harness import CASE, PALLET, disposal, sold_to
         "wholesaler-admin",
         "regulator-admin",
         "rival-admin",
-        "manufacturer-nurse",
-        "manufacturer-service",
-        "manufacturer-logger",
     ],
 )
 def test_only_the_manufacturers_quality_unit_decides(chain: SupplyHarness, sender: str) -> None:
     held_case(chain)
+    assert chain.bars(
+        disposal(CASE), "manufacturer-nurse", "manufacturer-service", "manufacturer-logger"
+    )
     result = chain.submit(sender, disposal(CASE))
     assert (result.code, result.field) == ("excursion.not_permitted", "actions[0].item")
     assert chain.submit("manufacturer-auditor", disposal(CASE)) == OK

@@ -52,7 +52,6 @@ def test_quarantined_goods_can_be_returned_but_not_dispensed(
     [
         ("hospital-admin", ONE, "quarantine.not_permitted"),
         ("rival-admin", ONE, "quarantine.not_permitted"),
-        ("pharmacy-logger", ONE, "quarantine.not_permitted"),
         ("rival-admin", PRODUCT, "quarantine.not_permitted"),
         ("pharmacy-admin", pack("unheard-of"), "supply.unknown_item"),
         ("manufacturer-admin", "01/00000000000000/10/L", "supply.unknown_product"),
@@ -62,6 +61,7 @@ def test_others_cannot_quarantine(
     chain: SupplyHarness, sender: str, subject: str, code: str
 ) -> None:
     in_pharmacy(chain)
+    assert chain.bars(quarantine(subject), "pharmacy-logger")
     result = chain.submit(sender, quarantine(subject))
     assert (result.code, result.field) == (code, "actions[0].subject")
 
@@ -94,7 +94,10 @@ def test_each_organization_has_its_own_quarantine(chain: SupplyHarness) -> None:
 def test_service_can_quarantine_but_only_a_person_lifts(chain: SupplyHarness, subject: str) -> None:
     in_pharmacy(chain)
     chain.submit("manufacturer-service", quarantine(subject))
-    for sender in ("manufacturer-service", "pharmacy-admin", "rival-admin", "manufacturer-logger"):
+    assert chain.bars(
+        quarantine_release(subject, "manufacturer"), "manufacturer-service", "manufacturer-logger"
+    )
+    for sender in ("pharmacy-admin", "rival-admin"):
         refused = chain.submit(sender, quarantine_release(subject, "manufacturer"))
         assert refused.code == "quarantine.not_permitted"
     assert chain.submit("manufacturer-nurse", quarantine_release(subject, "manufacturer")) == OK
@@ -123,7 +126,8 @@ def test_lifts_an_events_hold_on_an_amount(chain: SupplyHarness, sender: str, su
     chain.ship("manufacturer", "hospital", quantities=ten)
     assert chain.receive("hospital", quantities=ten, disposition="damaged") == OK
     assert chain.dispense("hospital", quantities=one).code == "supply.quarantined"
-    for other in ("rival-admin", "manufacturer-admin", "hospital-service"):
+    assert chain.bars(quarantine_release(subject, "hospital"), "hospital-service")
+    for other in ("rival-admin", "manufacturer-admin"):
         refused = chain.submit(other, quarantine_release(subject, "hospital"))
         assert refused.code == "quarantine.not_permitted"
     assert (

@@ -85,9 +85,9 @@ def test_other_lots_are_unaffected(chain: SupplyHarness) -> None:
             "actions[0].scope[1]",
         ),
         ("pharmacy-admin", (PRODUCT,), "recall.not_permitted", "actions[0].scope[0]"),
-        ("manufacturer-service", (lot(),), "recall.not_permitted", "actions[0].recall"),
-        ("manufacturer-nurse", (lot(),), "recall.not_permitted", "actions[0].recall"),
-        ("manufacturer-logger", (lot(),), "recall.not_permitted", "actions[0].recall"),
+        ("manufacturer-service", (lot(),), "sender.wrong_kind", "actions[0].type"),
+        ("manufacturer-nurse", (lot(),), "sender.wrong_kind", "actions[0].type"),
+        ("manufacturer-logger", (lot(),), "sender.wrong_kind", "actions[0].type"),
         (
             "manufacturer-admin",
             ("01/00000000000000",),
@@ -126,7 +126,7 @@ def test_closed_recall_holds_goods_until_lifted(chain: SupplyHarness) -> None:
     chain.commission("manufacturer", ONE)
     chain.submit("manufacturer-admin", recall(lot()))
     assert chain.submit("rival-admin", closing()).code == "recall.not_permitted"
-    assert chain.submit("manufacturer-service", closing()).code == "recall.not_permitted"
+    assert chain.submit("manufacturer-service", closing()).code == "sender.wrong_kind"
     assert chain.submit("manufacturer-admin", closing()) == OK
     closed = queries.recall(chain.state, RECALL)
     assert chain.ship("manufacturer", "pharmacy", ONE).code == "supply.recalled"
@@ -178,7 +178,7 @@ def test_rejects_acknowledging_a_closed_or_unknown_recall(chain: SupplyHarness) 
     assert chain.submit("pharmacy-nurse", acknowledgement()).code == "recall.unknown"
     assert chain.submit("manufacturer-admin", closing()).code == "recall.unknown"
     chain.submit("manufacturer-admin", recall(lot()))
-    assert chain.submit("pharmacy-logger", acknowledgement()).code == "recall.not_permitted"
+    assert chain.submit("pharmacy-logger", acknowledgement()).code == "sender.wrong_kind"
     chain.submit("manufacturer-admin", closing())
     assert chain.submit("pharmacy-nurse", acknowledgement()).code == "recall.closed"
 

@@ -62,7 +62,7 @@ def test_finalized_item_can_be_reported_without_a_hold(chain: SupplyHarness) -> 
 
 
 def test_devices_cannot_report_and_ids_are_unique(chain: SupplyHarness) -> None:
-    assert chain.submit("pharmacy-logger", suspect_report(ONE)).code == "suspect.not_permitted"
+    assert chain.submit("pharmacy-logger", suspect_report(ONE)).code == "sender.wrong_kind"
     chain.submit("pharmacy-nurse", suspect_report(ONE))
     assert chain.submit("hospital-nurse", suspect_report(TWO)).code == "suspect.exists"
 
@@ -162,7 +162,7 @@ def test_requests_stay_pending_until_answered(
     [
         ("rival-admin", "verification.not_permitted"),
         ("regulator-admin", "verification.not_permitted"),
-        ("manufacturer-logger", "verification.not_permitted"),
+        ("manufacturer-logger", "sender.wrong_kind"),
         ("manufacturer-service", "ok"),
     ],
 )
@@ -187,10 +187,10 @@ def test_request_needs_one_item_of_one_known_manufacturer(chain: SupplyHarness) 
     refused = {
         "verification.exists": verification_request(ONE),
         "verification.no_manufacturer": verification_request("01/00000000000000/21/1", "other"),
-        "verification.not_permitted": verification_request(ONE, "third"),
+        "sender.wrong_kind": verification_request(ONE, "third"),
     }
     for code, action in refused.items():
-        sender = "pharmacy-logger" if code.endswith("permitted") else "pharmacy-nurse"
+        sender = "pharmacy-logger" if code == "sender.wrong_kind" else "pharmacy-nurse"
         assert chain.submit(sender, action).code == code
     assert chain.submit("pharmacy-nurse", verification_request("nobody's", "x")).code == (
         "verification.no_manufacturer"

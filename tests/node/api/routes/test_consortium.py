@@ -104,6 +104,6 @@ async def test_rejection_names_the_rule_and_the_fix(node: Node) -> None:
     builder = node.transactions.builder(node.cast.clinician)
     builder.add(ProposalVote(proposal, "for"))
     reply = await node.submit(node.transactions.finish(builder).raw)
-    assert (reply.status, reply.code) == (422, "proposal.not_administrator")
+    assert (reply.status, reply.code) == (422, "sender.wrong_kind")
     assert reply.document["field"] == "actions[0].proposal"
     assert msgspec.json.decode(reply.body)["fix"] == "Send the transaction as an administrator."

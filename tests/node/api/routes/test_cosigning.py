@@ -85,7 +85,7 @@ async def test_only_an_authorized_signer_can_invite(node: Node) -> None:
     for sender in (node.cast.other_administrator, node.cast.device):
         assert (await invite(node, sender)).code == "recovery.not_hospital"
     assert (await invite(node, node.cast.clinician, "recovery.open")).code == "patient.has_no_keys"
-    assert (await invite(node, node.cast.clinician, "proxy.appoint")).code == "proxy.not_patient"
+    assert (await invite(node, node.cast.clinician, "proxy.appoint")).code == "sender.wrong_kind"
 
 
 @pytest.mark.parametrize("end", ["cancel", "time"])

@@ -1,0 +1,34 @@
+"""Who may send an action. Each row of `ledger.rules.RULES` names its senders."""
+
+from enum import Flag, auto
+from typing import Final
+
+from chain.errors import Rejected
+from ledger.schema.identity import PrincipalEntry
+
+
+class Senders(Flag):
+    """The kinds of principal that may send an action. They need a wallet unless `LEASED` is set.
+
+    Omit `LEASED` if the action registers or chooses a key for its sender or their organization,
+    because that key would outlast the lease (invariant 19 of docs/ledger.md).
+    """
+
+    ADMINISTRATOR = auto()
+    AUDITOR = auto()
+    CLINICIAN = auto()
+    DEVICE = auto()
+    SERVICE = auto()
+    PATIENT = auto()
+    PROXY = auto()
+    LEASED = auto()
+
+    def check(self, sender: PrincipalEntry) -> None:
+        """Raises `Rejected` unless `sender` is one of these senders."""
+        if _BY_KIND[sender.kind] not in self:
+            raise Rejected("sender.wrong_kind", "type")
+        if sender.leased and Senders.LEASED not in self:
+            raise Rejected("lease.needs_wallet", "type")
+
+
+_BY_KIND: Final = {name.lower(): each for name, each in Senders.__members__.items()}
