@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from chain.card import sign_card
 from chain.keys import EncryptionKey
-from chain.readiness import sign_readiness
+from chain.readiness import SignedReadiness, sign_readiness
 from chain.transport import transport_certificate
 from ledger.ids import access_id, emergency_summary, organization_owner, restored_principal
 from ledger.schema.care import (
@@ -679,26 +679,31 @@ def vote_on_admission(harness: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-b-admin", ProposalVote(proposal.proposal, "for", (readiness(harness),)))
 
 
-def recount_admission(harness: EdgeCaseHarness, run: str) -> Scenario:
-    """Suspends a member that does not vote, after which three votes are enough."""
-    proposal, absent = admission(f"proposal {run}", OBSERVER), suspension(f"absent {run}", LEAVING)
-    yield by("hospital-a-admin", proposal, absent)
-    for name in VALIDATORS[:3]:
-        yield by(f"{name}-admin", ProposalVote(proposal.proposal, "for"))
-    for name in VALIDATORS:
-        yield by(f"{name}-admin", ProposalVote(absent.proposal, "for"))
-    yield example("hospital-b-admin", ProposalRecount(proposal.proposal, (readiness(harness),)))
-
-
-def propose_cancellation(harness: EdgeCaseHarness, run: str) -> Scenario:
-    proposal = activation(f"rules {run}", 2, HOUR_MS)
-    yield by("hospital-a-admin", proposal)
-    upgraded = tuple(
+def upgrades(harness: EdgeCaseHarness) -> tuple[SignedReadiness, ...]:
+    """Returns each validator's statement that it supports version 2 of the rules."""
+    return tuple(
         sign_readiness(
             ready(harness, name, rules=2).readiness, key(votes_of(name)), harness.genesis_hash
         )
         for name in VALIDATORS
     )
+
+
+def recount_activation(harness: EdgeCaseHarness, run: str) -> Scenario:
+    """Suspends a member that does not vote, after which four votes are enough."""
+    proposal = activation(f"proposal {run}", 2, HOUR_MS)
+    absent = suspension(f"absent {run}", LEAVING)
+    yield by("hospital-a-admin", proposal, absent)
+    for each in (proposal, absent):
+        for name in VALIDATORS:
+            yield by(f"{name}-admin", ProposalVote(each.proposal, "for"))
+    yield example("hospital-b-admin", ProposalRecount(proposal.proposal, upgrades(harness)))
+
+
+def propose_cancellation(harness: EdgeCaseHarness, run: str) -> Scenario:
+    proposal = activation(f"rules {run}", 2, HOUR_MS)
+    yield by("hospital-a-admin", proposal)
+    upgraded = upgrades(harness)
     for name in (*VALIDATORS, OBSERVER):
         yield by(f"{name}-admin", ProposalVote(proposal.proposal, "for", upgraded))
     yield example("hospital-a-admin", cancellation(f"cancel {run}", 2))
@@ -907,7 +912,7 @@ def respond_to_verification(harness: EdgeCaseHarness, run: str) -> Scenario:
 
 ScenarioFactory: TypeAlias = Callable[[EdgeCaseHarness, str], Scenario]
 
-UNREPEATABLE: Final = (propose_cancellation, recount_admission, accept_handover)
+UNREPEATABLE: Final = (propose_cancellation, recount_activation, accept_handover)
 """Scenarios that change the voters or schedule new rules, so they cannot share a network."""
 SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     enroll,
