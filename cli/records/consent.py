@@ -78,7 +78,7 @@ async def grant(  # noqa: PLR0913 - one parameter per option
 
     The consent covers all purposes and categories unless you limit it, but a permission covers
     research only with --purpose HRESCH. It must be signed by the patient, or by a proxy whose
-    appointment covers it.
+    appointment covers it. A denial revokes the grantee's earlier permissions that it covers.
     """
     owner, builder = session.patient(patient), session.builder()
     covered = await session.categories(owner, categories)
@@ -100,7 +100,10 @@ async def grant(  # noqa: PLR0913 - one parameter per option
         standing=standing,
     )
     stored = await session.api.get(endpoints.CONSENT, granted)
-    made["exemptions"] = [each.explanation for each in stored.exemptions]
+    made["exemptions"] = [
+        each.explanation + (f" Its ID is {each.consent.hex()}." if each.consent else "")
+        for each in stored.exemptions
+    ]
     text = (
         f"consent {made['consent']}\nas of height {made['height']}, {grantee} "
         f"{'may not' if deny else 'may'} read for {format_purposes(purposes, deny=deny)}, "

@@ -58,10 +58,12 @@ class KeyGrant(Record, frozen=True, rename={"entry": "release"}):
 
 
 class ExplainedExemption(Record, frozen=True):
-    """A kind of access that remains possible despite a consent that denies access."""
+    """A kind of access that remains possible despite a consent that denies access. If the code
+    is `permission`, `consent` is the permission that wins."""
 
     code: Exemption
     explanation: str
+    consent: ConsentId | None = None
 
 
 class Grantee(Record, frozen=True):

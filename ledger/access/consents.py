@@ -1,9 +1,13 @@
 """Rules for granting and revoking consents. Neither is retroactive (invariants 2 and 3 of
 docs/ledger.md)."""
 
+from collections.abc import Iterator
+from typing import Final
+
 from msgspec.structs import replace
 
 from chain.errors import Rejected
+from ledger.access.decision import specificity
 from ledger.identity.persons import same_person
 from ledger.identity.proxies import check_end, check_registered, check_start, require_patient
 from ledger.ids import grantee_of, organization_owner, owner_of
@@ -17,17 +21,21 @@ from ledger.schema.consent import (
     ConsentRevoke,
     ConsentsEntry,
 )
-from ledger.schema.fields import StandingKey
+from ledger.schema.fields import ALWAYS, Period, StandingKey
 from ledger.schema.identity import OWNER, PRINCIPAL
 from ledger.schema.policies import policies
 from ledger.schema.record import CATEGORY, RELEASE
 from ledger.schema.record import ReleaseEntry as Release
 from ledger.schema.succession import FORMER_MEMBER
-from ledger.state import EntryReader
+from ledger.state import DecodedState, EntryReader
+
+ENDED_MAX: Final = 64
+"""The most permissions that one denial revokes. By default, a grantee cannot have more."""
 
 
 def grant(request: Request, action: ConsentGrant) -> None:
-    """Adds a consent. A denial also forces new keys for future records in its categories."""
+    """Adds a consent. A denial also revokes the grantee's permissions that it covers, and forces
+    new keys for future records in its categories."""
     patient, grantee = owner_of(action.consent), grantee_of(action.consent)
     require_patient(request, patient, "consent", action.categories, "consent")
     check_registered(request.state, patient, "consent")
@@ -53,6 +61,10 @@ def grant(request: Request, action: ConsentGrant) -> None:
         None,
     )
     CONSENT.put(request.state, action.consent, entry=entry)
+    if action.effect == "deny":
+        now_ms, listed = request.block.timestamp_ms, _listed(request.state, patient, grantee)
+        for each in [it for it in listed if _covers(entry, listed[it], now_ms)][:ENDED_MAX]:
+            _end(request, each, listed[each])
     _list(request, action.consent)
     for index, key in enumerate(action.standing):
         _release(request, action, key, organization, f"standing[{index}]")
@@ -73,26 +85,78 @@ def _organization_of(state: EntryReader, grantee: bytes) -> bytes:
     raise Rejected("consent.grantee_unknown", "consent")
 
 
+def _listed(state: EntryReader, patient: bytes, grantee: bytes) -> dict[bytes, ConsentEntry]:
+    """Returns the consents in the index of active consents for one grantee, by id."""
+    listed, found = ACTIVE_CONSENTS.get(state, patient, grantee), {}
+    for each in () if listed is None else listed.consents:
+        entry = CONSENT.get(state, each)
+        assert entry is not None, "an indexed consent is missing from the state"
+        found[each] = entry
+    return found
+
+
+def _periods(a: ConsentEntry, b: ConsentEntry, at_ms: int) -> tuple[tuple[Period, Period], ...]:
+    """Pairs the remaining validity of two consents, and their data periods."""
+    recorded = a.data_period or ALWAYS, b.data_period or ALWAYS
+    return (a.remaining(at_ms), b.remaining(at_ms)), recorded
+
+
+def _covers(denial: ConsentEntry, other: ConsentEntry, at_ms: int) -> bool:
+    """Returns True if `other` is an unexpired permission for nothing but what `denial` denies."""
+    parts = set(other.categories)
+    return (
+        other.effect == "permit"
+        and at_ms < other.remaining(at_ms).end_ms
+        and set(other.covered_purposes) <= set(denial.covered_purposes)
+        and (not denial.categories or (bool(parts) and parts <= set(denial.categories)))
+        and all(
+            outer.start_ms <= inner.start_ms and inner.end_ms <= outer.end_ms
+            for outer, inner in _periods(denial, other, at_ms)
+        )
+    )
+
+
+def _overlap(a: ConsentEntry, b: ConsentEntry, at_ms: int) -> bool:
+    """Returns True if two consents can apply to the same read at or after `at_ms`."""
+    return (
+        not set(a.covered_purposes).isdisjoint(b.covered_purposes)
+        and not (a.categories and b.categories and set(a.categories).isdisjoint(b.categories))
+        and all(
+            max(one.start_ms, other.start_ms) < min(one.end_ms, other.end_ms)
+            for one, other in _periods(a, b, at_ms)
+        )
+    )
+
+
+def overriding(
+    state: DecodedState, consent: bytes, denial: ConsentEntry, at_ms: int
+) -> Iterator[bytes]:
+    """Yields the ids of the permissions that win against a denial for some read from `at_ms` on,
+    including those for a denied organization's clinicians and those under merged patient ids."""
+    if denial.effect != "deny" or denial.revoked_ms is not None:
+        return
+    denied = grantee_of(consent)
+    rank = specificity(denial, clinician=OWNER.get(state, denied) is None)
+    for patient in same_person(state, owner_of(consent)):
+        prefix = ACTIVE_CONSENTS.key(patient, b"")
+        for grantee in (key.removeprefix(prefix) for key, _ in state.scan(prefix)):
+            organization = _organization_of(state, grantee)
+            listed = _listed(state, patient, grantee) if denied in {grantee, organization} else {}
+            for each, entry in listed.items():
+                is_narrower = specificity(entry, clinician=grantee != organization) > rank
+                if entry.effect == "permit" and is_narrower and _overlap(denial, entry, at_ms):
+                    yield each
+
+
 def _list(request: Request, consent: bytes) -> None:
     """Adds a consent to the index of active consents, and drops expired ones from it."""
-    # The index must change together with the consent entries; see `_unlist`.
-    key = ACTIVE_CONSENTS.key(owner_of(consent), grantee_of(consent))
-    listed = request.state.read(key, ACTIVE_CONSENTS)
-    kept = [
-        each
-        for each in (listed.consents if listed is not None else ())
-        if not _has_ended(request, each)
-    ]
+    # The index must change together with the consent entries; see `_end`.
+    patient, grantee, now_ms = owner_of(consent), grantee_of(consent), request.block.timestamp_ms
+    key, listed = ACTIVE_CONSENTS.key(patient, grantee), _listed(request.state, patient, grantee)
+    kept = [each for each, entry in listed.items() if now_ms < entry.remaining(now_ms).end_ms]
     if len(kept) >= policies(request.state).active_consents_max:
         raise Rejected("consent.too_many", "consent")
     request.state.write(key, ACTIVE_CONSENTS, ConsentsEntry(tuple(sorted([*kept, consent]))))
-
-
-def _has_ended(request: Request, consent: bytes) -> bool:
-    entry = CONSENT.get(request.state, consent)
-    assert entry is not None, "an indexed consent is missing from the state"
-    until_ms = entry.valid_until_ms
-    return until_ms is not None and until_ms <= request.block.timestamp_ms
 
 
 def _release(
@@ -123,14 +187,14 @@ def revoke(request: Request, action: ConsentRevoke) -> None:
     require_patient(request, patient, "consent", entry.categories, "consent")
     if entry.revoked_ms is not None:
         raise Rejected("consent.revoked_already", "consent")
-    revoked = replace(entry, revoked_by=request.sender, revoked_ms=request.block.timestamp_ms)
-    CONSENT.put(request.state, action.consent, entry=revoked)
-    _unlist(request, action.consent)
+    _end(request, action.consent, entry)
     if entry.effect == "permit":
         end_epochs(request, patient, entry.categories)
 
 
-def _unlist(request: Request, consent: bytes) -> None:
+def _end(request: Request, consent: bytes, entry: ConsentEntry) -> None:
+    revoked = replace(entry, revoked_by=request.sender, revoked_ms=request.block.timestamp_ms)
+    CONSENT.put(request.state, consent, entry=revoked)
     key = ACTIVE_CONSENTS.key(owner_of(consent), grantee_of(consent))
     listed = request.state.read(key, ACTIVE_CONSENTS)
     kept = () if listed is None else tuple(each for each in listed.consents if each != consent)

@@ -76,7 +76,7 @@ WHY: Final[Mapping[Why, str]] = MappingProxyType(
 )
 """A human-readable explanation for each reason that an access decision can give."""
 
-Exemption = Literal["author.duty_to_treat", "emergency"]
+Exemption = Literal["author.duty_to_treat", "emergency", "permission"]
 EXEMPTIONS: Final[Mapping[Exemption, str]] = MappingProxyType(
     {
         "author.duty_to_treat": (
@@ -88,6 +88,7 @@ EXEMPTIONS: Final[Mapping[Exemption, str]] = MappingProxyType(
             "In an emergency, a clinician can still open your emergency summary. This is "
             "logged and reviewed."
         ),
+        "permission": "A more specific permission still applies until you revoke it.",
     }
 )
 """An explanation for each kind of access that a denial does not block."""
@@ -266,7 +267,8 @@ def applicable_consents(
             assert entry is not None, "an indexed consent is missing from the state"
             applies = patient == target.patient or entry.effect == "deny"
             if applies and entry.is_active(at_ms) and _fits(entry, target, purpose):
-                found.append(Considered(consent, entry.effect, _specificity(entry, clinician)))
+                rank = specificity(entry, clinician=clinician)
+                found.append(Considered(consent, entry.effect, rank))
     # The second sort is stable, so denials stay ahead of equally specific permissions. `permits`
     # and `deciding` depend on that.
     found.sort(key=lambda each: (each.effect == "permit", each.consent))
@@ -288,7 +290,8 @@ def _fits(entry: ConsentEntry, target: Target, purpose: Purpose) -> bool:
     return entry.data_period.start_ms <= target.recorded_ms < entry.data_period.end_ms
 
 
-def _specificity(entry: ConsentEntry, clinician: bool) -> Specificity:  # noqa: FBT001
+def specificity(entry: ConsentEntry, *, clinician: bool) -> Specificity:
+    """Returns how narrow a consent is. `clinician` is true if its grantee is one person."""
     return Specificity(
         clinician, bool(entry.categories), bool(entry.purposes), entry.data_period is not None
     )

@@ -18,6 +18,7 @@ from chain.types import (
 )
 from ledger.schema.fields import (
     ACCESSED_RECORDS_MAX,
+    ALWAYS,
     RESEARCH,
     STANDING_KEYS_MAX,
     AccessId,
@@ -84,7 +85,7 @@ class ConsentGrant(Record, frozen=True, tag="consent.grant"):
     permits it. By default the consent starts with this block.
     `data_period` limits it to records whose current version was committed in that period.
     `standing` keys are granted with the consent, so that the grantee can read while the author's
-    node is down.
+    node is down. A denial revokes the grantee's earlier permissions that it covers completely.
 
     Sender: the patient or a proxy.
     """
@@ -241,6 +242,10 @@ class ConsentEntry(Record, frozen=True):
     def covered_purposes(self) -> tuple[Purpose, ...]:
         """The purposes that the consent applies to. A permission must name research to cover it."""
         return self.purposes or (_ALL_PURPOSES if self.effect == "deny" else _GENERAL_PURPOSES)
+
+    def remaining(self, at_ms: int) -> Period:
+        """Returns the block times from `at_ms` on at which the consent applies, unless revoked."""
+        return Period(max(at_ms, self.valid_from_ms), self.valid_until_ms or ALWAYS.end_ms)
 
     def is_active(self, at_ms: int) -> bool:
         """Returns True if the consent applies at block time `at_ms`."""

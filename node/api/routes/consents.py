@@ -15,6 +15,7 @@ from client.models.patients import (
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.access.care_relationships import is_grantee
+from ledger.access.consents import overriding
 from ledger.access.decision import EXEMPTIONS, WHY, Actor, Target, decide, exemptions, target_of
 from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import grantee_of, logged_ms, owner_of
@@ -45,8 +46,9 @@ async def list_consents(call: Call) -> Page[ListedConsent]:
     owner = call.arguments["owner"]
     await check_owner(call, owner, "consent")
 
-    def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[bytes, ListedConsent]]:
-        return [(row[0], _consent(state, *row)) for row in CONSENT.page(state, owner, limit, after)]
+    def rows(state: StateSnapshot, limit: int, after: bytes) -> list[tuple[bytes, ListedConsent]]:
+        found = CONSENT.page(state, owner, limit, after)
+        return [(row[0], _consent(state, *row)) for row in found]
 
     return await read_page(call, rows, lambda _, item: item)
 
@@ -56,7 +58,7 @@ async def get_consent(call: Call) -> ListedConsent:
     """Returns a consent and, if it denies access, the exemptions that still apply."""
     consent, caller = call.arguments["id"], call.authenticated
 
-    def read(state: StateReader) -> ListedConsent | None:
+    def read(state: StateSnapshot) -> ListedConsent | None:
         entry = CONSENT.get(decoded(state), consent)
         return None if entry is None else _consent(state, consent, entry)
 
@@ -111,11 +113,15 @@ async def explain_category_decision(call: Call) -> ExplainedDecision:
 
 
 def exemptions_of(
-    state: StateReader, consent: bytes, entry: ConsentEntry
+    state: StateSnapshot, consent: bytes, entry: ConsentEntry
 ) -> tuple[ExplainedExemption, ...]:
     """Returns the kinds of access that remain possible despite a consent that denies access."""
-    found = exemptions(decoded(state), consent, entry)
-    return tuple(ExplainedExemption(each, EXEMPTIONS[each]) for each in found)
+    view = decoded(state)
+    winning = overriding(view, consent, entry, state.header.timestamp_ms)
+    return (
+        *(ExplainedExemption(each, EXEMPTIONS[each]) for each in exemptions(view, consent, entry)),
+        *(ExplainedExemption("permission", EXEMPTIONS["permission"], each) for each in winning),
+    )
 
 
 def listed_access(state: StateReader, access: bytes, entry: AccessEntry) -> ListedAccess:
@@ -129,7 +135,7 @@ def listed_access(state: StateReader, access: bytes, entry: AccessEntry) -> List
     return ListedAccess(access, logged_ms(access), reader, entry, dispute)
 
 
-def _consent(state: StateReader, consent: bytes, entry: ConsentEntry) -> ListedConsent:
+def _consent(state: StateSnapshot, consent: bytes, entry: ConsentEntry) -> ListedConsent:
     grantee_id = grantee_of(consent)
     clinician = queries.principal(state, grantee_id)
     named = clinician or OWNER.get(decoded(state), grantee_id)

@@ -20,7 +20,7 @@ from ledger.access.emergencies import overdue_review
 from ledger.actions import decode_action
 from ledger.ids import organization_owner
 from ledger.schema.consent import CONSENT, ConsentGrant
-from ledger.state import ScannedState, StateReader, decoded
+from ledger.state import ScannedState, decoded
 from node.api.auth.access import SUBMITTERS, Scope, scoped
 from node.api.routes.consents import exemptions_of
 from node.api.server import problems
@@ -31,6 +31,7 @@ from node.api.server.paging import read_state
 from node.api.server.parameters import choice, identifier, number
 from node.api.server.problems import Problem, not_found
 from node.api.server.routing import BYTES, Media, ResponseSpec, Router, responds_with
+from storage.protocols import StateSnapshot
 
 ROUTES: Final = Router()
 _TRANSACTION_ID: Final = identifier("id", 32, "the transaction's ID")
@@ -104,7 +105,7 @@ async def _exemptions(call: Call, raw: bytes) -> tuple[ExplainedExemption, ...]:
     if _GRANT not in raw:
         return ()  # The common case: avoid decoding the transaction again.
 
-    def read(state: StateReader) -> tuple[ExplainedExemption, ...]:
+    def read(state: StateSnapshot) -> tuple[ExplainedExemption, ...]:
         found: dict[ExplainedExemption, None] = {}
         for index, encoded in enumerate(BODY.decode(SIGNED.decode(raw).body).actions):
             action = decode_action(encoded, f"actions[{index}]")

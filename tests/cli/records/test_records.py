@@ -175,6 +175,8 @@ def test_explain_lists_every_applicable_consent(cli: PatientCommands) -> None:
     deny = cli.ok(
         *("consent", "grant", "hospital-b", "--deny", "--purpose", "TREAT"), *("--as", cli.patient)
     )["consent"]
+    assert cli.ok(*explain)["why"] == "consent.denies", "the denial revoked the permission"
+    permit = cli.permit("--purpose", "TREAT")
     found = cli.ok(*explain)
     assert (found["permit"], found["why"]) == (False, "consent.contradicted")
     assert {each["consent"] for each in found["considered"]} == {permit, deny}
@@ -196,6 +198,12 @@ def test_explain_lists_every_applicable_consent(cli: PatientCommands) -> None:
     assert own["basis"] == "patient"
     opened = cli.run("record", "get", cli.record, "--actor", doctor, "--as", "hospital-b")
     assert json.loads(opened.out)["resourceType"] == "Observation"
+
+
+def test_denial_names_a_permission_that_still_wins(cli: PatientCommands) -> None:
+    grant = ("consent", "grant", "--as", cli.patient)
+    in_person = cli.ok(*grant, cli.id_of("hospital-b-doctor"))["consent"]
+    assert f"until you revoke it. Its ID is {in_person}" in cli.output(*grant, "hospital-b", "--deny")
 
 
 def test_denial_applies_to_the_home_hospital_and_lists_exemptions(cli: PatientCommands) -> None:

@@ -188,8 +188,8 @@ def test_revoking_a_denial_ends_no_epochs(harness: Harness) -> None:
 def test_denial_wins_between_equally_specific_consents(harness: Harness) -> None:
     permit = consent_of("anna", "hospital-b", "yes")
     deny = consent_of("anna", "hospital-b", "no")
-    harness.submit("anna", grant(permit, purposes=("TREAT",)))
     harness.submit("anna", grant(deny, "deny", purposes=("TREAT",)))
+    harness.submit("anna", grant(permit, purposes=("TREAT",)))
     found = decision(harness, "doctor-b", RECORD)
     assert (found.permit, found.why) == (False, "consent.contradicted")
     assert [(each.consent, each.effect) for each in found.considered] == [

@@ -1,14 +1,18 @@
 """The reach of a patient's denial, including at the organization that wrote the record (invariant 3
 of docs/ledger.md)."""
 
+from typing import Any
+
 import pytest
 
 from chain.block import OK
 from ledger.access import patient_queries as queries
+from ledger.access.consents import overriding
 from ledger.ids import new_consent_id, organization_owner
 from ledger.schema.fields import Period, Purpose
 from ledger.schema.policies import Policies
 from ledger.schema.record import RecordPut
+from ledger.state import decoded
 from tests.ledger.consent_harness import (
     ANNA,
     SUMMARY,
@@ -18,6 +22,7 @@ from tests.ledger.consent_harness import (
     emergency,
     everything,
     grant,
+    revoke,
     rotation,
 )
 from tests.ledger.harness import GENERAL, Harness, digest, opening, put, record_of
@@ -155,3 +160,69 @@ def test_opt_out_policy_lets_only_the_author_do_research_until_denied(harness: H
     assert not decision(harness, "doctor-b", RECORD, "HRESCH").permit
     assert harness.submit("anna", grant(WHOLE, "deny")) == OK
     assert not may(harness, "doctor-a", "HRESCH")
+
+
+LATER_MS = 2**46
+NARROW: dict[str, Any] = {
+    "purposes": ("TREAT",),
+    "categories": (GENERAL,),
+    "data_period": Period(1, LATER_MS),
+}
+
+
+@pytest.mark.parametrize("grantee", ["hospital-b", "doctor-b"])
+@pytest.mark.parametrize("term", NARROW)
+def test_denial_ends_the_earlier_permissions_that_it_covers(
+    harness: Harness, grantee: str, term: str
+) -> None:
+    permission = grant(consent_of("anna", grantee, "yes"), **NARROW)
+    denial = grant(consent_of("anna", grantee, "no"), "deny", **{term: NARROW[term]})
+    assert harness.submit("anna", permission, grant(WHOLE, **NARROW)) == OK
+    assert decision(harness, "doctor-b", RECORD).permit
+    assert harness.submit("anna", denial) == OK
+    assert not decision(harness, "doctor-b", RECORD).permit
+    ended, other = (queries.consent(harness.state, each) for each in (permission.consent, WHOLE))
+    assert ended is not None
+    assert other is not None
+    assert (ended.revoked_by, other.revoked_by) == (ANNA, None)
+    assert harness.submit("anna", revoke(denial.consent)) == OK
+    assert not decision(harness, "doctor-b", RECORD).permit, "lifting the denial grants nothing"
+
+
+@pytest.mark.parametrize(
+    ("grantee", "permitted", "denied", "wins"),
+    [
+        ("doctor-b", {}, {}, True),
+        ("doctor-a", {}, {}, False),
+        ("hospital-b", NARROW, {"until_ms": LATER_MS}, True),
+        ("hospital-b", NARROW, {"start_ms": LATER_MS}, True),
+        ("hospital-b", NARROW | {"until_ms": LATER_MS}, {"start_ms": LATER_MS}, False),
+        ("hospital-b", NARROW, {"data_period": Period(2, LATER_MS)}, True),
+        ("hospital-b", NARROW, {"data_period": Period(0, 1)}, False),
+        ("hospital-b", NARROW, {"purposes": ("HPAYMT",)}, False),
+        ("hospital-b", NARROW, {"categories": (SUMMARY,)}, False),
+        ("hospital-b", {"categories": (GENERAL,)}, {"purposes": ("TREAT",)}, True),
+        ("hospital-b", {"categories": (GENERAL,)}, {"purposes": ("HRESCH",)}, False),
+        ("hospital-b", {}, {"purposes": ("TREAT",)}, False),
+        ("hospital-b", {}, {"categories": (GENERAL,)}, False),
+    ],
+)
+def test_denial_keeps_other_permissions_and_names_those_that_win(
+    harness: Harness, grantee: str, permitted: dict[str, Any], denied: dict[str, Any], wins: bool
+) -> None:
+    permission = grant(consent_of("anna", grantee, "yes"), **permitted)
+    denial = grant(consent_of("anna", "hospital-b", "no"), "deny", **denied)
+    assert harness.submit("anna", permission, denial) == OK
+    entry = queries.consent(harness.state, denial.consent)
+    assert entry is not None
+    found = overriding(decoded(harness.state), denial.consent, entry, harness.timestamp_ms)
+    assert list(found) == [permission.consent] * wins
+    assert harness.submit("anna", revoke(permission.consent)) == OK, "it had not ended"
+
+
+def test_denial_makes_room_in_a_full_list_of_permissions(harness: Harness) -> None:
+    for number in range(Policies().active_consents_max):
+        permission = grant(consent_of("anna", "hospital-b", str(number)), **NARROW)
+        assert harness.submit("anna", permission) == OK
+    assert harness.submit("anna", grant(consent_of("anna", "hospital-b"), "deny")) == OK
+    assert decision(harness, "doctor-b", RECORD).why == "consent.denies"

@@ -2,6 +2,7 @@
 linear search."""
 
 from dataclasses import dataclass, field
+from itertools import product
 
 import pytest
 from hypothesis import settings
@@ -69,11 +70,23 @@ class Consent:
         parts = (self.grantee in READERS, self.categories, self.purposes, self.period)
         return [int(bool(part)) for part in parts]
 
+    def is_covered_by(self, denial: "Consent", now: int) -> bool:
+        """Returns True for a permission whose every future read the denial also applies to."""
+        both, far = (self, denial), 2**47
+        ends = {end for each in both for end in (each.from_ms, each.until_ms) if end and end > now}
+        made = {end for it in both if it.period for end in (it.period.start_ms, it.period.end_ms)}
+        reads = product(
+            (*CATEGORIES, b"other"), (*PURPOSES, "HPAYMT"), (0, *made, far), (now, *ends, far)
+        )
+        own = [each for each in reads if self.fits(self.grantee, *each)]
+        is_theirs = (self.effect, self.grantee) == ("permit", denial.grantee)
+        return is_theirs and bool(own) and all(denial.fits(self.grantee, *each) for each in own)
+
     def fits(
         self, reader: str, category: bytes, purpose: str, made_ms: int | None, now: int
     ) -> bool:
         in_time = self.from_ms <= now and (self.until_ms is None or now < self.until_ms)
-        for_him = self.grantee in {reader, READERS[reader]}
+        for_him = self.grantee in {reader, READERS.get(reader)}
         about = not self.categories or category in self.categories
         implied = not self.purposes and (self.effect == "deny" or purpose != "HRESCH")
         why = implied or purpose in self.purposes
@@ -202,12 +215,13 @@ class Consents(RuleBasedStateMachine):
         )
         assert self.harness.submit(sender, action).ok == allowed
         if allowed:
-            self.model.consents.append(
-                Consent(
-                    consent, grantee, effect, purposes, categories, data_period, from_ms, until_ms
-                )
+            new = Consent(
+                consent, grantee, effect, purposes, categories, data_period, from_ms, until_ms
             )
+            self.model.consents.append(new)
             if effect == "deny":
+                for each in self.model.consents:
+                    each.revoked |= each.is_covered_by(new, now)
                 self.end_epochs(categories, now)
 
     @rule(

@@ -135,6 +135,7 @@ async def test_the_more_specific_consent_wins_and_a_tie_is_denied(
     await gateways.grant(case.pseudonym, Provision())
     assert (await gateways.get(B, path, "doctor-b")).status == 200
     await gateways.grant(case.pseudonym, Provision("deny"))
+    await gateways.grant(case.pseudonym, Provision())  # The denial revoked the first permission.
     denied = await gateways.get(B, path, "doctor-b")
     assert (denied.status, denied.reason) == (403, "access.denied.consent.contradicted")
     named = [each["expression"][0] for each in denied.document["issue"][1:]]

@@ -128,19 +128,18 @@ function sentenceOf({ who, consent }, parts, tense) {
 function Consent({ each, permissions, parts, view: { patient, done } }) {
   const { effect } = each.consent;
   /** @type {string[]} */
-  const limits = each.exemptions.map((/** @type {any} */ { code }) => code);
-  const { organization, clinician } = each.grantee;
-  const mayWin = permissions.some(({ grantee }) =>
-    clinician ? grantee.clinician === clinician : grantee.organization === organization,
-  );
-  if (effect === "deny" && mayWin) limits.push("permission");
+  const limits = each.exemptions.map((/** @type {any} */ { code, consent }) => {
+    const winner = permissions.find(({ id }) => id === consent);
+    const text = t(`patient.permissions.despite.${code}`);
+    return winner ? `${text} ${sentenceOf(winner, parts, "present")}` : text;
+  });
   async function end() {
     await patient.session.submit(revocations([each]));
     await done(t(`patient.permissions.${effect}.ended`));
   }
   return html`<div class="notice ${effect === "permit" ? "good" : "bad"}">
     <p id=${each.id}>${sentenceOf(each, parts, "present")}</p>
-    ${limits.map((code) => html`<p class="muted">${t(`patient.permissions.despite.${code}`)}</p>`)}
+    ${limits.map((text) => html`<p class="muted">${text}</p>`)}
     ${
       patient.may("consent") &&
       html`<div class="actions">
@@ -174,9 +173,9 @@ function BlockForm({ view: { patient, done }, permissions, close }) {
   });
   /** @param {{who: string}} values */
   async function block({ who }) {
-    // A more specific permission would override the denial, so revoke those too.
-    const theirs = permissions.filter(({ grantee }) =>
-      [grantee.organization, grantee.clinician].includes(who),
+    // The ledger ends the grantee's own permissions, but not those of an organization's clinicians.
+    const theirs = permissions.filter(
+      ({ grantee }) => grantee.clinician && grantee.organization === who,
     );
     await patient.session.submit([...revocations(theirs), patient.grant("deny", who)]);
     close();

@@ -92,8 +92,8 @@ async def test_denies_purposes_outside_the_consent(harness: Harness) -> None:
 
 async def test_contradicting_consents_deny_access_and_are_both_listed(harness: Harness) -> None:
     pseudonym, wallet = await harness.liz()
-    await harness.grant(wallet)
     await harness.grant(wallet, effect="deny")
+    await harness.grant(wallet)
     reply = await harness.b.get(f"/Patient/{pseudonym.hex()}/$everything")
     assert (reply.status, reply.reason) == (403, "access.denied.consent.contradicted")
     named = [each["expression"][0] for each in reply.document["issue"][1:]]

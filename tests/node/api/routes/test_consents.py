@@ -57,6 +57,9 @@ async def test_only_the_patient_sees_the_exemptions_of_a_denial(
     permission = await granted(node, organization_owner("hospital-a"), Provision())
     document = (await node.get(f"/v1/consents/{permission.hex()}", node.cast.patient)).document
     assert document["exemptions"] == []
+    narrower = await granted(node, organization_owner("hospital-a"), Provision(purposes=("TREAT",)))
+    *_, last = (await node.get(path, node.cast.patient)).document["exemptions"]
+    assert (last["code"], last["consent"]) == ("permission", narrower.hex())
 
 
 async def test_lists_accesses_in_time_order(node: Node) -> None:
