@@ -2,9 +2,10 @@
 
 import base64
 import gzip
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import cache, cached_property
 from hashlib import sha256
+from html import escape
 from pathlib import PurePosixPath
 from typing import Final
 
@@ -59,20 +60,35 @@ def files() -> Mapping[str, File]:
     contents["actions.json"] = msgspec.json.encode(schema(Action))
     contents["genesis-schema.json"] = msgspec.json.encode(schema(Genesis))
     contents["checkpoint-schema.json"] = msgspec.json.encode(schema(Checkpoint))
-    found = {name: File(name, content) for name, content in contents.items()}
-    digests = msgspec.json.encode({name: file.digest for name, file in found.items()})
-    return found | {"files.json": File("files.json", digests)}
+    return {name: File(name, content) for name, content in _with_digests(contents).items()}
+
+
+def static_site(genesis_hash: bytes, nodes: Sequence[str]) -> dict[str, bytes]:
+    """Returns the files of a web app that uses only one network and the API URLs in `nodes`."""
+    contents = {name: file.content for name, file in files().items() if name != "files.json"}
+    policy = content_security_policy(*(f"{each}/" for each in nodes)).rpartition(";")[0]
+    head = f"""<meta http-equiv="Content-Security-Policy" content="{escape(policy)}" />
+    <meta id="site" data-genesis="{genesis_hash.hex()}" data-nodes="{escape(" ".join(nodes))}" />
+    <title>"""
+    contents["index.html"] = contents["index.html"].replace(b"<title>", head.encode())
+    return _with_digests(contents)
+
+
+def _with_digests(contents: dict[str, bytes]) -> dict[str, bytes]:
+    digests = {name: sha256(content).hexdigest() for name, content in contents.items()}
+    return contents | {"files.json": msgspec.json.encode(digests)}
 
 
 @cache
-def content_security_policy() -> str:
-    """Returns a policy that allows only this node's files and API.
+def content_security_policy(*nodes: str) -> str:
+    """Returns a policy that allows only the web app's own origin, and requests to `nodes`.
 
-    WebAssembly is allowed because Argon2id and the barcode scanner need it.
+    WebAssembly is allowed because Argon2id and the barcode scanner need it. `frame-ancestors` comes
+    last, because `static_site` must drop it: a meta element cannot set it.
     """
     digest = base64.b64encode(sha256(import_map().encode()).digest()).decode()
     return (
         f"default-src 'none'; script-src 'self' 'wasm-unsafe-eval' 'sha256-{digest}'; "
-        "style-src 'self'; img-src 'self'; connect-src 'self'; manifest-src 'self'; "
-        "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+        f"style-src 'self'; img-src 'self'; connect-src 'self' {' '.join(nodes)}; "
+        "manifest-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
     )

@@ -5,6 +5,7 @@ import os
 import re
 from pathlib import Path
 from typing import Any
+from urllib.parse import parse_qsl
 
 import aiohttp
 import click
@@ -15,7 +16,7 @@ from cli.output import format_time, json_option, print_document, print_progress
 from client.api import Client
 from client.transport import Transport
 from client.wallets.cosigning import (
-    LINK_PATH,
+    JOIN_PAGE,
     Cosignature,
     CosignedAction,
     Cosigning,
@@ -44,7 +45,9 @@ def cosign(*, link: str, file: Path, yes: bool, passphrase_fd: int | None) -> No
     LINK is the link from your hospital, or from the patient who is appointing you. FILE is where
     your new wallet is saved. A proxy can also use a wallet that they already have.
     """
-    base, _, code = link.partition(LINK_PATH)
+    app, _, query = link.partition(JOIN_PAGE)
+    named = dict(parse_qsl(query))
+    base, code = named.get("node", app.removesuffix("/app")), named.get("code", "")
     if not re.fullmatch("[0-9a-f]{32}", code):
         raise InvalidArgument("LINK is not a co-signing link", fix="pass the whole link, in quotes")
 

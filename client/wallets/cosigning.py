@@ -26,7 +26,7 @@ from ledger.schema.recovery import PatientActivate, RecoveryOpen
 
 T = TypeVar("T")
 PATH: Final = "/v1/cosignings"
-LINK_PATH: Final = "/app/#/account/join?code="
+JOIN_PAGE: Final = "/#/account/join?"
 POLL_S: Final = 0.25
 STEP_S_MAX: Final = 660.0
 """How long to wait for the other device. A correct node ends the session after ten minutes."""

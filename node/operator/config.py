@@ -125,7 +125,8 @@ def is_private_url(text: str) -> bool:
     return bool(host) and is_private and text.isascii() and text.isprintable()
 
 
-def _public_url(value: Any) -> str:
+def public_url(value: Any) -> str:
+    """Validates a base URL and removes any trailing slash. Raises `ValueError`."""
     url = urlsplit(value) if isinstance(value, str) and is_private_url(value) else None
     if url is None or any((url.query, url.fragment, url.username, url.password)):
         raise ValueError("https://HOST[:PORT][/PATH] (http:// only for loopback)")
@@ -135,7 +136,7 @@ def _public_url(value: Any) -> str:
 def _issuer(value: Any) -> str:
     """Validates an OIDC issuer URL. Keeps any trailing slash, since tokens must match it
     exactly."""
-    _public_url(value)
+    public_url(value)
     return str(value)
 
 
@@ -171,7 +172,7 @@ def _origins(value: Any) -> tuple[str, ...]:
     """Normalizes origins to the form that browsers send, since they are compared exactly."""
     expected = "origins of the form https://HOST[:PORT] (http:// only for loopback)"
     try:
-        urls = [urlsplit(_public_url(each).lower()) for each in _strings(value)]
+        urls = [urlsplit(public_url(each).lower()) for each in _strings(value)]
     except ValueError:
         raise ValueError(expected) from None
     if any(each.path or "*" in each.netloc for each in urls):
@@ -285,7 +286,7 @@ class NodeConfig:
         str | None,
         Setting(
             "api.public_url",
-            _public_url,
+            public_url,
             "URL that clients use, if the API is behind a proxy or has another name",
         ),
     ] = None
@@ -299,8 +300,12 @@ class NodeConfig:
     ] = ()
     api_cors_origins: Annotated[
         tuple[str, ...],
-        Setting("api.cors_origins", _origins, "browser origins allowed to call the FHIR API"),
+        Setting("api.cors_origins", _origins, "browser origins allowed to call FHIR and /v1"),
     ] = ()
+    api_web_app_url: Annotated[
+        str | None,
+        Setting("api.web_app_url", public_url, "the consortium's web app, which invitations open"),
+    ] = None
     p2p_listen: Annotated[
         str, Setting("p2p.listen", _address, "address for peer connections (mutual TLS)")
     ] = "0.0.0.0:7071"

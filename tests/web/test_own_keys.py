@@ -227,6 +227,7 @@ def test_recovery_keeps_the_valid_key_and_is_visible_to_the_privacy_officer(
     phone.get_by_label("The code of your recovery sheet").fill(code)
     press(phone, "Continue")
     keep(phone, "Keep my key here")
+    unlock(phone)
     shows(phone, "You are back in")
     shows(desk, "patient")
     desk.goto(devices.url(None, f"clinician/desk?patient={patient.id}"))
@@ -284,6 +285,7 @@ def test_sheet_restores_the_key_and_the_stolen_key_opens_no_new_records(
     check(phone)
     photograph(stolen, phone)
     keep(phone, "Keep my key here")
+    unlock(phone)
     shows(phone, "You are back in")
     press(phone, "Replace my key")
     new = read_sheet(devices, phone)
@@ -326,6 +328,7 @@ def test_a_proxy_agrees_on_their_own_phone_replaces_their_key_and_is_appointed_a
     reads(phone, EARLIER)
     go(phone, "Keys")
     go(phone, "Replace my key")
+    unlock(phone)
     press(phone, "Replace my key")
     read_sheet(devices, phone)
     patient.run_about("hospital-a", "record", "put", SAMPLES / "follow-up.json")
@@ -373,3 +376,29 @@ def test_reused_altered_and_canceled_invitations_sign_nothing(
     shows(late, "was canceled")
     check(late)
     assert patient.do("proxy", "list")["proxies"] == []
+
+
+@pytest.mark.parametrize("is_kept", [True, False])
+def test_unlocked_session_asks_again_before_the_sheet_a_key_or_a_proxy(
+    devices: Devices, consortium: Consortium, patient: Patient, is_kept: bool
+) -> None:
+    phone = devices.open(None)
+    phone.get_by_label("Key file").set_input_files(
+        consortium.path / "wallets" / f"{patient.name}.wallet"
+    )
+    phone.get_by_label("Passphrase of the file").fill(consortium.passphrase)
+    phone.get_by_label("keep the key").set_checked(is_kept)
+    press(phone, "Open the file")
+    for page in ("account/stolen", "patient/appoint", "account/sheet"):
+        reads(phone, EARLIER)
+        phone.goto(devices.url(None, page))
+        shows(phone, "Is it really you?")
+    unlock(phone)
+    shows(phone, "The passphrase is wrong")
+    check(phone)
+    phone.get_by_label("Your passphrase").fill(consortium.passphrase)
+    press(phone, "Unlock")
+    read_sheet(devices, phone)
+    reads(phone, EARLIER)
+    phone.goto(devices.url(None, "account/sheet"))
+    shows(phone, "Is it really you?")

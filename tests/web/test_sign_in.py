@@ -42,6 +42,7 @@ def test_saved_key_opens_with_passphrase_or_passkey_until_removed(
     tools.send("WebAuthn.enable")
     tools.send("WebAuthn.addVirtualAuthenticator", {"options": PASSKEYS})
     open_file(page, file, consortium.passphrase)
+    page.get_by_label("Your passphrase").fill(consortium.passphrase)
     page.get_by_role("button", name="Set up a passkey").click()
     expect(page.get_by_text("Your passkey unlocks your key")).to_be_visible()
     check(page)

@@ -186,6 +186,8 @@ def test_a_key_file_is_replaced_once_the_new_one_is_on_disk(
     page.get_by_label("Key file").set_input_files(old)
     page.get_by_label("Passphrase of the file").fill(consortium.passphrase)
     click(page, "Open the file")
+    page.get_by_label("Your passphrase").fill(consortium.passphrase)
+    click(page, "Unlock")
     new = save_new_file(page, devices, consortium, f"{doctor}-new")
     for file, message in ((old, "not the file that was just saved"), (new, "You have a new key")):
         assert is_accepted(consortium, doctor)

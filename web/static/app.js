@@ -3,9 +3,9 @@
 import { render } from "preact";
 import { useEffect, useErrorBoundary, useLayoutEffect, useState } from "preact/hooks";
 import { demoSession, takeDemoKey } from "./lib/demo.js";
-import { knownNetwork, nodeCondition } from "./lib/node.js";
+import { NODES, knownNetwork, nodeCondition, ownNode } from "./lib/node.js";
 import { Problem } from "./lib/problems.js";
-import { Button, Failure, Loaded, Page, href, html, useLoad } from "./lib/ui.js";
+import { Button, Failure, Field, Loaded, Page, href, html, useLoad } from "./lib/ui.js";
 import { LANGUAGES, language, loadTexts, t } from "./lib/i18n.js";
 import { pagesFor } from "./sections.js";
 /** @import {Network} from "./lib/node.js" */
@@ -43,6 +43,7 @@ function App({ network, first = null, failure }) {
                   ? html`<${Module}
                       key=${[path, address, language].join()}
                       ...${{ path, session, network, query, signIn }}
+                      isGuarded=${page?.guarded && session?.locked}
                     />`
                   : html`<${Page}
                       title=${t("app.missing.title")}
@@ -58,6 +59,7 @@ function App({ network, first = null, failure }) {
       <p class="muted">
         ${network && (network.development ? t("app.test_network", network) : t("app.served_by", network))}
       </p>
+      ${!session && NODES.length > 1 && html`<${NodeChoice} />`}
       ${Object.entries(LANGUAGES)
         .filter(([tag]) => tag !== language)
         .map(
@@ -72,6 +74,21 @@ function App({ network, first = null, failure }) {
       ${session && html`<${Button} kind="link" action=${() => session.end()}>${t("app.sign_out")}<//>`}
     </footer>
   `;
+}
+
+function NodeChoice() {
+  /** @param {{currentTarget: HTMLSelectElement}} event */
+  function choose({ currentTarget }) {
+    localStorage.setItem("node", currentTarget.value);
+    location.reload();
+  }
+  const options = NODES.map((each) => [each, new URL(each).host]);
+  return html`<${Field}
+    label=${t("app.node")}
+    ...${{ options }}
+    value=${ownNode()}
+    onChange=${choose}
+  />`;
 }
 
 function useAddress() {
@@ -120,18 +137,26 @@ function Condition() {
   </div>`;
 }
 
-/** Loads a page's module and catches its errors. @param {PageProps & {path: string}} props */
-function Module({ path, ...props }) {
+/**
+ * Loads a page's module and catches its errors.
+ * @param {PageProps & {path: string, isGuarded: unknown}} props
+ */
+function Module({ path, isGuarded, ...props }) {
+  const [isOpen, setOpen] = useState(!isGuarded);
   const [defect] = useErrorBoundary((error) => reportError(error));
-  const load = useLoad(() =>
-    import(`./${path}.js`).catch((cause) => {
-      throw cause instanceof TypeError ? new Problem("node.unreachable", { cause }) : cause;
-    }),
+  const load = useLoad(
+    () =>
+      import(`./${isOpen ? path : "account/confirm"}.js`).catch((cause) => {
+        throw cause instanceof TypeError ? new Problem("node.unreachable", { cause }) : cause;
+      }),
+    [isOpen],
   );
   const error = defect ?? load.error;
   // Browsers cache a failed import until the document is reloaded.
   if (error) return html`<${Failure} error=${error} retry=${() => location.reload()} />`;
-  return html`<${Loaded} load=${load}>${() => html`<${load.data.default} ...${props} />`}<//>`;
+  return html`<${Loaded} load=${load}
+    >${() => html`<${load.data.default} ...${props} confirmed=${() => setOpen(true)} />`}<//
+  >`;
 }
 
 /** Starts the background tasks of a session. @param {Session} session */

@@ -10,6 +10,7 @@
  * @property {string[]} [kinds] The allowed kinds of principal.
  * @property {string[]} [roles] The allowed organization roles.
  * @property {boolean} [public] The page also opens without a session.
+ * @property {boolean} [guarded] The page asks for the passphrase or passkey again.
  * @property {boolean} [unlisted] The page is not in the menu.
  */
 
@@ -30,7 +31,7 @@ export const SECTIONS = {
       card: {},
       plan: {},
       erase: {},
-      appoint: { kinds: ["patient"], unlisted: true },
+      appoint: { kinds: ["patient"], guarded: true, unlisted: true },
     },
   },
   clinician: {
@@ -65,13 +66,13 @@ export const SECTIONS = {
   account: {
     pages: {
       device: {},
-      sheet: { kinds: ["patient", "proxy"] },
-      stolen: { kinds: ["patient", "proxy"] },
-      replace: { kinds: ["administrator", "clinician", "auditor"] },
-      staff: { kinds: ["administrator"] },
-      devices: { kinds: ["administrator"] },
-      services: { kinds: ["administrator"] },
-      organization: { kinds: ["administrator"] },
+      sheet: { kinds: ["patient", "proxy"], guarded: true },
+      stolen: { kinds: ["patient", "proxy"], guarded: true },
+      replace: { kinds: ["administrator", "clinician", "auditor"], guarded: true },
+      staff: { kinds: ["administrator"], guarded: true },
+      devices: { kinds: ["administrator"], guarded: true },
+      services: { kinds: ["administrator"], guarded: true },
+      organization: { kinds: ["administrator"], guarded: true },
       join: { public: true, unlisted: true },
       restore: { public: true, unlisted: true },
       "new-key": { public: true, unlisted: true },

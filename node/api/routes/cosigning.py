@@ -7,6 +7,7 @@ credential. Each step can be taken once, and repeated only with the same content
 import secrets
 from collections.abc import Callable
 from typing import Final
+from urllib.parse import quote
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -17,7 +18,7 @@ from chain.errors import Rejected
 from chain.genesis import GenesisPrincipal
 from chain.keys import check_encryption_key, check_public_key, verify
 from client.wallets.cosigning import (
-    LINK_PATH,
+    JOIN_PAGE,
     PATH,
     Cosignature,
     Cosigning,
@@ -84,9 +85,11 @@ async def open_cosigning(call: Call) -> web.Response:
 
     organization = await read_state(call, check)
     code, now_ms = secrets.token_bytes(CODE_BYTES), _now_ms(call)
+    node, app = call.api.base_url(call.request), call.api.web_app_url
+    page = f"{app}{JOIN_PAGE}node={quote(node, ':/')}&" if app else f"{node}/app{JOIN_PAGE}"
     opened = Cosigning(
         code=code,
-        link=call.api.base_url(call.request) + LINK_PATH + code.hex(),
+        link=f"{page}code={code.hex()}",
         genesis_hash=call.backend.genesis.hash,
         purpose=invitation.purpose,
         patient=invitation.patient,

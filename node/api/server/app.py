@@ -1,8 +1,7 @@
 """Builds a node's web application from its routes.
 
-Cross-origin requests (CORS) from the configured origins can reach only FHIR, discovery and the
-token endpoint. Credentials are never allowed: other apps must present a token, and must not use the
-cookies of the node's own web app.
+Cross-origin requests (CORS) from the configured origins can reach only `_CORS_PATHS`. Credentials
+are never allowed, so an app must present a token.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -44,7 +43,7 @@ _MODULES: Final = (
     *(cosigning, privacy, supply, consortium, operations),
 )
 ROUTES: Final = tuple(route for module in _MODULES for route in module.ROUTES)
-_CORS_PATHS: Final = ("/fhir/", DISCOVERY_PATH, TOKEN_PATH)
+_CORS_PATHS: Final = ("/fhir/", "/v1/", "/readyz", DISCOVERY_PATH, TOKEN_PATH)
 _PREFLIGHT: Final = {
     "Access-Control-Allow-Methods": "GET, HEAD, POST, PUT, PATCH, DELETE",
     "Access-Control-Allow-Headers": "Accept, Authorization, Cache-Control, Content-Type, If-Match, "
@@ -65,13 +64,14 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     public_url: str | None = None,
     trusted_proxies: Sequence[str] = (),
     cors_origins: Sequence[str] = (),
+    web_app_url: str | None = None,
 ) -> web.Application:
     """Creates the application. Raises `InvalidRouteError` if a route has no access rule.
 
     `clock` returns Unix time in seconds. `development` enables fault injection, and `extension`
     adds the gateway's routes. `public_url` is the URL at which callers reach the node. Forwarding
     headers are accepted only from `trusted_proxies` (addresses or networks). Web apps at
-    `cors_origins` may use FHIR.
+    `cors_origins` may use FHIR and `/v1`.
     """
     served = [route for route in routes if development or not route.development]
     if extension is not None:
@@ -86,6 +86,7 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
         public_url=public_url,
         trusted_proxies=[ip_network(each) for each in trusted_proxies],
         cors_origins=frozenset(cors_origins),
+        web_app_url=web_app_url,
     )
     backend.tables.add(api.usage)
     api.reindex = extension.reindex if extension is not None else None

@@ -131,6 +131,8 @@ class ApiState:
     """The configured URL at which callers reach the node, regardless of its listen address."""
     trusted_proxies: Sequence[Network] = ()
     cors_origins: frozenset[str] = frozenset()
+    web_app_url: str | None = None
+    """The URL of the web app that invitations open, if it is not this node's."""
     started_s: float = field(init=False)
     closing: asyncio.Event = field(default_factory=asyncio.Event)
     openapi: Callable[[], bytes] = field(init=False)

@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import { KeptWallet, forget } from "../lib/device.js";
 import { Button, Choice, Details, Form, Page, download, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
+import { Unlock } from "./confirm.js";
 /** @import {PageProps} from "../lib/ui.js" */
 
 /** @param {PageProps} props */
@@ -23,7 +24,7 @@ export default function Device({ session, network }) {
           <p aria-live="polite">
             ${hasPasskey ? t("account.device.has_passkey") : t("account.device.no_passkey")}
           </p>
-          ${!hasPasskey && html`<${Button} action=${() => kept.addPasskey(network.name).then(() => setHasPasskey(true))}>${t("account.device.add_passkey")}<//>`}
+          ${!hasPasskey && html`<${Unlock} entry=${kept.entry} submit=${t("account.device.add_passkey")} then=${() => kept.addPasskey(network.name).then(() => setHasPasskey(true))} />`}
         </section>
         <section class="card">
           <h2>${t("account.device.copy")}</h2>

@@ -4,7 +4,9 @@ import { useState } from "preact/hooks";
 import { encodeAction } from "../lib/actions.js";
 import { base64url, fromHex } from "../lib/bytes.js";
 import { Fingerprint, cosigning, fits, useCosigning } from "../lib/cosigning.js";
+import { keptWallets } from "../lib/device.js";
 import { cardOf } from "../lib/key-replacement.js";
+import { invitingNode } from "../lib/node.js";
 import { Problem } from "../lib/problems.js";
 import { Scanner } from "../lib/scanner.js";
 import { approve } from "../lib/transactions.js";
@@ -28,7 +30,8 @@ export default function Join(props) {
   function open(text) {
     const code = text.match(/(?:^|code=)([0-9a-f]{32})$/)?.[1];
     if (!code) throw new Problem("cosigning.unknown");
-    location.assign(href("account/join", { code }));
+    const node = new URLSearchParams(text.split("?")[1]).get("node");
+    location.assign(href("account/join", { ...(node && { node }), code }));
   }
 
   if (props.query.code) return html`<${Steps} ...${props} />`;
@@ -115,6 +118,9 @@ function Agree({ session, network, offer: { opened, wallet, card }, first, signe
       [await encodeAction(action)],
     );
     await cosigning(opened.code, "signature", { signature: base64url(signature) });
+    // An invitation chooses the node of a device's first wallet, and never changes it afterward.
+    if (kept && (await keptWallets()).length === 1 && !localStorage.getItem("node"))
+      localStorage.setItem("node", invitingNode());
     signed({ kept });
   }
 

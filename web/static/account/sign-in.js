@@ -2,9 +2,11 @@
 
 import { KeptWallet, isPending, keptWallets } from "../lib/device.js";
 import { Session } from "../lib/session.js";
-import { Button, Choice, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
+import { Choice, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { unlock } from "../lib/wallet-file.js";
 import { dateTime, t } from "../lib/i18n.js";
+import { NODES } from "../lib/node.js";
+import { Unlock } from "./confirm.js";
 import { FromProvider } from "./provider.js";
 /** @import {Entry} from "../lib/device.js" */
 /** @import {PageProps} from "../lib/ui.js" */
@@ -18,7 +20,7 @@ export default function SignIn(props) {
   >
     ${(/** @type {Entry[]} */ entries) => html`
       ${entries.map((entry) => html`<${FromDevice} entry=${entry} ...${props} />`)}
-      <${FromProvider} ...${props} />
+      ${!NODES.length && html`<${FromProvider} ...${props} />`}
       <section class="card">
         <h2>${t("account.sign-in.no_key")}</h2>
         <div class="actions">
@@ -35,27 +37,13 @@ export default function SignIn(props) {
 
 /** @param {PageProps & {entry: Entry}} props */
 function FromDevice({ entry, network, signIn }) {
-  /** @param {{passphrase?: string}} values */
-  async function open({ passphrase }) {
-    const kept = await KeptWallet.unlock(entry, passphrase);
-    signIn(await kept.startSession(network));
-  }
-
+  const open = async (/** @type {KeptWallet} */ kept) => signIn(await kept.startSession(network));
   return html`<section class="card">
     <h2>${isPending(entry) ? t("account.sign-in.pending") : t("account.sign-in.kept")}</h2>
     <p class="muted">
       ${t("account.sign-in.since", { kind: t(`kinds.${entry.kind}`), date: dateTime(entry.sinceMs) })}
     </p>
-    ${entry.passkey && html`<${Button} action=${() => open({})}>${t("account.sign-in.passkey")}<//>`}
-    <${Form} submit=${t("account.sign-in.unlock")} action=${open}>
-      <${Field}
-        label=${t("account.sign-in.passphrase")}
-        name="passphrase"
-        type="password"
-        autocomplete="current-password"
-        required
-      />
-    <//>
+    <${Unlock} entry=${entry} then=${open} />
   </section>`;
 }
 
@@ -63,9 +51,10 @@ function FromDevice({ entry, network, signIn }) {
 function FromFile({ network, signIn }) {
   /** @param {{file: File, passphrase: string, keep?: string}} values */
   async function open({ file, passphrase, keep }) {
-    const { wallet } = await unlock(new Uint8Array(await file.arrayBuffer()), passphrase);
+    const bytes = new Uint8Array(await file.arrayBuffer());
+    const { wallet } = await unlock(bytes, passphrase);
     // Sign in before saving, so that an outdated file cannot replace this device's wallet.
-    const session = await new Session(network, wallet).start();
+    const session = await new Session(network, wallet, null, bytes).start();
     signIn(
       keep
         ? await new Session(network, wallet, await KeptWallet.create(wallet, passphrase)).start()

@@ -1,17 +1,17 @@
 /**
- * Converts ledger actions between JSON and canonical bytes. The node provides the schema, so a new
+ * Converts ledger actions between JSON and canonical bytes. The schema is generated, so a new
  * action needs no change here.
  */
 
 import { base64url, fromBase64url, fromHex, hex } from "./bytes.js";
 import { decode, encode } from "./codec.js";
-import { request } from "./node.js";
+import { ownSchema } from "./node.js";
 
 /** @typedef {{type: string} & Record<string, any>} Action */
 
 /** @type {any} */
 let known;
-const schemaOfActions = async () => (known ??= await (await request("/app/actions.json")).json());
+const schemaOfActions = async () => (known ??= await ownSchema("actions"));
 
 /** Encodes an action. Nullable fields can be omitted. @param {Action} action */
 export const encodeAction = async (action) =>

@@ -4,7 +4,7 @@ import { useRef } from "preact/hooks";
 import { base32, grouped } from "./base32.js";
 import { concat, fromBase64url, fromHex, utf8 } from "./bytes.js";
 import { sha256 } from "./crypto.js";
-import { request } from "./node.js";
+import { invitingNode, request } from "./node.js";
 import { Problem } from "./problems.js";
 import { html, useLoad } from "./ui.js";
 /** @import {Action} from "./actions.js" */
@@ -14,6 +14,7 @@ import { html, useLoad } from "./ui.js";
 /**
  * @typedef {object} Cosigning The response of `GET /v1/cosignings/{code}`.
  * @property {string} code
+ * @property {string} link
  * @property {string} purpose
  * @property {string} patient
  * @property {string} sender
@@ -35,7 +36,8 @@ export async function cosigning(code, step = "", document = {}) {
     headers: { "Content-Type": "application/json" },
     body: JSON.stringify(document),
   };
-  return (await request(`/v1/cosignings/${code}${step && `/${step}`}`, step ? post : {})).json();
+  const path = `/v1/cosignings/${code}${step && `/${step}`}`;
+  return (await request(path, step ? post : {}, invitingNode())).json();
 }
 
 /**

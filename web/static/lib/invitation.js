@@ -3,6 +3,7 @@
 import { useRef, useState } from "preact/hooks";
 import { fromBase64url, fromHex, randomId } from "./bytes.js";
 import { Fingerprint, cosigning, useCosigning } from "./cosigning.js";
+import { NODES, ownNode } from "./node.js";
 import { QrCode } from "./qr.js";
 import { Button, Details, Failure, Loaded, href, html, useLoad } from "./ui.js";
 import { t } from "./i18n.js";
@@ -50,7 +51,10 @@ export function Invitation({ session, code, actionFor, done, cancelled }) {
         <${Fingerprint} card=${card} />
         <p>${t("invitation.differs")}</p>
         <${Button} action=${() => confirm(card)}>${t("invitation.same")}<//>`;
-    const link = new URL(location.pathname + href("account/join", { code }), location.href).href;
+    // A static origin links to itself. A node's own web app links to the consortium's, if any.
+    const page = href("account/join", { ...(NODES.length && { node: ownNode() }), code });
+    const isElsewhere = !NODES.length && load.data?.link.includes("?node=");
+    const link = isElsewhere ? load.data?.link : location.origin + location.pathname + page;
     return html`<h2>${t("invitation.scan")}</h2>
       <${QrCode} text=${link} label=${t("invitation.code")} />
       <p class="muted">${t("invitation.expires")}</p>

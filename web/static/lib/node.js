@@ -1,4 +1,4 @@
-/** Requests to the node that serves the web app. */
+/** Requests to a node: the one that serves the web app, or one that its static origin lists. */
 
 import { Problem } from "./problems.js";
 
@@ -14,16 +14,30 @@ import { Problem } from "./problems.js";
  */
 
 const TIMEOUT_MS = 40_000;
+/** The settings of a static origin, from `medlock web-app`. No link or node can change them. */
+const site = document.getElementById("site")?.dataset;
+export const NODES = site?.nodes?.split(" ") ?? [];
+
+/** Returns the URL of this device's node, without a trailing slash. */
+export const ownNode = () =>
+  NODES.find((each) => each === localStorage.getItem("node")) ?? NODES[0] ?? "..";
+
+/** Returns the node that relays the invitation in the URL. Throws unless the origin lists it. */
+export function invitingNode() {
+  const named = site && new URLSearchParams(location.hash.split("?")[1]).get("node");
+  if (named && !NODES.includes(named)) throw new Problem("node.foreign");
+  return named || ownNode();
+}
 
 /**
  * Returns the node's response. Throws a `Problem` on an error response or a timeout.
  * @param {string} path Begins with a slash.
  * @param {RequestInit} options With a `signal` of its own, a request has no time limit.
  */
-export async function request(path, options = {}) {
+export async function request(path, options = {}, node = ownNode()) {
   let response;
   try {
-    response = await fetch(`..${path}`, { signal: AbortSignal.timeout(TIMEOUT_MS), ...options });
+    response = await fetch(node + path, { signal: AbortSignal.timeout(TIMEOUT_MS), ...options });
   } catch (cause) {
     throw new Problem("node.unreachable", { cause });
   }
@@ -34,6 +48,10 @@ export async function request(path, options = {}) {
   throw new Problem(code, { status: response.status, document });
 }
 
+/** Fetches a schema from the web app's origin, because it decides what is signed and verified. */
+export const ownSchema = async (/** @type {string} */ name) =>
+  (await request(`/${name}.json`, {}, ".")).json();
+
 /** @param {unknown} error */
 export const isUnreachable = (error) =>
   error instanceof Problem && error.code === "node.unreachable";
@@ -43,6 +61,12 @@ export async function fetchNetwork() {
   const network = await (
     await request("/v1/network", { signal: AbortSignal.timeout(8000) })
   ).json();
+  if (site) {
+    // The node could replay a sign-in at another node, or use a signature on another network.
+    const isOwn = `${network.token_endpoint}/`.startsWith(`${ownNode()}/auth/token/`);
+    if (!isOwn || network.genesis_hash !== site.genesis) throw new Problem("node.foreign");
+    network.development = false;
+  }
   localStorage.setItem("network", JSON.stringify(network));
   return network;
 }
@@ -56,7 +80,7 @@ export async function knownNetwork() {
     return await fetchNetwork();
   } catch (error) {
     const remembered = localStorage.getItem("network");
-    if (!remembered) throw error;
+    if (!remembered || /** @type {Problem} */ (error).code === "node.foreign") throw error;
     return JSON.parse(remembered);
   }
 }

@@ -13,7 +13,7 @@ import { loadStaffTexts } from "./i18n.js";
 /** @import {Extras} from "./transactions.js" */
 /** @import {Wallet} from "./wallet.js" */
 
-/** @typedef {{save(wallet: Wallet): Promise<void>}} WalletStore */
+/** @typedef {{save(wallet: Wallet): Promise<void>, entry?: {file: Bytes}}} WalletStore */
 /**
  * @typedef {RequestInit & {offline?: boolean}} Options With `offline`, a device that keeps the
  *   wallet also keeps the answer, encrypted, and uses it while the node cannot be reached.
@@ -34,11 +34,18 @@ export class Session {
   /**
    * @param {Network} network @param {Wallet} wallet
    * @param {WalletStore | null} store Where this device keeps the wallet, if it does.
+   * @param {Bytes} [file] The wallet file that was opened, if the device does not keep it.
    */
-  constructor(network, wallet, store = null) {
+  constructor(network, wallet, store = null, file) {
     this.network = network;
     this.wallet = wallet;
     this.store = store;
+    this.file = file;
+  }
+
+  /** The encrypted wallet that the user unlocked. Demo users and leased keys have none. */
+  get locked() {
+    return this.store?.entry ?? (this.file && { file: this.file });
   }
 
   /** Signs in. Throws a `Problem` if the network does not accept the wallet. */

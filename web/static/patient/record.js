@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { fromUtf8 } from "../lib/bytes.js";
+import { ownNode } from "../lib/node.js";
 import { Button, download, html } from "../lib/ui.js";
 import { listed, t } from "../lib/i18n.js";
 import { authorOf, entriesOf, openEntry } from "./entries.js";
@@ -66,7 +67,7 @@ async function bundleOf(patient, entries) {
     const name = typeof id === "string" ? id : entry.id;
     const url = UUID.test(name)
       ? `urn:uuid:${name}`
-      : new URL(`../fhir/R4/${resourceType}/${name}`, location.href).href;
+      : new URL(`${ownNode()}/fhir/R4/${resourceType}/${name}`, location.href).href;
     resources.set(
       resources.has(url) ? `urn:uuid:${crypto.randomUUID()}` : url,
       id === undefined ? text.replace("{", `{"id":"${name}",`) : text,

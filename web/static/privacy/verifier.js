@@ -8,7 +8,7 @@ import { toFields } from "../lib/actions.js";
 import { concat, equal, fromBigEndian, fromHex, hex } from "../lib/bytes.js";
 import { decode, encode } from "../lib/codec.js";
 import { payload, sha256, verify } from "../lib/crypto.js";
-import { request } from "../lib/node.js";
+import { ownSchema } from "../lib/node.js";
 import { Problem } from "../lib/problems.js";
 /** @import {Bytes} from "../lib/bytes.js" */
 
@@ -39,7 +39,7 @@ const LENGTH_BYTES = new Map([
  * @param {Blob} file @returns {Promise<Genesis>}
  */
 export async function readGenesis(file) {
-  const schema = await (await request("/app/genesis-schema.json")).json();
+  const schema = await ownSchema("genesis-schema");
   try {
     if (file.size > GENESIS_BYTES_MAX) throw new RangeError("too large");
     const genesis = JSON.parse(await file.text());
@@ -62,7 +62,7 @@ export async function readGenesis(file) {
  * @param {Blob} file @param {Genesis} genesis @returns {Promise<Checkpoint>}
  */
 export async function readCheckpoint(file, genesis) {
-  const schema = await (await request("/app/checkpoint-schema.json")).json();
+  const schema = await ownSchema("checkpoint-schema");
   let network;
   try {
     if (file.size > 2 * RECEIPT_BYTES_MAX) throw new RangeError("too large");

@@ -1,0 +1,33 @@
+"""`medlock web-app`: exports the web app for a static origin that no member runs."""
+
+from pathlib import Path
+
+import click
+
+from cli.arguments import EXISTING_FILE, directory_instead, genesis_file
+from cli.output import json_option, print_document
+from node.operator.config import public_url
+from node.operator.directory import read_genesis
+from node.operator.errors import AlreadyExists
+from web.files import static_site
+
+
+@click.command("web-app")
+@click.argument("output", type=click.Path(path_type=Path))
+@click.option(
+    "--node", "nodes", type=public_url, multiple=True, required=True, help="API URL. Repeatable."
+)
+@click.option("--genesis", type=EXISTING_FILE, help="The network's genesis file.")
+@directory_instead("--genesis")
+@json_option
+def web_app(
+    output: Path, nodes: tuple[str, ...], genesis: Path | None, directory: Path | None
+) -> None:
+    """The copy in the folder OUTPUT contacts only the listed nodes, by default the first."""
+    network = read_genesis(genesis_file(genesis, directory, "--genesis FILE"))
+    if output.exists():
+        raise AlreadyExists(f"{output} already exists", fix="choose a new folder")
+    for name, content in static_site(network.hash, nodes).items():
+        (output / name).parent.mkdir(parents=True, exist_ok=True)
+        (output / name).write_bytes(content)
+    print_document({"folder": str(output)}, f"exported the web app to {output}")
