@@ -10,7 +10,7 @@ from chain.card import Card
 from chain.codec import Record
 from chain.document import from_document, to_document
 from chain.errors import InvalidMessage
-from chain.genesis import GENESIS_BYTES_MAX, Genesis, GenesisPrincipal, check_genesis
+from chain.genesis import GENESIS_BYTES_MAX, Genesis, check_genesis
 from chain.lineage import PROOF_BYTES_MAX, Checkpoint
 from client.files import read_bounded, write_atomically
 from ledger.schema.identity import OrganizationEntry
@@ -57,13 +57,6 @@ def load_members(path: Path, genesis: Genesis) -> MemberList:
     found = _load(path, MemberList, PROOF_BYTES_MAX * 2)  # The file is indented.
     found.checkpoint.verify(genesis)
     return found
-
-
-def load_principal(path: Path) -> GenesisPrincipal:
-    """Reads a file with a principal's public keys (`medlock wallet show --card`). Raises
-    `InvalidMessage` or `OSError`.
-    """
-    return _load(path, GenesisPrincipal, _CARD_BYTES_MAX)
 
 
 def write_document(path: Path, document: Any) -> None:

@@ -55,7 +55,3 @@ def product_name(gtin: str) -> str:
 def lots_stem(gtin: str) -> str:
     """Returns the prefix that the identifiers of all lots of a product share."""
     return f"{_GTIN}{gtin}{_LOT}"
-
-
-def lot_name(gtin: str, lot: str) -> str:
-    return lots_stem(gtin) + lot

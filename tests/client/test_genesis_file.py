@@ -6,17 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from chain.document import to_document
 from chain.errors import InvalidMessage
 from client.genesis_file import (
     load_card,
     load_genesis,
-    load_principal,
     save_card,
     save_genesis,
-    write_document,
 )
-from client.wallets.wallet import card
 from tests.client.harness import Consortium
 from tests.ledger.governance_harness import card_of
 
@@ -35,9 +31,6 @@ def test_round_trips(tmp_path: Path, consortium: Consortium) -> None:
     signed = card_of("laboratory")
     save_card(path, signed)
     assert load_card(path) == signed
-    shown = card(consortium.wallets["hospital-a"])
-    write_document(path, to_document(shown))
-    assert load_principal(path) == shown
 
 
 def test_invalid_file_error_names_the_field(tmp_path: Path, consortium: Consortium) -> None:

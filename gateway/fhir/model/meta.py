@@ -41,11 +41,6 @@ def with_server_elements(resource: Resource, fhir_id: str, version: int, at_ms: 
     }
 
 
-def seal_form(resource: Resource) -> bytes:
-    """Returns the canonical JSON that is encrypted and stored, without server-managed elements."""
-    return canonical(without_server_elements(resource))
-
-
 def read_form(content: bytes, fhir_id: str, version: int, at_ms: int) -> bytes:
     """Adds the id, version and timestamp to stored JSON. Raises `InvalidMessage` if malformed."""
     value = parse(content)

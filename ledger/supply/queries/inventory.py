@@ -29,10 +29,6 @@ class Inventory(NamedTuple):
     amount: Amount | None
     held: Amount | None
 
-    def concerns(self, member: str) -> bool:
-        """Returns True if `member` has or had the goods, or is their sender or receiver."""
-        return member in {self.member, self.receiver}
-
 
 def inventory_of(state: StateReader, item_class: str, after: str = "") -> Iterator[Inventory]:
     """Yields a lot's quantity at each location, in name order, starting after location `after`."""

@@ -32,7 +32,7 @@ from ledger.schema.goods import (
 from ledger.schema.supply_fields import Amount, Hold, Status
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import Custody, custody_of, holds_on
-from ledger.supply.histories import NO_HISTORY, earliest, latest
+from ledger.supply.histories import NO_HISTORY, latest
 from ledger.supply.holdings import parts_of
 
 _NUMBER_BYTES: Final = 8
@@ -127,13 +127,6 @@ def history(
 ) -> tuple[int, ...]:
     """Returns an item's or lot's last `limit` event numbers less than `before`, newest first."""
     return latest(decoded(state), subject, _history(state, subject), limit, before)
-
-
-def history_ascending(
-    state: StateReader, subject: str, limit: int, after: int = 0
-) -> tuple[int, ...]:
-    """Returns an item's or lot's first `limit` event numbers greater than `after`, oldest first."""
-    return earliest(decoded(state), subject, _history(state, subject), limit, after)
 
 
 def _history(state: StateReader, subject: str) -> History:

@@ -128,7 +128,6 @@ class ConnectionLimiter:
         """`make_protocol` creates the protocol of each new connection. `context` enables TLS;
         replacing it affects only later connections."""
         self.context = context
-        self.evicted_count = 0
         self._socket = socket
         self._make_protocol = make_protocol
         self._trusted_proxies = trusted_proxies
@@ -339,7 +338,6 @@ class ConnectionLimiter:
         assert slot.task is not None, "an admitted connection must have a task"
         self._anonymous.pop(slot, None)
         slot.task.cancel()
-        self.evicted_count += 1
         return slot.task
 
     def _forget(self, slot: Slot, task: asyncio.Task[None]) -> None:

@@ -17,19 +17,15 @@ def test_finds_all_events_of_an_item(chain: SupplyHarness, events: int) -> None:
         assert chain.observe("manufacturer", "storing", ONE) == OK
     numbers = tuple(range(1, events + 1))
     state = chain.state
-    assert items.history_ascending(state, ONE, limit=99) == numbers
     assert items.history(state, ONE, limit=99) == numbers[::-1]
     assert len(chain.custody(ONE).entry.history.events) <= 16
     pages = (events - 1) // 16
     assert HISTORY_PAGE.key(ONE, pages) not in state.entries
     assert all(HISTORY_PAGE.key(ONE, page) in state.entries for page in range(pages))
     for limit in (1, 7, 20):
-        assert items.history_ascending(state, ONE, limit) == numbers[:limit]
         assert items.history(state, ONE, limit) == numbers[::-1][:limit]
         for edge in (1, 15, 16, 17, 30):
-            above = tuple(number for number in numbers if number > edge)
             below = tuple(number for number in numbers[::-1] if number < edge)
-            assert items.history_ascending(state, ONE, limit, after=edge) == above[:limit]
             assert items.history(state, ONE, limit, before=edge) == below[:limit]
 
 

@@ -16,7 +16,7 @@ from gateway.fhir.model.names import Member, Principal
 from gateway.fhir.model.supported import KNOWN_TYPES, SUPPORTED
 from gateway.fhir.model.validation import validate
 from ledger.ids import access_id
-from ledger.schema.care import CarePlanEntry, GoalReportEntry
+from ledger.schema.care import CarePlanEntry
 from ledger.schema.consent import AccessedContent, AccessEntry, DisputeEntry
 from ledger.schema.fields import Deferred
 from ledger.schema.record import RecordContent, RecordEntry
@@ -237,24 +237,6 @@ def test_strips_ledger_extensions() -> None:
     shown = careplans.with_answer(bare, PLAN, plan(), None)
     assert careplans.without_ledger_extensions(shown) == bare
     assert careplans.without_ledger_extensions(bare) is bare
-
-
-def test_goal_has_its_reports() -> None:
-    goal: dict[str, Value] = {
-        "resourceType": "Goal",
-        "lifecycleStatus": "active",
-        "description": {"text": "walk"},
-        "subject": {"reference": f"Patient/{PATIENT.hex()}"},
-    }
-    entry = GoalReportEntry(bytes(32), 2, PATIENT, AT_MS)
-    patient = Principal(PATIENT, "patient")
-    reports = [
-        careplans.Report(entry, patient, f"Observation/{RECORDS[0].hex()}"),
-        careplans.Report(entry, patient, None),
-    ]
-    found = valid(careplans.with_reports(goal, reports))
-    assert len(found["extension"]) == 2  # type: ignore[arg-type]
-    assert careplans.with_reports(goal, []) == goal
 
 
 # CapabilityStatement.

@@ -6,7 +6,6 @@ from chain.errors import InvalidMessage
 from client.fhir_json import Value, canonical, parse
 from gateway.fhir.model.meta import (
     read_form,
-    seal_form,
     with_server_elements,
     without_server_elements,
 )
@@ -26,7 +25,10 @@ def test_keeps_the_authors_meta_elements() -> None:
     raw = b'{"id":"x","meta":{"profile":["http://a"],"versionId":"9"},"resourceType":"Basic"}'
     value = parse(raw)
     assert isinstance(value, dict)
-    assert seal_form(value) == b'{"meta":{"profile":["http://a"]},"resourceType":"Basic"}'
+    assert (
+        canonical(without_server_elements(value))
+        == b'{"meta":{"profile":["http://a"]},"resourceType":"Basic"}'
+    )
     shown = with_server_elements(value, ID, 1, 0)
     assert shown["meta"] == {
         "profile": ["http://a"],
@@ -38,7 +40,7 @@ def test_keeps_the_authors_meta_elements() -> None:
 
 def test_every_sample_round_trips_unchanged(sample_resources: list[dict[str, Value]]) -> None:
     for resource in sample_resources:
-        sealed = seal_form(resource)
+        sealed = canonical(without_server_elements(resource))
         shown = parse(read_form(sealed, ID, 1, 0))
         assert isinstance(shown, dict)
         assert canonical(without_server_elements(shown)) == sealed
