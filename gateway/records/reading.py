@@ -5,21 +5,23 @@ organization's own records and, during break-glass access, emergency summaries. 
 written to a local log and committed later.
 """
 
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass
+import hashlib
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import astuple, dataclass
 from typing import Final, TypeVar
 
 from chain.errors import InvalidMessage, Rejected
 from client.builder import AccessClaim
 from client.crypto.category import CategoryKey, CategoryName
-from gateway.errors import NO_QUORUM, ReadError, TooLarge, Unavailable
+from gateway.errors import NO_QUORUM, Denied, Erased, ReadError, TooLarge, Unavailable, Unknown
 from gateway.keys.awaited_keys import GRANT_TIMEOUT_S, AwaitedKeys, WantedKey
 from gateway.keys.keyring import Keyring
 from gateway.records.access_log import COMMIT_S, AccessLogger, Logged, action_of
 from gateway.records.contents import WHOLE_BYTES_MAX, Contents, Sealed, name_of
 from gateway.records.local_log import LocalLog, LocalLogBroken, LocalLogFull
 from gateway.records.permissions import Group, Permissions, ReadPlan, Requester
+from gateway.records.permitted_periods import GroupKey
 from gateway.submitter import NoQuorum, Submitter
 from ledger.access import patient_queries
 from ledger.access.accesses import DEFERRABLE
@@ -28,6 +30,7 @@ from ledger.ids import owner_of
 from ledger.schema.consent import AccessLog, LocalLogEntry
 from ledger.schema.fields import ACCESSED_RECORDS_MAX
 from ledger.schema.record import RecordEntry
+from limits.table import FairTable
 from node.backend import Busy
 
 T = TypeVar("T")
@@ -35,6 +38,10 @@ TRIES_MAX: Final = 3
 """Maximum attempts to log a read, which is reauthorized if its consent ends before the commit."""
 STREAM_CHUNK_BYTES: Final = 1 << 20
 """Approximate size of each decrypted chunk of a stream."""
+RELOG_MS: Final = 5 * 60_000
+"""How long an access log entry also covers the same reader's later searches."""
+RECENT_MAX: Final = 16_384
+"""The most access log entries that are remembered for that purpose."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -94,6 +101,7 @@ class AuditedReader:
         self._local_log = local_log
         self._awaited_keys = AwaitedKeys(submitter, keyring, grant_timeout_s)
         self.access_logger = AccessLogger(submitter, commit_s)
+        self._logged_ms = FairTable[bytes, bytes, int](RECENT_MAX)
         self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
         local_log.follow(self._committed_local_log())
 
@@ -163,6 +171,36 @@ class AuditedReader:
         fitting = await self._backend.in_thread(lambda: self._apply_size_limit(plans))
         outcomes = await self._execute(requester, fitting)
         return {plan.record: outcome for plan, outcome in zip(plans, outcomes, strict=True)}
+
+    async def log_search(
+        self, requester: Requester, patients: Iterable[bytes]
+    ) -> tuple[frozenset[GroupKey], dict[bytes, ReadError]]:
+        """Logs the accesses that `open_groups` would for `patients`, unless they were just logged.
+
+        Returns the groups of records that may now be searched, and the error for each record whose
+        access could not be logged.
+        """
+
+        def plan(permissions: Permissions) -> list[tuple[AccessClaim, Sequence[ReadPlan]]]:
+            plans: list[ReadPlan] = []
+            for patient in patients:
+                with suppress(Denied, Erased, Unknown):
+                    plans += permissions.plans_of(patient)
+            return _claims(requester, [each for each in plans if each.basis is not None])
+
+        claims = await self._evaluate(requester, plan)
+        since_ms = self._submitter.clock.wall_ms() - RELOG_MS
+        due = [
+            each
+            for claim, plans in claims
+            if (self._logged_ms.get(claim.actor, _digest(claim)) or 0) <= since_ms
+            for each in plans
+        ]
+        outcomes = zip(due, await self._log(requester, due), strict=True)
+        failed = {each: error for each, error in outcomes if isinstance(error, ReadError)}
+        groups = {_group_of(each) for _, plans in claims for each in plans}
+        errors = {each.record: error for each, error in failed.items()}
+        return frozenset(groups - set(map(_group_of, failed))), errors
 
     async def stream(
         self, requester: Requester, record: bytes, version: int | None = None
@@ -262,6 +300,11 @@ class AuditedReader:
             again = [plan for plan in open_plans if plan not in settled]
             settled |= zip(again, await self._replan(requester, again), strict=True)
             outcomes = [settled[each] if isinstance(each, ReadPlan) else each for each in outcomes]
+        logged = [
+            each.plan for each in outcomes if isinstance(each, _Permitted) and each.plan.basis
+        ]
+        for claim, _ in _claims(requester, logged):
+            self._logged_ms.put(claim.actor, _digest(claim), self._submitter.clock.wall_ms())
         unsettled = Unavailable(
             "access.unsettled", "the patient's consents changed during the read; try again"
         )
@@ -398,6 +441,14 @@ def _claim(requester: Requester, part: Sequence[ReadPlan]) -> AccessClaim:
         first.category if first.whole_group else None,
         first.author if first.whole_group else None,
     )
+
+
+def _digest(claim: AccessClaim) -> bytes:
+    return hashlib.sha256(repr(astuple(claim)).encode()).digest()
+
+
+def _group_of(plan: ReadPlan) -> GroupKey:
+    return GroupKey(owner_of(plan.record), plan.category, plan.author)
 
 
 def _join_chunks(chunks: Iterator[bytes]) -> bytes:

@@ -39,6 +39,7 @@ from gateway.keys.vault import Vault
 from gateway.records.contents import Contents, Sealed, name_of
 from gateway.records.index_status import FIRST_LIVE
 from gateway.records.permissions import Permissions, Requester
+from gateway.records.permitted_periods import GroupKey
 from gateway.records.record_index_view import View
 from gateway.records.visibility import Visibility
 from gateway.submitter import Submitter
@@ -164,7 +165,9 @@ class RecordIndex:
     # Queries.
 
     @contextmanager
-    def view(self, requester: Requester) -> Iterator[View]:
+    def view(
+        self, requester: Requester, only: Collection[GroupKey] | None = None
+    ) -> Iterator[View]:
         """Yields the view of the index that `requester` has at the current tip. Raises `Busy`."""
         self._prepare()
         with (
@@ -173,7 +176,7 @@ class RecordIndex:
         ):
             state, at_ms = DecodedState(snapshot), self._submitter.next_block_ms()
             permissions = Permissions(state, requester, self._submitter.member, at_ms)
-            yield View(self._index, rows, row_filter, state, permissions)
+            yield View(self._index, rows, row_filter, state, permissions, only)
 
     def known(self, records: Sequence[bytes]) -> dict[bytes, IndexedRecord]:
         """Returns the index entries of `records`, without checking permissions."""

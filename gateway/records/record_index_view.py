@@ -1,26 +1,30 @@
 """A view of the record index, restricted to what one requester may see."""
 
-from collections.abc import Iterable, Sequence
-from functools import partial
+from collections.abc import Collection, Iterable, Sequence
+from functools import cached_property, partial
 
 from gateway.database import Rows
 from gateway.fhir.index.index import Index, IndexedRecord
 from gateway.fhir.index.search import Search
-from gateway.fhir.index.statements import ReaderFilter
+from gateway.fhir.index.statements import ReaderFilter, exists, one_of
 from gateway.fhir.model.search.index import History, Position, SearchResult
 from gateway.fhir.model.search.query import Query
 from gateway.records.permissions import Permissions
-from gateway.records.visibility import RowFilter
+from gateway.records.permitted_periods import GroupKey
+from gateway.records.visibility import RowFilter, group_numbers
 from ledger import queries
 from ledger.access.decision import author_of
 from ledger.identity.persons import same_person
-from ledger.ids import owner_of
+from ledger.ids import OWNER_BYTES, owner_of
 from ledger.state import DecodedState
 
 
 class View:
     """Searches a snapshot of the record index with one requester's permissions. Use it from one
-    thread. Methods raise `TooCostly` after the search time limit."""
+    thread. Methods raise `TooCostly` after the search time limit.
+
+    If `only` is set, the view has just these groups of patients' records, and organizations' own.
+    """
 
     def __init__(
         self,
@@ -29,20 +33,19 @@ class View:
         row_filter: RowFilter,
         state: DecodedState,
         permissions: Permissions,
+        only: Collection[GroupKey] | None = None,
     ) -> None:
         self.permissions = permissions
         self.state = state
         self.row_filter = row_filter
         self._index = index
         self._rows = rows
+        self._only = only
         self._known: dict[bytes, IndexedRecord] = {}
 
-    def find(
-        self, query: Query, position: Position | None = None, *, patients: bool = True
-    ) -> SearchResult:
-        """Returns a page of visible `query` results, starting at the pagination cursor `position`.
-        If `patients` is false, only records owned by organizations are searched."""
-        return self._search(patients=patients).find(query, position)
+    def find(self, query: Query, position: Position | None = None) -> SearchResult:
+        """Returns a page of visible `query` results, starting at the cursor `position`."""
+        return self._search().find(query, position)
 
     def history(
         self,
@@ -50,19 +53,13 @@ class View:
         since_ms: int | None,
         count: int,
         position: Position | None = None,
-        *,
-        patients: bool = True,
     ) -> History:
         """Returns a page of the visible FHIR version history of the resource types `types`."""
-        return self._search(patients=patients).history(types, since_ms, count, position)
+        return self._search().history(types, since_ms, count, position)
 
     def owners(self, query: Query, limit: int) -> set[bytes]:
         """Returns up to `limit` owners of the visible records that match `query`."""
         return self._search().owners(query, limit)
-
-    def is_organization(self, owner: bytes) -> bool:
-        """Returns whether `owner` is an organization, whose records are not about a patient."""
-        return queries.organization_of_owner(self.state, owner) is not None
 
     def everything(
         self, owner: bytes, since_ms: int | None, types: Sequence[str]
@@ -92,12 +89,29 @@ class View:
         known = self._known.get(record) or self._index.known(self._rows, [record]).get(record)
         if entry is None or known is None or not known.searchable or known.version != entry.version:
             return None
-        author = author_of(record, entry)
-        seen = self.permissions.sees(owner_of(record), known.category, author, record)
-        return known.type if seen else None
+        group = GroupKey(owner_of(record), known.category, author_of(record, entry))
+        if self._only is not None and group not in self._only and not self._is_public(group):
+            return None
+        return known.type if self.permissions.sees(*group, record) else None
 
-    def _search(self, *, patients: bool = True) -> Search:
-        visible = ReaderFilter(
-            self.row_filter.condition, partial(same_person, self.state), patients
-        )
+    def _is_public(self, group: GroupKey) -> bool:
+        return queries.organization_of_owner(self.state, group.owner) is not None
+
+    def _search(self) -> Search:
+        visible = ReaderFilter(self._condition, partial(same_person, self.state))
         return Search(self._index, self._rows, visible)
+
+    def _condition(self, table: str) -> str:
+        permitted = self.row_filter.condition(table)
+        if self._only is None:
+            return permitted
+        own = exists("resource own", f"own.id = {table}.id AND (own.public = 1 OR {self._listed})")
+        return f"({permitted}) AND {own}"
+
+    @cached_property
+    def _listed(self) -> str:
+        """The SQL condition that the resource `own` is in one of the groups in `only`."""
+        numbers = one_of("og.id + 0", group_numbers(self._rows, self._only or ()))
+        same = "og.category = own.category AND og.author = own.author"
+        owner = f"og.owner = substr(own.record, 1, {OWNER_BYTES})"
+        return exists("grp og", f"{owner} AND {same} AND {numbers}")

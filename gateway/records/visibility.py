@@ -525,6 +525,12 @@ def _groups_of(rows: Rows, owner: bytes) -> dict[GroupKey, tuple[int, int]]:
     return {GroupKey(owner, each[0], each[1]): (each[2], each[3]) for each in found}
 
 
+def group_numbers(rows: Rows, groups: Iterable[GroupKey]) -> list[int]:
+    """Returns the IDs in the `grp` table of those of `groups` that have indexed records."""
+    select = "SELECT id FROM grp WHERE owner = ? AND category = ? AND author = ?"
+    return [number for each in groups for (number,) in rows.all(select, each)]
+
+
 def _schedule(rows: Rows, owner: bytes, at_ms: int) -> None:
     rows.run(
         "INSERT INTO due VALUES (?, ?) ON CONFLICT (owner)"

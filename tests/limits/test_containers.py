@@ -233,6 +233,7 @@ GROWING = {
         "AccessLogger._waiting": "accesses to log",
         "AccessLogger._quota": "accesses to log",
     },
+    "gateway/records/reading.py": {"AuditedReader._logged_ms": "RECENT_MAX"},
     "gateway/records/record_index.py": {"RecordIndex._being_written": CHAIN},
     "gateway/records/record_index_view.py": {"View._known": CALL},
     "gateway/records/record_index_follower.py": {"RecordIndexUpdater._organizations": CHAIN},

@@ -21,6 +21,7 @@ from client.fhir_json import canonical
 from gateway.fhir.http.binary_parts import BinaryParts, head_and_tail
 from gateway.fhir.http.client_ids import resolve_references
 from gateway.fhir.http.context import RequestContext, Resource, resource_response, version_headers
+from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.limits import BINARY_BYTES_MAX, CHUNK_BYTES, CHUNK_S_MAX
 from gateway.fhir.http.negotiation import CONTENT_TYPE, JSON_TYPES, if_none_match, wants_resource
 from gateway.fhir.http.reads import resolve_record, version_in_path
@@ -289,6 +290,9 @@ async def read(context: RequestContext) -> web.StreamResponse:
     version = version_in_path(context)
     record = await resolve_record(context, "Binary", str(context.call.arguments["id"]))
     stream = await context.gateway.reader.stream(context.requester, record, version)
+    known = await context.in_thread(lambda: context.gateway.record_index.type_of(record))
+    if known not in {None, "Binary"}:
+        raise unknown()
     entry = stream.entry
     headers = version_headers(entry.version, entry.timestamp_ms)
     if entry.version in if_none_match(context.request):

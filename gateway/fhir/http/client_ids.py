@@ -43,6 +43,15 @@ def ledger_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
     return record_id(max(records, key=partial(_is_current, gateway))) if records else fhir_id
 
 
+def readable_id(context: RequestContext, resource_type: str, fhir_id: str) -> str:
+    """Resolves an id like `ledger_id`, but hides a record that the caller may not read, because the
+    id reveals its type. A Patient can always be looked up, as by number."""
+    found = ledger_id(context.gateway, resource_type, fhir_id)
+    if found == fhir_id or resource_type == "Patient":
+        return found
+    return found if context.may_read(bytes.fromhex(found)) else fhir_id
+
+
 def exists(gateway: Gateway, resource_type: str, own_id: str) -> bool:
     """Returns whether a non-deleted resource has the client-assigned id `own_id`. Blocking."""
     record = to_record(ledger_id(gateway, resource_type, own_id))
@@ -66,15 +75,20 @@ def _is_current(gateway: Gateway, record: bytes) -> bool:
     return entry is not None and not entry.retracted
 
 
-def resolve_urls(gateway: Gateway, entries: Sequence[Entry]) -> list[Entry]:
+def resolve_urls(context: RequestContext, entries: Sequence[Entry]) -> list[Entry]:
     """Replaces client-assigned ids in the entries' request URLs with ledger ids. For a PUT that
     creates a resource, `request.id` becomes None. Does blocking I/O."""
-    resolved, seen = [], set()
+    gateway, resolved, seen = context.gateway, [], set()
     for entry in entries:
         request = entry.request
         if request is not None and request.id is not None and is_client_id(request.id):
             creates = request.method == "PUT" and not exists(gateway, request.type, request.id)
-            found = None if creates else ledger_id(gateway, request.type, request.id)
+            look_up = (
+                partial(ledger_id, gateway)
+                if request.method == "PUT"
+                else partial(readable_id, context)
+            )
+            found = None if creates else look_up(request.type, request.id)
             request = replace(request, id=found, own_id=request.id)
         elif request is not None and request.method == "PUT" and request.query is not None:
             claimed = (entry.resource or {}).get("id")
@@ -139,7 +153,7 @@ def parse_search(
     Paging links keep the client's ids, because a ledger id reveals the patient's pseudonym.
     """
     gateway = context.gateway
-    look_up = cache(partial(ledger_id, gateway))
+    look_up = cache(partial(readable_id, context))
 
     def id_of(kind: str, name: str) -> str:
         if look_up.cache_info().currsize > _LOOKUPS_MAX:

@@ -2,7 +2,7 @@
 
 import gzip
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from email.utils import formatdate
@@ -31,8 +31,11 @@ from gateway.fhir.model.search.query import decode_pairs
 from gateway.gateway import Gateway
 from gateway.http.app_key import gateway_of
 from gateway.records.permissions import Requester
+from gateway.records.permitted_periods import GroupKey
 from gateway.records.reading import Opened
 from gateway.records.record_index_view import View
+from ledger.identity.persons import same_person
+from ledger.state import decoded
 from node.api.server.bodies import read_bounded, read_pairs
 from node.api.server.calls import Call
 
@@ -94,14 +97,21 @@ class OmittedRecords:
 @dataclass(frozen=True, slots=True)
 class RequestContext:
     """A FHIR request with validated headers. `requester` is the caller and their purpose of use. If
-    `entry` is set, the query and body come from that bundle entry."""
+    `entry` is set, the query and body come from that bundle entry.
+
+    `searchable` lists the groups of patients' records that `view` includes. A person starts with
+    none, and a service with None, which means all that it may read.
+    """
 
     call: Call
     gateway: Gateway
     requester: Requester
     prefer: Prefer
+    searchable: frozenset[GroupKey] | None
     omitted: OmittedRecords = field(default_factory=OmittedRecords)
     entry: Entry | None = None
+    is_urgent: bool = False
+    """Whether searches use the caller's separate queue for conditional writes."""
 
     @property
     def request(self) -> web.Request:
@@ -150,15 +160,38 @@ class RequestContext:
 
     async def in_search_thread(self, work: Callable[[], T]) -> T:
         """Runs a search in a worker thread. Callers are served in round-robin order."""
-        return await self.gateway.search_executor.run(self.requester.principal, work)
+        executor, caller = self.gateway.search_executor, self.requester.principal
+        if self.is_urgent:
+            return await executor.run(b"conditions " + caller, work, share=1)
+        return await executor.run(caller, work)
+
+    async def logged(self, patients: Collection[bytes]) -> "RequestContext":
+        """Logs an access to the records of `patients`, and returns a context that can search them.
+        Records whose access cannot be logged stay hidden and are added to `omitted`."""
+        if not patients:
+            return self
+        state = decoded(self.call.backend.store.state)
+        ids = await self.in_thread(
+            lambda: {one for it in patients for one in same_person(state, it)}
+        )
+        groups, failed = await self.gateway.reader.log_search(self.requester, sorted(ids))
+        self.omitted.keep_opened(failed.items())
+        return self if self.searchable is None and not failed else replace(self, searchable=groups)
 
     @contextmanager
-    def view(self) -> Iterator[View]:
+    def view(self, *, logged_only: bool = True) -> Iterator[View]:
         """Opens the part of the record index that the caller may search. If some permissions are
         not evaluated yet, the response will include a warning. Does blocking I/O."""
-        with self.gateway.record_index.view(self.requester) as view:
+        only = self.searchable if logged_only else None
+        with self.gateway.record_index.view(self.requester, only) as view:
             self.omitted.undecided |= view.row_filter.incomplete
             yield view
+
+    def may_read(self, record: bytes) -> bool:
+        """Returns whether the access decision permits reading an existing `record`. Blocking."""
+        with self.gateway.reader.permissions_for(self.requester) as permissions:
+            decision = permissions.decision(record)
+        return decision is None or decision.permit
 
     def may(self, permissions: str, resource_type: str) -> bool:
         """Returns whether the caller's scopes grant `permissions` (such as `rs`) on the type."""
@@ -224,7 +257,9 @@ def as_handler(
     async def respond(call: Call) -> web.StreamResponse:
         check(call.request)
         requester = Requester(call.authenticated.principal, purpose_of(call.request))
-        context = RequestContext(call, gateway_of(call), requester, prefer_of(call.request))
+        searchable = None if call.authenticated.kind == "service" else frozenset[GroupKey]()
+        prefer = prefer_of(call.request)
+        context = RequestContext(call, gateway_of(call), requester, prefer, searchable)
         result = await work(context)
         response = (
             raw_response(await context.in_thread(partial(canonical, result)))

@@ -6,6 +6,7 @@ later pages are served from the record index, like a search.
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 from client.fhir_json import Number, Value
@@ -89,7 +90,8 @@ async def _page(
 ) -> _Page:
     for _ in range(ATTEMPTS_MAX):
         opened = await _opened(context, parameters.owner) if position is None else {}
-        records = await context.in_search_thread(lambda: _records(context, parameters))
+        logged = await context.logged([parameters.owner])
+        records = await context.in_search_thread(partial(_records, logged, parameters))
         page, following = _paginate(records, parameters.count, position)
         read = await read_page(context, page, opened)
         if read is not None:

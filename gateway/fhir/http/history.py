@@ -106,13 +106,13 @@ async def type_history(context: RequestContext) -> Resource:
         check_interaction(types[0], "history-type", "http.type")
     else:
         types = searchable_types(context)
-    patients = patient_searches.lists_patients(context, types)
+    patient_searches.check_history(context, types)
     inputs = await Inputs.of(context, _PARAMETERS)
     wanted, position = _Selection.of(inputs), inputs.position()
 
     def fetch() -> tuple[list[Version], Position | None]:
         with context.view() as view:
-            found = view.history(types, wanted.since_ms, wanted.count, position, patients=patients)
+            found = view.history(types, wanted.since_ms, wanted.count, position)
         with context.call.backend.store.snapshot() as state:
             page = [
                 each

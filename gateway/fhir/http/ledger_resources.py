@@ -1,10 +1,11 @@
 """Resources built from ledger entries: Consent, AuditEvent and Provenance.
 
-Reading them is not logged. They are visible only to callers who have a care relationship with the
-patient (`ledger.access.care_relationships`). An organization also sees its own requests and the
-consents that name it. Only privacy officers may search AuditEvents without naming a patient. A
-Provenance reveals a record's type, so it requires permission to read that record. Each search
-builds a small temporary index, and so behaves like any other search.
+They are visible only to callers who have a care relationship with the patient
+(`ledger.access.care_relationships`). An organization also sees its own requests and the consents
+that name it. Only privacy officers may search AuditEvents without naming a patient. A Provenance
+reveals a record's type, so it is a logged read of that record. For the same reason, a person sees
+types only in the AuditEvents of their own reads. Each search builds a small temporary index, and so
+behaves like any other search.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -109,6 +110,7 @@ class _ResourceBuilder:
         self.party, self.member = parties.party, parties.member
         self.our_member = context.gateway.submitter.member
         self._reader = context.requester.principal
+        self._is_service = context.call.authenticated.kind == "service"
         self._is_auditing = context.call.may(Scope.LEDGER_AUDIT)
         self._known: dict[bytes, bool] = {}
 
@@ -144,6 +146,7 @@ class _ResourceBuilder:
         return request_resource(request, entry, self.member(entry.organization))
 
     def access(self, access: bytes, entry: AccessEntry) -> Resource:
+        has_read = entry.actor == self._reader
         observer = self.member(entry.organization or self.our_member)
         return audit_event(
             access,
@@ -152,7 +155,7 @@ class _ResourceBuilder:
             observer,
             signer=self.party(entry.signer),
             dispute=DISPUTE.get(self._state, access),
-            type_of=self._type_of,
+            type_of=self._type_of if has_read or self._is_service else lambda _: None,
         )
 
     def provenance(
@@ -170,10 +173,13 @@ class _ResourceBuilder:
 async def read(context: RequestContext, resource_type: str, fhir_id: str) -> LedgerResource:
     """Returns the Consent, AuditEvent or Provenance with this id, or raises `FhirProblem` (404)."""
     if resource_type == "Provenance":
+        named = to_provenance(fhir_id)
+        await context.logged([] if named is None else [owner_of(named[0])])
+        context.omitted.raise_if_unavailable()
         return await _read_provenance(context, fhir_id)
 
     def fetch() -> Resource | None:
-        with context.gateway.record_index.view(context.requester) as view:
+        with context.view(logged_only=False) as view:
             builder = _ResourceBuilder(context, view.state, view)
             for each in _named(builder, view.state, resource_type, fhir_id):
                 return each.resource
@@ -183,6 +189,10 @@ async def read(context: RequestContext, resource_type: str, fhir_id: str) -> Led
     if found is None:
         raise unknown()
     return _ledger_resource(found)
+
+
+def _ids(query: Query) -> list[str]:
+    return [each for name, value in query.used if name == "_id" for each in value.split(",")]
 
 
 def _named(
@@ -282,7 +292,7 @@ async def find(context: RequestContext, query: Query, position: Position | None)
         return await _find_provenance(context, query, position)
 
     def fetch() -> LedgerFound:
-        with context.gateway.record_index.view(context.requester) as view:
+        with context.view(logged_only=False) as view:
             if query.type == "Consent":
                 check_names_patient(context, view, query)
             builder = _ResourceBuilder(context, view.state, view)
@@ -325,9 +335,8 @@ def _check_bounded(candidates: Sequence[_Candidate]) -> None:
 
 
 def _candidates(builder: _ResourceBuilder, view: View, query: Query) -> Iterator[_Candidate]:
-    names = [value for name, value in query.used if name == "_id"]
-    if names:
-        for fhir_id in dict.fromkeys(each for name in names for each in name.split(",")):
+    if ids := _ids(query):
+        for fhir_id in dict.fromkeys(ids):
             yield from _named(builder, view.state, query.type, fhir_id)
         return
     owners: tuple[bytes, ...] = scope_of(query).owners or (b"",)
@@ -486,8 +495,9 @@ async def _find_provenance(
     context: RequestContext, query: Query, position: Position | None
 ) -> LedgerFound:
     records = await _targets(context, query)
+    context = await context.logged({*map(owner_of, records)})
     candidates = await context.in_search_thread(lambda: _provenances(context, records))
-    ids = {each for name, value in query.used if name == "_id" for each in value.split(",")}
+    ids = set(_ids(query))
     candidates = [each for each in candidates if not ids or each.resource["id"] in ids]
     _check_bounded(candidates)
     page = await context.in_search_thread(lambda: _page(candidates, query, position))
@@ -500,13 +510,7 @@ async def _find_provenance(
 async def _targets(context: RequestContext, query: Query) -> list[bytes]:
     """Returns the ids of the records whose Provenance the query asks for. Raises `FhirProblem` if
     the query has no `target`, `patient` or `_id` parameter."""
-    named = [
-        found[0]
-        for name, value in query.used
-        if name == "_id"
-        for each in value.split(",")
-        if (found := to_provenance(each)) is not None
-    ]
+    named = [found[0] for found in map(to_provenance, _ids(query)) if found is not None]
     for criterion in query.criteria:
         if isinstance(criterion, Filter) and criterion.parameter.name == "target":
             for operand in criterion.operands:
@@ -536,7 +540,7 @@ async def _targets(context: RequestContext, query: Query) -> list[bytes]:
 
 
 def _visible_records(context: RequestContext, owner: bytes) -> tuple[bytes, ...]:
-    with context.gateway.record_index.view(context.requester) as view:
+    with context.view(logged_only=False) as view:
         return view.everything(owner, None, ())
 
 
@@ -544,7 +548,7 @@ def _provenances(context: RequestContext, records: Sequence[bytes]) -> list[_Can
     """Returns the Provenance of the visible, indexed `records`. Receipts are omitted here and added
     only for the results on a page."""
     found: list[_Candidate] = []
-    with context.gateway.record_index.view(context.requester) as view:
+    with context.view() as view:
         builder = _ResourceBuilder(context, view.state, view)
         for record in records:
             resource_type = view.visible_type(record)

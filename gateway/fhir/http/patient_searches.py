@@ -1,14 +1,15 @@
-"""Requires human users to identify the patient whose records they search.
+"""Decides which patients a search names, and logs an access to them before it is evaluated.
 
-Being a hospital's patient is itself health information, so a user finds nothing about other
-patients through any type, chain or include. The node's log records who searched, the types and
-parameter names (never values), and the number of matches. Results are also logged on the chain as
-reads. Service accounts may search everything that their organization may see.
+Even an empty result or a count reveals content. A person's search therefore sees only the patients
+whom it names, through any type, chain or include. Looking up a Patient by name, birth date or
+number alone is the exception. The node's log records who searched, the types and parameter names
+(never values), and the number of matches. A service may search everything that it may read, and
+logs the patients whom it names by id or number.
 """
 
 import logging
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType
 from typing import Final
@@ -29,13 +30,11 @@ from gateway.fhir.model.search.criteria import (
     TextOperand,
     TokenOperand,
 )
-from gateway.fhir.model.search.index import Position, SearchResult
-from gateway.fhir.model.search.parameters import ID, Parameter, unqualified
+from gateway.fhir.model.search.parameters import ID, Parameter, parameters_of, unqualified
 from gateway.fhir.model.search.query import Query
+from gateway.records.access_log import WAITING_MAX
 from gateway.records.record_index_view import View
 from ledger import queries
-from ledger.identity.persons import same_person
-from ledger.ids import owner_of
 from ledger.state import DecodedState
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -47,6 +46,7 @@ _NAMING: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
 `identifier`.
 """
 _NAMING_MODIFIERS: Final = frozenset({"", "exact"})
+_NUMBER: Final = parameters_of("Patient")["identifier"]
 _SELECTING: Final = ("_has:", ID.name)
 """The search parameters with a leading underscore that filter results, and so are logged."""
 _DAY_MS_MAX: Final = 2 * 86_400_000
@@ -56,22 +56,30 @@ NAMED_PATIENTS_MAX: Final = 50
 """The most patients that a user's search may identify. `name=mr` would match almost everyone."""
 
 
-def find(
-    context: RequestContext, view: View, query: Query, position: Position | None = None
-) -> SearchResult:
-    """Runs a search and returns the page after the cursor `position`.
+async def log_named(context: RequestContext, searches: Sequence[Query]) -> RequestContext:
+    """Logs an access to each patient whom `searches` name, and returns the context to run them in.
 
-    A human user sees only the patients that the query identifies. Raises `FhirProblem` (403) if it
-    identifies too many, or if it searches a clinical type and identifies none.
+    Raises `FhirProblem` (403) if a person names too many, or none in a search of a clinical type.
     """
-    if not _is_person(context):
-        return view.find(query, position)
+
+    def named() -> set[bytes]:
+        with context.view(logged_only=False) as view:
+            return {patient for each in searches for patient in _patients(context, view, each)}
+
+    return await context.logged(await context.in_search_thread(named))
+
+
+def _patients(context: RequestContext, view: View, query: Query) -> set[bytes]:
+    is_person = _is_person(context)
     by_type = [replace(query, type=each, types=()) for each in query.types] or [query]
     if not all(_names_patient(view.state, each) for each in by_type):
-        for each in by_type:
+        for each in by_type if is_person else ():
             _check_administrative(each)
-        return view.find(query, position, patients=False)
-    if not all(_names_few(view, each) for each in by_type):
+        return set()
+    if is_lookup(query) and not is_person:
+        return set()
+    named = {patient for each in by_type for patient in _named(view, each, is_person=is_person)}
+    if is_person and len(named) > NAMED_PATIENTS_MAX:
         _log(context, query, "denied, too many patients match")
         raise problem(
             403,
@@ -81,15 +89,17 @@ def find(
             code="too-costly",
             fix="add the patient's birth date or number, or more of their name",
         )
-    found = view.find(query, position)
-    owners = {owner_of(each) for each in found.matches}
-    about = {each for owner in owners for each in same_person(view.state, owner)}
-    kept = tuple(
-        each
-        for each in found.included
-        if owner_of(each) in about or view.is_organization(owner_of(each))
+    return set() if is_lookup(query) else named
+
+
+def is_lookup(query: Query) -> bool:
+    """Returns whether `query` only looks up a Patient by id, name, birth date or number."""
+    return (
+        (query.type, query.types, query.includes, query.revincludes) == ("Patient", (), (), ())
+        and all(unqualified(each.parameter.name) in _OF_PEOPLE for each in query.sort)
+        and bool(query.criteria)
+        and all(isinstance(it, Filter) and _details_name("Patient", it) for it in query.criteria)
     )
-    return replace(found, included=kept)
 
 
 def check_names_patient(context: RequestContext, view: View, query: Query) -> None:
@@ -98,9 +108,8 @@ def check_names_patient(context: RequestContext, view: View, query: Query) -> No
         _check_administrative(query)
 
 
-def lists_patients(context: RequestContext, types: Iterable[str]) -> bool:
-    """Returns whether history results may include patients' records, as they do for services.
-    Raises `FhirProblem` (403) if a human user requests the history of a clinical type."""
+def check_history(context: RequestContext, types: Iterable[str]) -> None:
+    """Raises `FhirProblem` (403) if a human user requests the history of a clinical type."""
     if _is_person(context) and not ADMINISTRATIVE_TYPES.issuperset(types):
         raise problem(
             403,
@@ -109,7 +118,6 @@ def lists_patients(context: RequestContext, types: Iterable[str]) -> bool:
             "http.url",
             fix="request the history of one resource, or search by patient and _lastUpdated",
         )
-    return not _is_person(context)
 
 
 def log_search(context: RequestContext, query: Query, found: int) -> None:
@@ -155,26 +163,37 @@ def _names_patient(state: DecodedState, query: Query) -> bool:
     return any(_names(state, query.type, each) for each in query.criteria)
 
 
-def _names_few(view: View, query: Query) -> bool:
-    """Returns whether a search identifies only a few patients by name, birth date or number. Its
-    other criteria are ignored, or `Condition?patient.name=mr&code=…` could list everyone with a
-    rare diagnosis."""
+def _named(view: View, query: Query, *, is_person: bool) -> set[bytes]:
+    """Returns the patients whom a search names by id or, failing that, by their details. Its other
+    criteria are ignored, or `Condition?patient.name=mr&code=…` could list everyone with a rare
+    diagnosis."""
+    ids: list[Operand] = []
     by_types: defaultdict[tuple[str, ...], list[tuple[Filter, ...]]] = defaultdict(list)
     for criterion in query.criteria:
         if _names(view.state, query.type, criterion):
             types, filters = zip(*_filters(query.type, criterion), strict=True)
             if all(map(_is_by_id, filters)):
-                return True
-            by_types[types].append(filters)
-    for types, rows in by_types.items():
+                ids += [operand for each in filters for operand in each.operands]
+            elif is_person or ("Patient" in types and any(map(_is_by_number, filters))):
+                by_types[types].append(filters)
+    if ids:
+        # The id is the second field of both a token and a reference.
+        return {owner for each in ids if (owner := to_owner(str(each[1]))) is not None}
+    owners: set[bytes] = set()
+    limit = NAMED_PATIENTS_MAX + 1 if is_person else WAITING_MAX
+    for types in sorted(by_types, key=lambda each: "Patient" not in each):
         owners = {
             owner
-            for resource_type, *wanted in zip(types, *rows, strict=True)
-            for owner in view.owners(Query(resource_type, tuple(wanted)), NAMED_PATIENTS_MAX + 1)
+            for resource_type, *wanted in zip(types, *by_types[types], strict=True)
+            for owner in view.owners(Query(resource_type, tuple(wanted)), limit)
         }
-        if len(owners) <= NAMED_PATIENTS_MAX:
-            return True
-    return False
+        if len(owners) < limit:
+            break
+    return owners
+
+
+def _is_by_number(wanted: Filter) -> bool:
+    return unqualified(wanted.parameter.name) == "identifier"
 
 
 def _is_by_id(wanted: Filter) -> bool:
@@ -186,6 +205,8 @@ def _filters(resource_type: str, criterion: Criterion) -> Iterator[tuple[str, Fi
     match criterion:
         case Filter():
             yield resource_type, criterion
+            if criterion.modifier == "identifier":
+                yield "Patient", Filter(_NUMBER, "", criterion.operands)
         case Chain():
             for branch in _relevant_branches(criterion):
                 yield from _filters(*branch)
@@ -225,6 +246,11 @@ def _filter_names(state: DecodedState, resource_type: str, wanted: Filter) -> bo
     parameter, modifier = wanted.parameter, wanted.modifier
     if parameter.kind == "reference" and not modifier:
         return all(_is_about_patient(state, parameter, each) for each in wanted.operands)
+    return _details_name(resource_type, wanted)
+
+
+def _details_name(resource_type: str, wanted: Filter) -> bool:
+    parameter, modifier = wanted.parameter, wanted.modifier
     if parameter is ID or (parameter.kind == "reference" and modifier == "identifier"):
         names = parameter is ID or parameter.compartment
     else:

@@ -11,7 +11,7 @@ from aiohttp import web
 
 from gateway.database import DatabaseProblem
 from gateway.fhir.http import ledger_resources
-from gateway.fhir.http.client_ids import is_client_id, ledger_id
+from gateway.fhir.http.client_ids import is_client_id, readable_id
 from gateway.fhir.http.context import RequestContext, Resource, resource_response, version_headers
 from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.ledger_resources import LEDGER_TYPES
@@ -127,13 +127,13 @@ async def resolved_id(context: RequestContext, resource_type: str, fhir_id: str)
     if not is_client_id(fhir_id):
         return fhir_id
     await context.gateway.index_status.wait_until_complete()
-    return await context.in_thread(lambda: ledger_id(context.gateway, resource_type, fhir_id))
+    return await context.in_thread(lambda: readable_id(context, resource_type, fhir_id))
 
 
 async def resolve_record(context: RequestContext, resource_type: str, fhir_id: str) -> bytes:
     """Returns the record id for `Type/id`, where a Patient's id may be a pseudonym. Raises
-    `FhirProblem` (404) if the id is not a record id or the record has a different type."""
-    record_index = context.gateway.record_index
+    `FhirProblem` (404) if the id is not a record id. The type is content, so callers check it only
+    after they have read the record."""
     fhir_id = await resolved_id(context, resource_type, fhir_id)
     record = to_record(fhir_id)
     if record is None:
@@ -141,12 +141,6 @@ async def resolve_record(context: RequestContext, resource_type: str, fhir_id: s
         if owner is None:
             raise unknown()
         return await patient_record(context, owner)
-    try:
-        known = await context.in_thread(lambda: record_index.type_of(record))
-    except DatabaseProblem:
-        known = None  # Treat the record as not indexed; opening it reveals its type.
-    if known is not None and known != resource_type:
-        raise unknown()
     return record
 
 

@@ -1,4 +1,4 @@
-"""Runs a search: indexes missing records, queries the index, logs the access, then decrypts.
+"""Runs a search: indexes missing records, logs the named patients, queries, logs, then decrypts.
 
 Permissions are checked against one state snapshot. If a consent changes before the access is
 logged, the request starts over, so a page never reveals records that are no longer visible.
@@ -166,7 +166,8 @@ async def find(context: RequestContext, query: Query, position: Position | None)
     scope = scope_of(query)
     for _ in range(ATTEMPTS_MAX):
         opened, denials = await _opened_for(context, scope)
-        found = await context.in_search_thread(lambda: _found(context, query, position))
+        logged = await patient_searches.log_named(context, [query])
+        found = await context.in_search_thread(partial(_found, logged, query, position))
         page = await read_page(context, (*found.matches, *found.included), opened)
         if page is not None:
             matches, included = (
@@ -200,8 +201,8 @@ async def _opened_for(
 
 
 def _found(context: RequestContext, query: Query, position: Position | None) -> SearchResult:
-    with context.view() as view:
-        found = patient_searches.find(context, view, query, position)
+    with context.view(logged_only=not patient_searches.is_lookup(query)) as view:
+        found = view.find(query, position)
         known = context.gateway.record_index.known(found.included)
     # Drop included resources of types that the token may not read.
     kept = tuple(each for each in found.included if context.may("r", known[each].type))
@@ -233,15 +234,24 @@ async def match_conditions(
 ) -> dict[Lookup, tuple[str, ...]]:
     """Runs each search in `conditions` as the caller, and returns at most two matching ids for
     each. A Patient who was merged into another counts only if nothing else matches."""
+    if not conditions:
+        return {}
+    # Other conditional writes are waiting, so do not queue behind the caller's own searches.
+    context = replace(context.fresh(), is_urgent=True)
+    queries = await context.in_search_thread(lambda: {it: _query(context, it) for it in conditions})
+    logged = await patient_searches.log_named(context, list(queries.values()))
+    context.omitted.raise_if_unavailable()
 
     def fetch() -> dict[Lookup, tuple[str, ...]]:
-        queries = {each: _query(context, each) for each in conditions}
-        with context.gateway.record_index.view(context.requester) as view:
-            return {each: _matches(context, view, query) for each, query in queries.items()}
+        found = {}
+        for is_lookup in {patient_searches.is_lookup(each) for each in queries.values()}:
+            with logged.view(logged_only=not is_lookup) as view:
+                for condition, query in queries.items():
+                    if patient_searches.is_lookup(query) == is_lookup:
+                        found[condition] = _matches(context, view, query)
+        return found
 
-    # Other conditional writes are waiting, so do not queue behind the caller's own searches.
-    queue = b"conditions " + context.requester.principal
-    return await context.gateway.search_executor.run(queue, fetch, share=1) if conditions else {}
+    return await context.in_search_thread(fetch)
 
 
 def _query(context: RequestContext, lookup: Lookup) -> Query:
@@ -258,7 +268,7 @@ def _query(context: RequestContext, lookup: Lookup) -> Query:
 
 
 def _matches(context: RequestContext, view: View, query: Query) -> tuple[str, ...]:
-    found = patient_searches.find(context, view, query).matches
+    found = view.find(query).matches
     if query.type == "Patient":
         used = [each for each in found if survivor(view.state, owner_of(each)) == owner_of(each)]
         found = tuple(used) or found

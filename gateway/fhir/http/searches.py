@@ -281,7 +281,7 @@ async def ledger_includes(
         return Included((), truncated=False)
 
     def fetch() -> list[bytes]:
-        with context.view() as view:
+        with context.view(logged_only=False) as view:
             named = dict.fromkeys(
                 record for each in resources for record in _named(context, view, includes, each)
             )

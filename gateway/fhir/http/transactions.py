@@ -23,7 +23,7 @@ from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.careplans import without_ledger_extensions
 from gateway.fhir.model.categories import categories
 from gateway.fhir.model.identity import record_id, to_pseudonym, to_record
-from gateway.fhir.model.outcome import Issue, problem, problem_for
+from gateway.fhir.model.outcome import FhirProblem, Issue, problem, problem_for
 from gateway.fhir.model.ownership import KnownPatient, NewPatient, Owner, OwnOrganization
 from gateway.fhir.model.patient_links import without_links
 from gateway.fhir.model.planning import ExternalReference, Lookup, Plan, Step, lookups, plan
@@ -69,6 +69,9 @@ class _Change:
     content: bytes
 
 
+_Composed = tuple[tuple[Step, ...], list[_Change], list[tuple[Step, AccessRequest]]]
+
+
 class TransactionWriter:
     """Builds and commits one ledger transaction from a list of bundle entries."""
 
@@ -77,12 +80,13 @@ class TransactionWriter:
         self._gateway = context.gateway
         self._entries = tuple(map(_without_ledger_data, entries))
         self._patients = PatientEntries(context, self._entries)
+        self._mistyped: list[bytes] = []
 
     async def destination(self) -> Destination:
         """Returns the owner and category in which a single new resource would be stored, without
         writing it. Raises `FhirProblem` if the write would be rejected."""
         found = await match_conditions(self._exchange, lookups(self._entries))
-        _, (change,), _ = await self._exchange.in_thread(lambda: self._compose(found))
+        _, (change,), _ = await self._composed(found)
         assert change.destination is not None, "a created resource must have a destination"
         return change.destination
 
@@ -103,7 +107,7 @@ class TransactionWriter:
             if conditions or names or self._patients.people:
                 await self._gateway.index_status.wait_until_resumed()
             found = await match_conditions(self._exchange, conditions)
-            steps, changes, drafts = await self._exchange.in_thread(lambda: self._compose(found))
+            steps, changes, drafts = await self._composed(found)
             done = await self._no_op_results(changes)
             changes = [each for each in changes if each.step.entry.index not in done]
             done |= await self._commit(changes, drafts)
@@ -126,9 +130,24 @@ class TransactionWriter:
             if (stored := same.get(each.record)) is not None and stored.version == each.version - 1
         }
 
-    def _compose(
-        self, found: Mapping[Lookup, Sequence[str]]
-    ) -> tuple[tuple[Step, ...], list[_Change], list[tuple[Step, AccessRequest]]]:
+    async def _composed(self, found: Mapping[Lookup, Sequence[str]]) -> _Composed:
+        try:
+            return await self._exchange.in_thread(lambda: self._compose(found))
+        except FhirProblem:
+            await self._exchange.logged({owner_of(each) for each in self._mistyped})
+            self._exchange.omitted.raise_if_unavailable()
+            raise
+
+    def _has_other_type(self, record: bytes, resource_type: str) -> bool:
+        """Returns whether `record` is known not to be a `resource_type`. That is content, so it is
+        hidden from a caller who may not read the record, and otherwise logged."""
+        known = self._gateway.record_index.type_of(record)
+        if known in {None, resource_type} or not self._exchange.may_read(record):
+            return False
+        self._mistyped.append(record)
+        return True
+
+    def _compose(self, found: Mapping[Lookup, Sequence[str]]) -> _Composed:
         for each in self._entries:
             self._patients.check_references(each, found)
         planned = plan(self._entries, found, self._assign, self._patients, self._exchange.base)
@@ -186,11 +205,9 @@ class TransactionWriter:
             return False
         if external.version is not None and int(external.version) > entry.version:
             return False
-        return self._gateway.record_index.type_of(record) in {None, external.type}
+        return not self._has_other_type(record, external.type)
 
-    def _changes(
-        self, state: DecodedState, steps: tuple[Step, ...]
-    ) -> tuple[tuple[Step, ...], list[_Change], list[tuple[Step, AccessRequest]]]:
+    def _changes(self, state: DecodedState, steps: tuple[Step, ...]) -> _Composed:
         changes: list[_Change] = []
         drafts: list[tuple[Step, AccessRequest]] = []
         written = {
@@ -287,7 +304,7 @@ class TransactionWriter:
                 fix = "create the resource with POST, or choose a different id"
                 raise problem(405, "fhir.update_as_create", text, url, fix=fix)
             raise unknown(url)
-        if self._gateway.record_index.type_of(record) not in {None, step.type}:
+        if self._has_other_type(record, step.type):
             raise unknown(url)
         if entry.organization != self._gateway.submitter.member:
             text = "only the organization that wrote this resource may change it"

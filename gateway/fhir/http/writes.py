@@ -99,7 +99,7 @@ async def execute(context: RequestContext, entries: Sequence[Entry]) -> list[Ste
     """
 
     async def attempt() -> list[StepResult]:
-        found = await context.in_thread(lambda: resolve_urls(context.gateway, entries))
+        found = await context.in_thread(lambda: resolve_urls(context, entries))
         ready = await as_updates(context, found)
         writer = await context.in_thread(
             lambda: TransactionWriter(context, resolve_references(context, ready))

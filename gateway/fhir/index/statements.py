@@ -27,12 +27,10 @@ _BOUND: Final = re.compile(r"\$(\d+)")
 @dataclass(frozen=True, slots=True)
 class ReaderFilter:
     """What a reader may see. `condition` returns the SQL filter for a table alias. `same_person`
-    maps a pseudonym to all of that person's pseudonyms. If `patients` is false, the reader sees
-    only records that belong to organizations."""
+    maps a pseudonym to all of that person's pseudonyms."""
 
     condition: Callable[[str], str]
     same_person: Callable[[bytes], Iterable[bytes]] = lambda owner: (owner,)
-    patients: bool = True
 
 
 EVERYTHING: Final = ReaderFilter(lambda _: "1 = 1")
@@ -87,11 +85,7 @@ class Statements:
 
     def permits(self, alias: str) -> str:
         """Returns SQL that is true if the reader may see the current row of the table `alias`."""
-        condition = f"({self.visible.condition(alias)})"
-        if self.visible.patients:
-            return condition
-        public = exists("resource own", f"own.id = {alias}.id AND own.public = 1")
-        return f"{condition} AND {public}"
+        return f"({self.visible.condition(alias)})"
 
     def join(self, table: str, alias: str, condition: str) -> str:
         """Returns a join clause that forces `table` to be the inner loop."""

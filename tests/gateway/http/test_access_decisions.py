@@ -194,7 +194,9 @@ async def test_ledger_resources_require_a_care_relationship(
                     assert is_shown == (known and person.kind in readers), (where, reply.body)
                     if is_shown:
                         permitted_callers.add((name, kind, person.hospital.member))
-                assert table.new_accesses() == []
+                # A Provenance reveals its record's type, which makes it a read.
+                readers_logged = {each.actor for each in table.new_accesses()}
+                assert readers_logged <= ({wallet.principal} if kind == "Provenance" else set())
     own = {(name, kind, "hospital-a") for name in ("Liz", "Ann") for kind in LEDGER_TYPES}
     assert permitted_callers == own | {
         ("Liz", "AuditEvent", "hospital-b"),

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from gateway.database import Database
 from gateway.fhir.index import matches, search
 from gateway.fhir.index.index import PastVersion
-from gateway.fhir.index.statements import ReaderFilter
+from gateway.fhir.index.statements import ReaderFilter, exists
 from gateway.fhir.index.tables import LISTS, Keys, first_id, sortable
 from gateway.fhir.model.search.index import Position, Version
 from gateway.fhir.model.search.problem import SearchProblem
@@ -146,7 +146,8 @@ def test_history_lists_each_visible_version_once(archive: Archive) -> None:
     )
     assert sorted(archive.names(each.record for each in whole[2:])) == [f"o{n}" for n in range(7)]
     before_deletion = ReaderFilter(lambda table: f"{table}.id < {first_id(NOW_MS + 6)}")
-    for visible in (before_deletion, ReaderFilter(lambda _: "1 = 1", patients=False)):
+    public = ReaderFilter(lambda it: exists("resource own", f"own.id = {it}.id AND own.public = 1"))
+    for visible in (before_deletion, public):
         with index.database.reading() as rows:
             history = search.Search(index, rows, visible).history(["Observation"], None, 50, None)
         assert "o1" not in archive.names(each.record for each in history.versions)
