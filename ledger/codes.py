@@ -227,11 +227,15 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "This emergency has already been reviewed.",
             "No action is needed. The review is shown with the emergency.",
         ),
+        "emergency.share_used": Explanation(
+            "The clinician has too many emergencies that are open or awaiting review.",
+            "Ask a colleague to open the emergency, and have your earlier ones reviewed.",
+        ),
         "emergency.too_many": Explanation(
             "The organization has too many emergencies that are open or awaiting review.",
             (
-                "Close the emergencies that are no longer needed, and ask the patients' hospitals "
-                "or a regulator to review them."
+                "Ask the patients' hospitals or a regulator to review them. If a clinician's key "
+                "was misused, have an administrator block it, so that its cases no longer count."
             ),
         ),
         "emergency.unknown": Explanation("No emergency has this id.", "Check the id."),

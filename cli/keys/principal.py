@@ -173,7 +173,8 @@ def rotate_key(
 async def block(session: Session, principal: bytes) -> None:
     """Immediately revoke the signing keys of a person, device or service.
 
-    Requires an administrator. Use `rotate-key --card` to restore their access.
+    Requires an administrator. Use `rotate-key --card` to restore their access. A blocked
+    clinician's unreviewed emergencies no longer count against your organization's limit.
     """
     check_not_self(session, principal)
     discarded_key = SigningKey(os.urandom(32)).public

@@ -18,7 +18,7 @@ from ledger.identity.proxies import check_registered
 from ledger.ids import OWNER_BYTES, TIME_BYTES, emergency_summary, organization_owner, owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open, end_epochs
-from ledger.request import Request
+from ledger.request import Request, is_blocked
 from ledger.schema.care import (
     EMERGENCY,
     EMERGENCY_LATEST,
@@ -30,7 +30,8 @@ from ledger.schema.care import (
     EmergencyOpen,
     EmergencyReview,
 )
-from ledger.schema.policies import Policies, policies
+from ledger.schema.identity import BLOCKING, PRINCIPAL
+from ledger.schema.policies import EMERGENCIES_MAX, Policies, policies
 from ledger.state import EntryScanner
 
 
@@ -105,15 +106,25 @@ def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> byte
 
 def _recent(request: Request, rules: Policies, now_ms: int) -> int:
     """Counts the unreviewed emergencies that the sender's organization opened in the last
-    `emergency_surge_ms`. Raises `Rejected` if it has too many unreviewed ones in total."""
-    prefix = EMERGENCY_UNREVIEWED.prefix + request.author
-    listed = islice(request.state.scan(prefix, EMERGENCY_UNREVIEWED), rules.emergencies_max)
-    times = [
-        int.from_bytes(key[len(prefix) : len(prefix) + TIME_BYTES], "big") for key, _ in listed
-    ]
-    if len(times) == rules.emergencies_max:
+    `emergency_surge_ms`. Raises `Rejected` if it or the sender has too many unreviewed ones."""
+    listed = request.state.scan(EMERGENCY_UNREVIEWED.prefix + request.author, EMERGENCY_UNREVIEWED)
+    cases = [_read(request, named.case) for _, named in islice(listed, EMERGENCIES_MAX)]
+    if sum(each.opened_by == request.sender for each in cases) >= rules.clinician_emergencies_max:
+        raise Rejected("emergency.share_used", "emergency")
+    counted = sum(not _was_opener_blocked(request, each) for each in cases)
+    # Without the second limit, an administrator could enroll and block clinicians indefinitely.
+    if counted >= rules.emergencies_max or len(cases) == EMERGENCIES_MAX:
         raise Rejected("emergency.too_many", "emergency")
-    return sum(now_ms - opened_ms < rules.emergency_surge_ms for opened_ms in times)
+    return sum(now_ms - each.opened_ms < rules.emergency_surge_ms for each in cases)
+
+
+def _was_opener_blocked(request: Request, case: EmergencyEntry) -> bool:
+    """Returns True if an administrator or a restore has blocked the key that opened `case`."""
+    blocking = BLOCKING.get(request.state, case.opened_by)
+    opener = PRINCIPAL.get(request.state, case.opened_by)
+    assert opener is not None, "the clinician who opened an emergency is missing from the state"
+    by_administrator = blocking is not None and case.opened_ms <= blocking.blocked_ms
+    return by_administrator or is_blocked(request.state, opener)
 
 
 def _check_none_open(request: Request, patient: bytes, now_ms: int) -> None:

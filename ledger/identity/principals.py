@@ -7,12 +7,14 @@ from ledger.identity import key_changes
 from ledger.ids import RESTORED_SUFFIX, organization_owner
 from ledger.request import Request, is_blocked, valid_keys
 from ledger.schema.identity import (
+    BLOCKING,
     OWNER,
     PRINCIPAL,
     RESERVED_ID,
     SIGNING_KEYS_MAX,
     STAFF,
     STAFF_KINDS,
+    BlockingEntry,
     KeyRotate,
     PrincipalEnroll,
     PrincipalEntry,
@@ -73,6 +75,9 @@ def rotate(request: Request, action: KeyRotate) -> None:
     if action.signing_key is not None:
         if action.principal == request.sender:
             request.require_proof(action.principal, action.signing_key, "signing_key")
+        elif not action.overlap_ms or is_blocked(request.state, entry):
+            blocking = BlockingEntry(request.block.timestamp_ms)
+            BLOCKING.put(request.state, action.principal, entry=blocking)
         # A new signing key unblocks the principal, and an overlap would revive the stolen one too.
         overlap_ms = 0 if is_blocked(request.state, entry) else action.overlap_ms
         keys = _rotated_keys(

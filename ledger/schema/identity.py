@@ -216,6 +216,12 @@ class RekeyingsEntry(Record, frozen=True):
         return latest_ms
 
 
+class BlockingEntry(Record, frozen=True):
+    """When an administrator last replaced a principal's signing keys without an overlap."""
+
+    blocked_ms: Milliseconds
+
+
 class SuspensionEntry(Record, frozen=True):
     """The suspension of an organization or a principal."""
 
@@ -246,5 +252,7 @@ STAFF: Final = Table("staff/", StaffEntry, binary("organization") + binary("prin
 """Each organization's staff, devices and services."""
 DELEGATION: Final = Table("delegation/", DelegationEntry, binary("service"))
 """The kinds of staff for whom each service may issue short-lived signing keys."""
+BLOCKING: Final = Table("blocking/", BlockingEntry, binary("principal"))
+"""Staff whose keys an administrator has blocked, even if they have received new ones since."""
 SUSPENSION: Final = Table("suspension/", SuspensionEntry, binary("organization or principal"))
 """Suspended organizations and principals."""

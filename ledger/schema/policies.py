@@ -19,7 +19,7 @@ MINUTE_MS: Final = 60_000
 HOUR_MS: Final = 60 * MINUTE_MS
 DAY_MS: Final = 24 * HOUR_MS
 EMERGENCIES_MAX: Final = 200
-"""The highest allowed value of `emergencies_max`, the limit on unreviewed emergencies."""
+"""The most unreviewed emergencies of one organization, including those of blocked clinicians."""
 
 
 class Policies(Record, frozen=True):
@@ -29,6 +29,7 @@ class Policies(Record, frozen=True):
     - `duty_to_treat`: such an organization may read its own records for treatment despite a denial
     - `research_opt_out`: an organization may use its own records for research unless it is denied
     - `emergencies_max`: the limit on an organization's open or unreviewed emergencies
+    - `clinician_emergencies_max`: each clinician's share of that limit
     - `emergency_surge`: this many emergencies within `emergency_surge_ms` alert the hospitals
     - `retention_ms`: how long organizations' records are protected from erasure, or 0
     - `staff_accesses_max`: the number of recent accesses listed per organization
@@ -41,6 +42,7 @@ class Policies(Record, frozen=True):
     emergency_review_ms: Positive = 7 * DAY_MS
     emergency_beyond_summary: bool = False
     emergencies_max: Annotated[int, Meta(ge=1, le=EMERGENCIES_MAX)] = 100
+    clinician_emergencies_max: Positive = 10
     emergency_surge: Positive = 10
     emergency_surge_ms: Positive = HOUR_MS
     retention_ms: Unsigned = 0

@@ -41,7 +41,7 @@ from tests.support.randomness import rng
 
 HOME, CLINIC = "hospital", "c" * 32
 AUTHOR, READER = organization_owner(HOME), f"{CLINIC} 1"
-POLICIES: Final = Policies()
+POLICIES: Final = Policies(clinician_emergencies_max=Policies().emergencies_max + 1)
 DUPLICATES: Final = [f"duplicate {each}" for each in range(LINKS_MAX)]
 OTHERS: Final = [f"other {each}" for each in range(POLICIES.emergencies_max - 1)]
 CATEGORIES: Final = [GENERAL, *(person(f"{each}") for each in range(ACCESSED_RECORDS_MAX - 1))]
@@ -101,6 +101,7 @@ class LargeCare:
         self.submit(f"{HOME}-nurse", [build.rotation(1)])  # The merges ended the first epoch.
 
     def _fill_cases(self) -> None:
+        self.chain.set_policies(POLICIES)  # One clinician opens all of the clinic's emergencies.
         chain, reads = self.chain, [self.read("first"), self.read("second")]
         self.submit("anna", [build.grant(PERMIT)])
         self.submit(READER, reads)

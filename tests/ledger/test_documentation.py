@@ -14,10 +14,11 @@ from ledger.access.patient_queries import local_log
 from ledger.actions import Action
 from ledger.rules import RULES, TABLES
 from ledger.schema.goods import PartyRegister, ProductShare
+from ledger.schema.identity import KeyRotate
 from ledger.state import DecodedState, Overlay
 from tests.ledger.care_scenario import care_scenario
 from tests.ledger.governance_harness import agree, card_of, change, decide, joining, leave
-from tests.ledger.harness import Harness, digest
+from tests.ledger.harness import Harness, digest, key, person
 from tests.ledger.supply.harness import (
     COLD,
     SupplyHarness,
@@ -92,6 +93,7 @@ def test_every_table_is_used_with_its_entry_type(monkeypatch: pytest.MonkeyPatch
     for block in care_scenario(Harness()):
         care.commit(*block)
     local_log(care.state, "hospital-a")
+    assert care.submit("admin-b", KeyRotate(person("nurse-b"), key("nobody").public, None, 0)).ok
     supply_scenario(SupplyHarness())
     changing = Harness()
     agree(changing, joining("in", card_of("clinic")), "clinic")

@@ -4,9 +4,10 @@ organization (invariant 5 of docs/ledger.md)."""
 import pytest
 
 from chain.block import OK, Result
+from ledger.access import emergencies
 from ledger.access import patient_queries as queries
 from ledger.schema.care import EMERGENCY, EmergencyClose, EmergencyReview
-from ledger.schema.identity import PrincipalEnroll
+from ledger.schema.identity import KeyRotate, PrincipalEnroll
 from ledger.schema.policies import DAY_MS, HOUR_MS, Policies
 from tests.ledger.consent_harness import (
     ANNA,
@@ -178,6 +179,46 @@ def test_unreviewed_emergencies_are_limited(harness: Harness) -> None:
     assert harness.submit("nurse-b", emergency("again", "carl")) == rejection
     assert harness.submit("auditor-a", review()) == OK
     assert harness.submit("nurse-b", emergency("again", "carl")) == OK
+
+
+def open_many(harness: Harness, clinician: str, count: int) -> list[str]:
+    """Opens and closes `count` emergencies, and returns the result codes of the openings."""
+    codes = []
+    for _ in range(count):
+        action = emergency(str(harness.height))
+        codes.append(harness.submit(clinician, action).code)
+        harness.submit(clinician, EmergencyClose(action.emergency))
+    return codes
+
+
+def test_one_clinician_cannot_use_up_the_hospitals_emergencies(harness: Harness) -> None:
+    assert harness.submit("doctor-b", emergency("crash"), EmergencyClose(CRASH)) == OK
+    assert open_many(harness, "doctor-b", 10) == ["ok"] * 9 + ["emergency.share_used"]
+    assert open_many(harness, "nurse-b", 1) == ["ok"]
+    assert harness.submit("auditor-a", review()) == OK
+    assert open_many(harness, "doctor-b", 2) == ["ok", "emergency.share_used"]
+
+
+def test_only_blocking_a_clinician_frees_the_hospitals_limit(harness: Harness) -> None:
+    harness.set_policies(Policies(emergencies_max=2))
+    doctor = person("doctor-b")
+    assert open_many(harness, "doctor-b", 2) == ["ok", "ok"]
+    own = KeyRotate(doctor, key("own").public, None, 0)
+    assert harness.submit("doctor-b", own, approvals=[("doctor-b", key("own"))]) == OK
+    assert harness.submit("admin-b", KeyRotate(doctor, key("routine").public, None, 1)) == OK
+    assert open_many(harness, "nurse-b", 1) == ["emergency.too_many"]
+    assert harness.submit("admin-b", KeyRotate(doctor, key("doctor-b").public, None, 0)) == OK
+    assert open_many(harness, "nurse-b", 1) == ["ok"]
+    assert open_many(harness, "doctor-b", 2) == ["ok", "emergency.too_many"], "new cases count"
+
+
+def test_blocking_does_not_give_a_hospital_unlimited_emergencies(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(emergencies, "EMERGENCIES_MAX", 2)
+    assert open_many(harness, "doctor-b", 2) == ["ok", "ok"]
+    assert harness.submit("admin-b", KeyRotate(person("doctor-b"), key("x").public, None, 0)) == OK
+    assert open_many(harness, "nurse-b", 1) == ["emergency.too_many"]
 
 
 def test_emergency_records_the_recent_count(harness: Harness) -> None:
