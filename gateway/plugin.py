@@ -137,4 +137,5 @@ def _oidc(config: NodeConfig) -> OidcSettings | None:
             "auditor": config.oidc_auditor_roles,
             "administrator": config.oidc_administrator_roles,
         },
+        config.oidc_acr_values,
     )

@@ -36,12 +36,15 @@ TIMEOUT_S: Final = 10.0
 CACHE_S: Final = 300.0
 """How long the provider's metadata and signing keys are cached."""
 LEEWAY_S: Final = 60.0
+AUTHENTICATION_AGE_S_MAX: Final = 120.0
+"""How long after the user has authenticated a sign-in can be completed."""
 
 
 @dataclass(frozen=True, slots=True)
 class OidcSettings:
     """The [oidc] table of node.toml. `roles` maps each kind of staff to the provider's role names
-    that grant it.
+    that grant it. If `acr_values` is not empty, a sign-in needs one of these authentication
+    classes.
     """
 
     issuer: str
@@ -51,6 +54,7 @@ class OidcSettings:
     name_claim: str
     roles_claim: str
     roles: Mapping[LeasedKind, tuple[str, ...]]
+    acr_values: tuple[str, ...] = ()
 
 
 class NotAccepted(Exception):  # noqa: N818 - what it is
@@ -117,12 +121,18 @@ class Provider:
             "code_challenge_method": "S256",
             # Ward computers are shared, so an existing provider session may be someone else's.
             "prompt": "login",
+            "max_age": "0",
         }
+        if self._settings.acr_values:
+            query["acr_values"] = " ".join(self._settings.acr_values)
         endpoint = (await self._discover()).authorization_endpoint
         return endpoint + ("&" if "?" in endpoint else "?") + urlencode(query)
 
-    async def redeem(self, code: str, redirect: str, nonce: str, verifier: str) -> Person:
-        """Redeems an authorization code and returns the signed-in user. Raises `NotAccepted`."""
+    async def redeem(
+        self, code: str, redirect: str, nonce: str, verifier: str, begun_s: int
+    ) -> Person:
+        """Redeems an authorization code and returns the user, who must have authenticated since
+        the sign-in began at the Unix time `begun_s`. Raises `NotAccepted`."""
         tokens = await self._tokens(
             grant_type="authorization_code",
             code=code,
@@ -136,7 +146,16 @@ class Provider:
             raise ProviderError(
                 "the provider issued no refresh token; add offline_access to oidc.scopes"
             )
-        return await self._person(claims, tokens.access_token, tokens.refresh_token)
+        person = await self._person(claims, tokens.access_token, tokens.refresh_token)
+        # The browser can remove any parameter from the sign-in URL, so check what was done.
+        at_s, now_s, classes = claims.get("auth_time"), self._clock(), self._settings.acr_values
+        if not isinstance(at_s, int | float):
+            raise ProviderError("the ID token has no auth_time; the provider must support max_age")
+        # Anyone can begin a sign-in in advance, and complete it after a colleague has left.
+        is_fresh = max(begun_s, now_s - AUTHENTICATION_AGE_S_MAX) <= at_s <= now_s + LEEWAY_S
+        if not is_fresh or (classes and claims.get("acr") not in classes):
+            raise NotAccepted
+        return person
 
     async def refresh(self, person: Person) -> Person:
         """Refreshes a user's tokens and returns their current roles. Raises `NotAccepted`."""

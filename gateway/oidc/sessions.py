@@ -20,8 +20,9 @@ from gateway.oidc.provider import NotAccepted, OidcSettings, Person, Provider
 from gateway.records.staff_names import StaffNames
 from gateway.submitter import Submitter
 from ledger import queries
-from ledger.identity.leases import LEASE_MS_MAX, may_lease
+from ledger.identity.leases import LEASE_MS_MAX, check_delegated, may_lease
 from ledger.schema.identity import SIGNING_KEYS_MAX, KeyLease, LeasedKind
+from ledger.state import decoded
 from limits.table import FairTable
 from limits.usage import Producer, Usage
 
@@ -82,8 +83,8 @@ class StaffSessions:
 
     async def begin(self, redirect: str) -> tuple[str, bytes]:
         """Returns the sign-in URL and a ticket for the browser to present after the redirect."""
-        ends_ms = self._submitter.clock.wall_ms() + TICKET_MS
-        ticket = ends_ms.to_bytes(_TIME_BYTES) + self._submitter.random(SECRET_BYTES - _TIME_BYTES)
+        now_ms = self._submitter.clock.wall_ms()
+        ticket = now_ms.to_bytes(_TIME_BYTES) + self._submitter.random(SECRET_BYTES - _TIME_BYTES)
         return await self._provider.authorization_url(
             redirect, *self._derive_secrets(ticket)
         ), ticket
@@ -97,9 +98,10 @@ class StaffSessions:
         now_ms = self._submitter.clock.wall_ms()
         expected, nonce, verifier = self._derive_secrets(ticket)
         is_ours = state.isascii() and hmac.compare_digest(state, expected)
-        if not is_ours or int.from_bytes(ticket[:_TIME_BYTES]) <= now_ms:
+        begun_ms = int.from_bytes(ticket[:_TIME_BYTES])
+        if not is_ours or begun_ms + TICKET_MS <= now_ms:
             raise NotAccepted
-        person = await self._provider.redeem(code, redirect, nonce, verifier)
+        person = await self._provider.redeem(code, redirect, nonce, verifier, begun_ms // 1_000)
         if not person.kinds:
             raise NoRole
         owner = self._id(person.subject)
@@ -113,13 +115,16 @@ class StaffSessions:
         the role `kind`. Raises `NoRole` if not, or if `kind` changes within the session."""
         async with self._session(token).changing:
             session, submitter = self._session(token), self._submitter
-            if session.lease is not None and session.lease.kind != kind:
+            # Requests that cannot succeed must not reach the provider, which all staff share.
+            if kind not in session.person.kinds or (session.lease and session.lease.kind != kind):
                 raise NoRole
             subject, in_thread = session.person.subject, submitter.backend.in_thread
             principal = await in_thread(lambda: self._principal(subject, kind))
             # Reuse a recent lease, so that frequent renewals cannot flood the chain.
             if await self._remaining_ms(principal, session.signing_key) < LEASE_MS // 2:
                 await self._lease(session, principal, kind)
+            # If another session leased this key, signing out of this one must revoke it too.
+            session.lease = session.lease or KeyLease(principal, kind, session.signing_key, 0)
             return Lease(principal, await self._remaining_ms(principal, session.signing_key))
 
     async def end(self, token: bytes) -> None:
@@ -136,6 +141,10 @@ class StaffSessions:
         return Usage("staff sessions", Producer.CALLERS, used, SIGNING_KEYS_MAX, SESSIONS_MAX)
 
     async def _lease(self, session: _Session, principal: bytes, kind: LeasedKind) -> None:
+        backend, service = self._submitter.backend, self._submitter.wallet.principal
+        await backend.in_thread(
+            lambda: check_delegated(decoded(backend.store.state), service, kind)
+        )
         # Start the lease before contacting the provider, so that a delay cannot extend it.
         until_ms = self._submitter.next_block_ms() + LEASE_MS
         try:

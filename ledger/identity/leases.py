@@ -22,6 +22,7 @@ from ledger.schema.identity import (
     PrincipalEntry,
     ValidKey,
 )
+from ledger.state import EntryReader
 
 LEASE_MS_MAX: Final = 300_000
 
@@ -38,9 +39,7 @@ def delegate(request: Request, action: LeaseDelegate) -> None:
 def lease(request: Request, action: KeyLease) -> None:
     """Issues or renews a staff member's short-lived signing key, enrolling them if necessary. If
     they then have too many keys, the oldest is dropped."""
-    delegation = DELEGATION.get(request.state, request.sender)
-    if delegation is None or action.kind not in delegation.kinds:
-        raise Rejected("lease.not_delegated", "kind")
+    check_delegated(request.state, request.sender, action.kind)
     now_ms = request.block.timestamp_ms
     leased = ValidKey(action.signing_key, min(action.valid_until_ms, now_ms + LEASE_MS_MAX))
     member, generation = request.principal.organization, request.principal.generation
@@ -58,6 +57,13 @@ def lease(request: Request, action: KeyLease) -> None:
     keys = (*others, leased)[-SIGNING_KEYS_MAX:]
     entry = PrincipalEntry(member, action.kind, keys, encryption_key, generation)
     PRINCIPAL.put(request.state, action.principal, entry=entry)
+
+
+def check_delegated(state: EntryReader, service: bytes, kind: str) -> None:
+    """Raises `Rejected` unless `service` may lease keys to staff of this `kind`."""
+    delegation = DELEGATION.get(state, service)
+    if delegation is None or kind not in delegation.kinds:
+        raise Rejected("lease.not_delegated", "kind")
 
 
 def may_lease(entry: PrincipalEntry, member: str, kind: str) -> bool:

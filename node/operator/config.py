@@ -439,6 +439,10 @@ class NodeConfig:
         tuple[str, ...],
         Setting("oidc.scopes", _texts, "OIDC scopes to request in addition to openid"),
     ] = ("profile",)
+    oidc_acr_values: Annotated[
+        tuple[str, ...],
+        Setting("oidc.acr_values", _texts, "OIDC authentication classes, one of which is required"),
+    ] = ()
     oidc_name_claim: Annotated[
         str, Setting("oidc.name_claim", _text, "OIDC claim with the staff name shown to patients")
     ] = "name"

@@ -16,6 +16,7 @@ from ledger.ids import new_consent_id, organization_owner
 from ledger.schema import care, consent
 from ledger.schema.consortium import OrganizationRelease, ProposalOpen
 from ledger.schema.fields import ACCESSED_RECORDS_MAX, CATEGORIES_MAX, Period, Purpose
+from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.person import LINKS_MAX, PatientMerge, PatientSeparate
 from ledger.schema.policies import Policies
 from ledger.schema.record import RecordAmend, RecordRetract
@@ -41,7 +42,7 @@ from tests.support.randomness import rng
 
 HOME, CLINIC = "hospital", "c" * 32
 AUTHOR, READER = organization_owner(HOME), f"{CLINIC} 1"
-POLICIES: Final = Policies(clinician_emergencies_max=Policies().emergencies_max + 1)
+POLICIES: Final = Policies()
 DUPLICATES: Final = [f"duplicate {each}" for each in range(LINKS_MAX)]
 OTHERS: Final = [f"other {each}" for each in range(POLICIES.emergencies_max - 1)]
 CATEGORIES: Final = [GENERAL, *(person(f"{each}") for each in range(ACCESSED_RECORDS_MAX - 1))]
@@ -101,7 +102,6 @@ class LargeCare:
         self.submit(f"{HOME}-nurse", [build.rotation(1)])  # The merges ended the first epoch.
 
     def _fill_cases(self) -> None:
-        self.chain.set_policies(POLICIES)  # One clinician opens all of the clinic's emergencies.
         chain, reads = self.chain, [self.read("first"), self.read("second")]
         self.submit("anna", [build.grant(PERMIT)])
         self.submit(READER, reads)
@@ -109,7 +109,12 @@ class LargeCare:
         self.submit("anna", [consent.AccessDispute(self.accesses[0], digest("why"))])
         self.submit(f"{HOME}-service", [build.release(self.accesses[0])])
         self.submit(READER, [build.request("please", categories=SCOPE)])
-        self.submit(READER, [build.emergency("crash", each) for each in ("anna", *OTHERS)])
+        self.submit(READER, [build.emergency("crash")])
+        for each in OTHERS:
+            opener = f"opener of {each}"
+            enroll = PrincipalEnroll(person(opener), "clinician", key(opener).public, ENCRYPTION)
+            self.submit(f"{CLINIC} admin", [enroll])
+            self.submit(opener, [build.emergency("crash", each)])
         self.submit(READER, [care.EmergencyClose(case_of(OTHERS[0], "crash"))])
         revision = care.CarePlanRevise(PLAN, 2, digest("revised"))
         self.submit(f"{HOME}-nurse", [build.plan("plan"), revision])

@@ -63,7 +63,7 @@ class IdentityProvider:
         if user not in self.accounts:
             return {"error": "access_denied", "state": request["state"]}
         code = random_bytes(32).hex()
-        self._codes[code] = request | {"user": user}
+        self._codes[code] = request | {"user": user, "auth_time": str(int(self.clock()))}
         return {"code": code, "state": request["state"]}
 
     def respond(self, path: str, authorization: str, form: dict[str, str]) -> dict[str, Any]:
@@ -94,6 +94,7 @@ class IdentityProvider:
             given = (base64.urlsafe_b64encode(digest).rstrip(b"=").decode(), form["redirect_uri"])
             is_same = given == (request.get("code_challenge"), request.get("redirect_uri"))
             user, claims["nonce"] = request["user"] if is_same else "", request.get("nonce")
+            claims["auth_time"] = int(request.get("auth_time", 0))
         if user not in self.accounts:
             return {"error": "invalid_grant"}
         access, refresh = random_bytes(32).hex(), random_bytes(32).hex()

@@ -41,11 +41,18 @@ def provider() -> Iterator[IdentityProvider]:
 
 
 @pytest.fixture
+def acr_values() -> tuple[str, ...]:
+    return ()
+
+
+@pytest.fixture
 async def harness(
-    hospitals: Hospitals, tmp_path: Path, provider: IdentityProvider
+    hospitals: Hospitals, tmp_path: Path, provider: IdentityProvider, acr_values: tuple[str, ...]
 ) -> AsyncIterator[Harness]:
     roles: Any = {"clinician": ("doctors",), "auditor": ("privacy",), "administrator": ("it",)}
-    oidc = OidcSettings(provider.issuer, CLIENT_ID, CLIENT_SECRET, (), "name", "realm.roles", roles)
+    oidc = OidcSettings(
+        provider.issuer, CLIENT_ID, CLIENT_SECRET, (), "name", "realm.roles", roles, acr_values
+    )
     async with served(hospitals, tmp_path, oidc=oidc) as harness:
         provider.clock = harness.clock
         delegation = LeaseDelegate(harness.a.staff["service"].principal, ("auditor", "clinician"))
@@ -182,6 +189,27 @@ async def test_signing_out_revokes_the_key_immediately(harness: Harness, browser
     assert (await browser.get(harness.b), await browser.renew()) == (401, "oidc.not_accepted")
 
 
+async def test_signing_out_revokes_a_key_that_another_session_leased(
+    harness: Harness, browser: Browser
+) -> None:
+    await browser.sign_in()
+    await browser.sign_in()
+    assert await browser.get(harness.b) == 200
+    assert (await browser.post("end", session=browser.session)).status == 204
+    assert await browser.get(harness.b) == 401
+
+
+async def test_failing_renewals_do_not_flood_the_provider(
+    provider: IdentityProvider, browser: Browser
+) -> None:
+    """The provider would otherwise throttle the hospital's client, which all staff share."""
+    provider.accounts["ada"]["realm"] = {"roles": ["it"]}
+    assert await browser.finish() == "ok"
+    provider.changes["/token"] = b"must not be requested"
+    assert await browser.renew("clinician") == "oidc.no_role"
+    assert await browser.renew("administrator") == "lease.not_delegated"
+
+
 async def test_principal_kind_needs_a_role_and_a_delegation(
     provider: IdentityProvider, browser: Browser
 ) -> None:
@@ -233,6 +261,42 @@ async def test_validates_the_id_token(provider: IdentityProvider, browser: Brows
     for key, algorithm in forgeries:
         provider.sign = partial(jwt.encode, key=key, algorithm=algorithm)
         assert await browser.finish() == "oidc.provider_failed", algorithm
+
+
+async def test_requires_an_authentication_during_this_sign_in(
+    harness: Harness, provider: IdentityProvider, browser: Browser
+) -> None:
+    now_s = int(harness.clock.now_s)
+    for auth_time in (now_s - 8 * 3_600, now_s - 1, now_s + 3_600, float("nan"), True):
+        provider.claims = {"auth_time": auth_time}
+        assert await browser.finish() == "oidc.not_accepted", auth_time
+    for missing in (None, str(now_s)):
+        provider.claims = {"auth_time": missing}
+        assert await browser.finish() == "oidc.provider_failed", missing
+    assert "max_age=0" in (await browser.post("begin")).document["url"]
+
+
+async def test_ticket_obtained_in_advance_does_not_reuse_a_colleagues_authentication(
+    harness: Harness, provider: IdentityProvider, browser: Browser
+) -> None:
+    begun = (await browser.post("begin")).document
+    harness.clock.now_s += 10
+    provider.claims = {"auth_time": int(harness.clock.now_s)}  # Ada signs in, works and leaves.
+    harness.clock.now_s += 300
+    own = {"ticket": begun["ticket"], "signing_key": browser.wallet.signing_key.public.hex()}
+    back = own | provider.authorize(begun["url"], "ada")
+    assert await browser.finish(back) == "oidc.not_accepted"
+
+
+@pytest.mark.parametrize("acr_values", [("mfa", "card")])
+async def test_requires_one_of_the_configured_authentication_classes(
+    provider: IdentityProvider, browser: Browser
+) -> None:
+    for provider.claims in ({}, {"acr": "password"}, {"acr": ["mfa"]}, {"acr": "mfa card"}):
+        assert await browser.finish() == "oidc.not_accepted", provider.claims
+    provider.claims = {"acr": "card"}
+    assert await browser.finish() == "ok"
+    assert "acr_values=mfa+card" in (await browser.post("begin")).document["url"]
 
 
 async def test_misbehaving_provider_signs_no_one_in(
