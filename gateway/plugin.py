@@ -2,29 +2,30 @@
 
 import logging
 import os
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from datetime import tzinfo
-from typing import Final
+from typing import Final, ParamSpec, TypeVar
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import tzlocal
-from aiohttp import web
 
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.gateway import ErasureService, Gateway, GatewaySettings
 from gateway.http.extension import extension_of
 from gateway.oidc.provider import OidcSettings
-from node.api.server.calls import Call
-from node.api.server.routing import Extension, Route
+from node.api.server.routing import Extension
+from node.backend import Busy
 from node.clock import Clock
 from node.node_backend import NodeBackend
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import InvalidSetting
 from node.operator.keys import read_secret
-from node.workers import ThreadWorkers, Workers, using
+from node.workers import ThreadWorkers, using
 
+P = ParamSpec("P")
+T = TypeVar("T")
 _LOG: Final = logging.getLogger("medlock.daemon")
 
 
@@ -38,11 +39,28 @@ class GatewayPlugin:
     def __init__(self, service: Gateway | ErasureService, threads: int) -> None:
         self.service = service
         self._requests, self._background = ThreadWorkers(threads), ThreadWorkers(threads + 1)
+        self._has_started = False
         self.extension: Extension | None = None
         if isinstance(service, Gateway):
-            self.extension = _with_workers(self._requests, extension_of(service))
+            own = extension_of(service)
+            routes = [replace(each, respond=self._serving(each.respond)) for each in own.routes]
+            self.extension = replace(own, routes=routes, reindex=self._serving(own.reindex))
+
+    def _serving(self, work: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
+        """Makes `work` use the request threads, and raise `Busy` until `run` is called. Before its
+        checkpoint, a node may have forged staff and consents, for which no key may be used."""
+
+        async def serve(*arguments: P.args, **options: P.kwargs) -> T:
+            if not self._has_started:
+                cause = "the gateway starts once this node is admitted and at its checkpoint"
+                raise Busy("gateway.behind", cause)
+            with using(self._requests):
+                return await work(*arguments, **options)
+
+        return serve
 
     async def run(self) -> None:
+        self._has_started = True
         with using(self._background):
             await self.service.run()
 
@@ -51,21 +69,6 @@ class GatewayPlugin:
         self._requests.close()
         self._background.close()
         self.service.close()
-
-
-def _with_workers(workers: Workers, extension: Extension) -> Extension:
-    def wrap(route: Route) -> Route:
-        async def respond(call: Call) -> web.StreamResponse:
-            with using(workers):
-                return await route.respond(call)
-
-        return replace(route, respond=respond)
-
-    async def reindex() -> Mapping[str, int]:
-        with using(workers):
-            return await extension.reindex()
-
-    return replace(extension, routes=tuple(map(wrap, extension.routes)), reindex=reindex)
 
 
 def open_plugin(

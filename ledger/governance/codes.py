@@ -44,7 +44,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
         ),
         "node.certificate_taken": Explanation(
-            "Another node already uses this certificate.",
+            "Another node already uses this certificate, or a proposal has reserved it.",
             "Use a new certificate from medlock init or medlock node rotate-certificate.",
         ),
         "node.changes_reserved": Explanation(

@@ -61,6 +61,8 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
         raise Rejected("proposal.too_many", "proposal")
     if isinstance(action.subject, OrganizationAdmit):
         organizations.reserve_ids(request.state, action.subject.card)
+    if isinstance(action.subject, OrganizationAdmit | OrganizationRestore):
+        membership.reserve_certificate(request.state, action.subject.card)
     entry = ProposalEntry(
         action.subject,
         member,
@@ -169,8 +171,12 @@ def _barred(state: Overlay, subject: Subject, members: list[bytes]) -> set[bytes
     to form a majority, as in a consortium of two."""
     suspended, member = set(_ids(state, SUSPENSION)), concerned(subject)
     barred = suspended if member is None else suspended | {organization_owner(member)}
-    may_join = isinstance(subject, OrganizationRelease | ValidatorAdmit | ValidatorRemove)
-    return suspended if may_join and 2 * len(set(members) - barred) <= len(members) else barred
+    others = len(set(members) - barred)
+    if isinstance(subject, OrganizationRelease):
+        # Fewer than half would not be a majority after the removal either, and could never vote.
+        return suspended if 2 * others == len(members) else barred
+    may_join = isinstance(subject, ValidatorAdmit | ValidatorRemove)
+    return suspended if may_join and 2 * others <= len(members) else barred
 
 
 def _successor(subject: Subject) -> str | None:

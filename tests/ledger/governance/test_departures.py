@@ -147,6 +147,14 @@ def test_votes_exclude_former_members_and_last_two_both_vote() -> None:
     assert status(harness, "q") == "enacted"
 
 
+def test_removal_cannot_leave_a_consortium_without_a_voting_majority(harness: Harness) -> None:
+    leave(harness, "regulator")
+    remove_validator(harness, "hospital-b")
+    agree(harness, suspension("out", "wholesaler"), "wholesaler")
+    # Hospital A alone could neither reinstate nor remove the wholesaler.
+    assert harness.submit("admin-a", departure("b", "hospital-b")).code == "proposal.too_few_voters"
+
+
 def test_former_members_id_cannot_be_readmitted() -> None:
     harness = Harness()
     leave(harness, "hospital-a")

@@ -14,8 +14,15 @@ from ledger.genesis import genesis_writes
 from ledger.governance import organizations
 from ledger.ids import organization_owner
 from ledger.prepare import check_embedded_signatures
-from ledger.schema.consortium import DECISION, PROPOSAL, RECENT_ACTIONS, VALIDATOR_CHANGES, VOTE
-from ledger.schema.identity import RESERVED_ID, VALIDATOR_SET, PrincipalEnroll
+from ledger.schema.consortium import (
+    DECISION,
+    PROPOSAL,
+    RECENT_ACTIONS,
+    VALIDATOR_CHANGES,
+    VOTE,
+    NodeAnnounce,
+)
+from ledger.schema.identity import RESERVED_CERTIFICATE, RESERVED_ID, VALIDATOR_SET, PrincipalEnroll
 from ledger.schema.succession import ADMISSION
 from tests.ledger.edge_cases.values import edge_values, fields_of, locations_of, replaced
 from tests.ledger.governance_harness import (
@@ -24,6 +31,7 @@ from tests.ledger.governance_harness import (
     decide,
     joining,
     keys_of,
+    node_of,
     ready,
     removal,
     suspension,
@@ -88,6 +96,22 @@ def test_no_one_can_block_an_admission_by_taking_its_ids(harness: Harness) -> No
     assert decide(harness, joining("again", card), ("admin-a", "admin-b", "admin-r")) == OK
 
 
+def test_no_one_can_block_an_admission_by_announcing_its_node(harness: Harness) -> None:
+    node = LABORATORY.node
+    assert node is not None
+    assert harness.submit("admin-a", joining("in", LABORATORY)) == OK
+    own, statement = node_of("wholesaler"), ready(harness, "wholesaler")
+    for taken, code in (
+        (replace(own, transport_certificate=node.transport_certificate), "node.certificate_taken"),
+        (replace(own, consensus_key=node.consensus_key), "readiness.other_key"),
+    ):
+        assert harness.submit("admin-w", NodeAnnounce(taken, statement)).code == code
+    assert [harness.submit(each, vote("in")) for each in THREE] == [OK] * 3
+    moved = replace(node, addresses=("moved:7000",))
+    announcement = NodeAnnounce(moved, ready(harness, "laboratory"))
+    assert harness.submit("laboratory admin", announcement) == OK
+
+
 def test_rejects_a_new_member_whose_owner_id_belongs_to_a_principal(harness: Harness) -> None:
     earlier = PrincipalEnroll(organization_owner("clinic"), "device", key("x").public, ENCRYPTION)
     assert harness.submit("admin-w", earlier) == OK
@@ -113,7 +137,7 @@ def test_admitted_members_match_a_genesis_with_all_of_them() -> None:
     entries = {
         name: value
         for name, value in harness.state.entries.items()
-        if not name.startswith(tuple(each.prefix for each in history))
+        if not name.startswith(tuple(each.prefix for each in (*history, RESERVED_CERTIFICATE)))
     }
     assert entries == genesis_writes(everybody)
     assert entries[VALIDATOR_SET.key()] != genesis_writes(founded)[VALIDATOR_SET.key()]

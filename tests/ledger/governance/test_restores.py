@@ -197,6 +197,15 @@ def test_no_one_can_take_the_ids_on_a_restore_card(harness: Harness) -> None:
     restore(harness)
 
 
+def test_no_one_can_take_the_certificate_of_a_proposed_restore(harness: Harness) -> None:
+    assert CARD.node is not None
+    suspend(harness)
+    assert harness.submit("admin-b", restoration("p", A, CARD)) == OK
+    node = replace(node_of("wholesaler"), transport_certificate=CARD.node.transport_certificate)
+    result = harness.submit("admin-w", NodeAnnounce(node, ready(harness, "wholesaler")))
+    assert result.code == "node.certificate_taken"
+
+
 def test_card_without_a_node_passes_if_an_accomplice_takes_the_certificate(
     harness: Harness,
 ) -> None:
