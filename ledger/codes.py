@@ -117,6 +117,10 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Only the organization that proposed a care plan can revise it.",
             "Propose a new plan instead.",
         ),
+        "careplan.not_reader": Explanation(
+            "The clinician may not read all of the organization's records about this patient.",
+            "Ask a colleague whom the patient has not denied to change the plan.",
+        ),
         "careplan.unknown": Explanation(
             "No care plan has this id.", "Check the id, or propose the plan first."
         ),
@@ -375,6 +379,12 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             "Check that the id starts with the right patient or organization.",
         ),
+        "owner.not_permitted": Explanation(
+            "An organization that does not treat patients needs the patient's permission to write "
+            "about them.",
+            "Ask the patient to give the organization a permission that covers treatment and this "
+            "category.",
+        ),
         "owner.unknown": Explanation(
             "No registered patient or organization has this id.",
             "Register the patient first, either earlier or in the same transaction.",
@@ -475,6 +485,10 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "new record that is not the target of another move."
             ),
             "Write every version again under a new id, then move the record.",
+        ),
+        "record.not_reader": Explanation(
+            "Only someone who may read a record for treatment can amend or retract it.",
+            "Ask a clinician whom the patient has not denied to make the change.",
         ),
         "record.not_separated": Explanation(
             "Records can be moved only between two patients whom their hospital has recorded as "

@@ -20,6 +20,19 @@ from ledger.schema.record import CategoryEntry, RecordEntry, ReleaseEntry
 from ledger.schema.recovery import RecoveryEntry
 
 
+class Reader(Record, frozen=True):
+    """The person or service that read or wrote a record.
+
+    `organization` is the display name of the reader's organization, or null for patients and
+    proxies. `name` is the hash of a note with the reader's name, if the organization has sealed
+    one to the patient.
+    """
+
+    kind: PrincipalKind
+    organization: str | None
+    name: Hash | None
+
+
 class ListedRecord(Record, frozen=True, rename={"entry": "record"}):
     id: RecordId
     entry: RecordEntry
@@ -30,11 +43,13 @@ class RecordPreview(ListedRecord, frozen=True):
 
     The request's `content` parameter selects either `attachment` (the whole ciphertext) or `header`
     (only the encrypted key, type, date and title). Both are null if the node has no copy.
+    `writer` describes the version's actor.
     """
 
     erased: bool
     header: bytes | None
     attachment: bytes | None
+    writer: Reader
 
 
 class ListedCategory(Record, frozen=True):
@@ -86,19 +101,6 @@ class ListedConsent(Record, frozen=True, rename={"entry": "consent"}):
     grantee: Grantee
     entry: ConsentEntry
     exemptions: tuple[ExplainedExemption, ...]
-
-
-class Reader(Record, frozen=True):
-    """The person or service that accessed a record.
-
-    `organization` is the display name of the reader's organization, or null for patients and
-    proxies. `name` is the hash of a note with the reader's name, if the organization has sealed
-    one to the patient.
-    """
-
-    kind: PrincipalKind
-    organization: str | None
-    name: Hash | None
 
 
 class ListedAccess(Record, frozen=True, rename={"entry": "access"}):

@@ -22,6 +22,7 @@ from gateway.http.app_key import gateway_of
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
 from ledger.access.decision import Actor, is_suspended
+from ledger.ids import organization_owner
 from ledger.schema.care import CARE_PLAN
 from ledger.schema.fields import Purpose, Reference
 from ledger.schema.record import NOTE
@@ -149,7 +150,7 @@ async def _is_care_plan_response(call: Call, patient: bytes, digest: bytes) -> b
     plans = await read_state(call, lambda state: CARE_PLAN.page(state, patient, CARE_PLANS_MAX))
     wanted = (call.authenticated.member, digest)
     is_response = any((plan.organization, plan.note) == wanted for _, plan in plans)
-    return is_response and await may_see(call, patient)
+    return is_response and await may_see(call, patient, author=organization_owner(wanted[0]))
 
 
 def _problem(error: ReadError) -> Problem:

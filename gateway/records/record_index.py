@@ -28,6 +28,8 @@ from gateway.fhir.index.index import Index, IndexedRecord, PastVersion
 from gateway.fhir.index.search import SEARCH_S_MAX
 from gateway.fhir.model.demographics import demographics_of
 from gateway.fhir.model.identity import to_pseudonym, to_record
+from gateway.fhir.model.meta import with_meta
+from gateway.fhir.model.names import source_of
 from gateway.fhir.model.ownership import SHAREABLE_TYPES
 from gateway.fhir.model.search.entry import ENTRY, Entry
 from gateway.fhir.model.search.extract import extract
@@ -236,7 +238,8 @@ class RecordIndex:
     def _entry(self, state: DecodedState, item: IndexItem) -> bytes | None:
         if item.resource is None:
             return None
-        entry = extract(item.resource, self._time_zone)
+        source = source_of(queries.organization_of_owner(state, item.author), item.author)
+        entry = extract(with_meta(item.resource, source=source), self._time_zone)
         return ENTRY.encode(_without_other_subjects(state, entry, owner_of(item.record)))
 
     def _store_person(self, item: IndexItem) -> None:

@@ -1,6 +1,7 @@
 """A view of the record index, restricted to what one requester may see."""
 
 from collections.abc import Collection, Iterable, Sequence
+from copy import copy
 from functools import cached_property, partial
 
 from gateway.database import Rows
@@ -35,6 +36,7 @@ class View:
         permissions: Permissions,
         only: Collection[GroupKey] | None = None,
     ) -> None:
+        self.author: bytes | None = None
         self.permissions = permissions
         self.state = state
         self.row_filter = row_filter
@@ -42,6 +44,12 @@ class View:
         self._rows = rows
         self._only = only
         self._known: dict[bytes, IndexedRecord] = {}
+
+    def written_by(self, author: bytes | None) -> "View":
+        """Returns a view whose searches find only the records of `author`, if one is given."""
+        view = copy(self)
+        view.author = author
+        return view
 
     def find(self, query: Query, position: Position | None = None) -> SearchResult:
         """Returns a page of visible `query` results, starting at the cursor `position`."""
@@ -98,7 +106,7 @@ class View:
         return queries.organization_of_owner(self.state, group.owner) is not None
 
     def _search(self) -> Search:
-        visible = ReaderFilter(self._condition, partial(same_person, self.state))
+        visible = ReaderFilter(self._condition, partial(same_person, self.state), self.author)
         return Search(self._index, self._rows, visible)
 
     def _condition(self, table: str) -> str:

@@ -1,8 +1,9 @@
 """Decides which staff may know that the ledger has any data about a patient.
 
 This follows from `ledger.access.decision`: anyone who could read something for some purpose may
-know of the patient. Privacy officers read no records, but may know of their own hospital's patients
-and of patients whose cases they have to review.
+know of the patient. Authorship counts only for the patient's own hospital, because any hospital can
+make itself an author. Privacy officers read no records, but may know of their own hospital's
+patients and of patients whose cases they have to review.
 """
 
 from collections.abc import Iterator
@@ -25,9 +26,12 @@ _PAGE: Final = 256
 _PURPOSES: Final[tuple[Purpose, ...]] = get_args(Purpose)
 
 
-def may_know_of(state: StateReader, reader: bytes, patient: bytes, at_ms: int) -> bool:
+def may_know_of(
+    state: StateReader, reader: bytes, patient: bytes, at_ms: int, *, as_author: bool = False
+) -> bool:
     """Returns True if the staff member `reader` may learn that `patient` exists, as of block time
-    `at_ms`. Always returns True if `patient` is an organization's id."""
+    `at_ms`. Always returns True if `patient` is an organization's id. With `as_author`, the
+    question is only whether the reader may see their own organization's entries."""
     view = decoded(state)
     if queries.organization_of_owner(view, patient) is not None:
         return True
@@ -45,10 +49,11 @@ def may_know_of(state: StateReader, reader: bytes, patient: bytes, at_ms: int) -
             or _must_review(view, staff.organization, patient)
         )
     record_times = tuple(_record_times(view, actor, patient))
+    ignored = {None} if as_author or staff.organization == home else {None, "author"}
     return any(
-        decide(view, actor, Target(patient, *group, None, recorded_ms), purpose, at_ms).permit
+        decide(view, actor, Target(patient, *group, None, ms), purpose, at_ms).basis not in ignored
         for group in _groups(view, actor, patient, home or person.organization)
-        for purpose, recorded_ms in product(_PURPOSES, record_times)
+        for purpose, ms in product(_PURPOSES, record_times)
     )
 
 
@@ -67,7 +72,7 @@ def _groups(
     represented by one. The emergency summary always comes first, even if it is still empty.
     """
     yield emergency_summary(patient), organization_owner(home)
-    named, own = _named_categories(state, actor, patient), _own(actor)
+    named, own = named_categories(state, actor, patient), _own(actor)
     seen: set[tuple[bytes | None, bool]] = set()
     after: tuple[bytes, bytes] | None = None
     while page := queries.categories_of(state, patient, _PAGE, after):
@@ -79,7 +84,7 @@ def _groups(
         after = page[-1][:2]
 
 
-def _named_categories(state: DecodedState, actor: Actor, patient: bytes) -> set[bytes]:
+def named_categories(state: EntryReader, actor: Actor, patient: bytes) -> set[bytes]:
     """Returns a patient's categories that a consent, revocation, erasure or emergency refers to."""
     named = {emergency_summary(patient)}
     named.update(each.category for each in scope_of(state, patient).categories)

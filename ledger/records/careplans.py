@@ -13,6 +13,7 @@ from ledger.identity.proxies import check_registered, require_patient
 from ledger.ids import owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open
+from ledger.records.writers import ANY_CATEGORY, check_permitted, may_change_all
 from ledger.request import Request
 from ledger.schema.care import (
     CARE_PLAN,
@@ -33,6 +34,7 @@ def propose(request: Request, action: CarePlanPropose) -> None:
     patient = owner_of(action.plan)
     check_registered(request.state, patient, "plan")
     check_open(request.state, patient, (), "plan")
+    check_permitted(request, request.sender, patient, ANY_CATEGORY, "plan")
     if CARE_PLAN.get(request.state, action.plan) is not None:
         raise Rejected("careplan.exists", "plan")
     entry = _version(request, FIRST_VERSION, action.document)
@@ -44,11 +46,19 @@ def revise(request: Request, action: CarePlanRevise) -> None:
     entry = _current(request, action.plan)
     if request.organization != entry.organization:
         raise Rejected("careplan.not_author", "plan")
+    _check_reader(request, owner_of(action.plan))
     if action.version != entry.version + 1:
         raise Rejected("careplan.version_out_of_order", "version")
     CARE_PLAN_VERSION.put(request.state, action.plan, entry.version, entry=entry)
     following = _version(request, action.version, action.document)
     CARE_PLAN.put(request.state, action.plan, entry=following)
+
+
+def _check_reader(request: Request, patient: bytes) -> None:
+    """Rejects a clinician who is denied any category, since the plan's category is a secret."""
+    check_permitted(request, request.sender, patient, ANY_CATEGORY, "plan")
+    if not may_change_all(request, patient):
+        raise Rejected("careplan.not_reader", "plan")
 
 
 def _version(request: Request, version: int, document: bytes) -> CarePlanEntry:
@@ -90,6 +100,8 @@ def report_goal(request: Request, action: GoalReport) -> None:
     entry = _current(request, action.plan)
     if request.organization != entry.organization or request.principal.kind != "clinician":
         require_patient(request, owner_of(action.plan), "care", None, "plan")
+    else:
+        _check_reader(request, owner_of(action.plan))
     if entry.answer != "accept":
         raise Rejected("careplan.not_accepted", "plan")
     if GOAL_REPORT.get(request.state, action.plan, action.report) is not None:

@@ -8,6 +8,7 @@ from ledger.identity import key_changes
 from ledger.identity.patients import FIRST_EPOCH, check_owner
 from ledger.ids import organization_owner, owner_of
 from ledger.records.scopes import check_open, note_opening
+from ledger.records.writers import check_permitted
 from ledger.request import Request
 from ledger.schema.consent import ACCESS, AccessedContent, AccessEntry
 from ledger.schema.record import (
@@ -26,6 +27,7 @@ from ledger.schema.record import (
 def open_category(request: Request, action: CategoryOpen) -> None:
     """Registers an author's first key (epoch 0) for a category, so that it can write records."""
     check_owner(request, action.owner, "owner")
+    check_permitted(request, request.sender, action.owner, action.category, "owner")
     check_open(request.state, action.owner, (action.category,), "category")
     key = CATEGORY.key(action.owner, action.category, request.author)
     if request.state.read(key, CATEGORY) is not None:

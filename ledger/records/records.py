@@ -4,9 +4,11 @@
 from typing import Final
 
 from chain.errors import Rejected
+from ledger.access.decision import Target
 from ledger.identity.patients import check_owner
 from ledger.ids import owner_of
 from ledger.records.scopes import check_fresh, check_open, is_record_erased
+from ledger.records.writers import check_permitted, may_change
 from ledger.request import Request
 from ledger.schema.identity import PRINCIPAL
 from ledger.schema.record import (
@@ -31,21 +33,21 @@ def put(request: Request, action: RecordPut) -> None:
     key = RECORD.key(action.record)
     if request.state.read(key, RECORD) is not None:
         raise Rejected("record.exists", "record")
-    entry = _version(request, actor, FIRST_VERSION, _content(request, action))
+    entry = _version(request, actor, FIRST_VERSION, _content(request, actor, action))
     request.state.write(key, RECORD, entry)
 
 
 def amend(request: Request, action: RecordAmend) -> None:
     """Adds the next version of a record, encrypted with the author's current category key."""
     actor = _actor(request, action)
-    current = _current(request, action)
-    _add_version(request, actor, action.record, current, _content(request, action))
+    current = _current(request, actor, action)
+    _add_version(request, actor, action.record, current, _content(request, actor, action))
 
 
 def retract(request: Request, action: RecordRetract) -> None:
     """Adds a final version that marks the record as entered in error."""
     actor = _actor(request, action)
-    _add_version(request, actor, action.record, _current(request, action), None)
+    _add_version(request, actor, action.record, _current(request, actor, action), None)
 
 
 def _actor(request: Request, action: RecordPut | RecordAmend | RecordRetract) -> bytes:
@@ -63,9 +65,9 @@ def _actor(request: Request, action: RecordPut | RecordAmend | RecordRetract) ->
     return action.actor
 
 
-def _current(request: Request, action: RecordAmend | RecordRetract) -> RecordEntry:
-    """Returns the record's current version. Rejects an action that does not come from the author or
-    does not specify the next version number.
+def _current(request: Request, actor: bytes, action: RecordAmend | RecordRetract) -> RecordEntry:
+    """Returns the record's current version. Rejects an action that is not the author's, whose
+    `actor` may not read the record, or that does not specify the next version number.
     """
     entry = request.state.read(RECORD.key(action.record), RECORD)
     if entry is None:
@@ -73,8 +75,12 @@ def _current(request: Request, action: RecordAmend | RecordRetract) -> RecordEnt
     if not _is_author(request, action.record, entry):
         raise Rejected("record.not_author", "record")
     _check_not_erased(request, action.record, entry)
-    if entry.retracted:
+    if entry.content is None:
         raise Rejected("record.retracted", "record")
+    owner, category = owner_of(action.record), entry.content.category
+    target = Target(owner, category, request.author, action.record, entry.timestamp_ms)
+    if not may_change(request, actor, target):
+        raise Rejected("record.not_reader", "actor")
     if action.version != entry.version + 1:
         raise Rejected("record.version_out_of_order", "version")
     return entry
@@ -96,11 +102,12 @@ def _check_not_erased(request: Request, record: bytes, entry: RecordEntry) -> No
     check_open(request.state, owner_of(record), categories, "record")
 
 
-def _content(request: Request, action: RecordPut | RecordAmend) -> RecordContent:
+def _content(request: Request, actor: bytes, action: RecordPut | RecordAmend) -> RecordContent:
     """Returns the reference to a new record version's ciphertext. Rejects an
     outdated category key.
     """
     owner = owner_of(action.record)
+    check_permitted(request, actor, owner, action.category, "record")
     # Writing a version changes nothing that `_check_epoch` reads. If the previous action passed the
     # check with the same key, as is usual in a bundle, this one would too.
     if request.checked_epoch != (request.action_index - 1, owner, action.category, action.epoch):

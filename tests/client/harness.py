@@ -25,7 +25,7 @@ from chain.transport import transport_certificate
 from client.builder import Network
 from client.crypto.sealing import PrivateKey, Random, new_private_key
 from client.models.blocks import StateEntry
-from client.models.patients import Grantee, ListedConsent, RecordPreview
+from client.models.patients import Grantee, ListedConsent, Reader, RecordPreview
 from client.wallets.encrypted_file import KdfLimits
 from client.wallets.wallet import Wallet, card, new_wallet
 from client.wire import DISCOVERY_PATH, SUBMISSION, to_base64url
@@ -295,7 +295,10 @@ class Node:
         limit = min(int(request.query["limit"]), self.page_max)
         after = bytes.fromhex(request.query.get("after", ""))
         found = RECORD.page(self.ledger, owner, limit + 1, after)
-        page = [to_document(RecordPreview(*each, False, None, None)) for each in found[:limit]]
+        writer = Reader("service", None, None)
+        page = [
+            to_document(RecordPreview(*each, False, None, None, writer)) for each in found[:limit]
+        ]
         following = page[-1]["id"] if len(found) > limit else None
         return web.json_response({"items": page, "next": following})
 

@@ -56,7 +56,7 @@ def test_outside_clinician_reads_only_the_summary_in_an_emergency_and_is_logged(
     devices.secrets.append(b"Unconscious, bleeding")
     open_emergency(page, "Unconscious, bleeding")
     expect(page.get_by_role("heading", level=2)).to_contain_text(["Allergies", "Medicines"])
-    shows(page, "amoxicillin", "arfarin")
+    shows(page, "amoxicillin", "arfarin", "written by Hospital A")
     assert reads(consortium, patient, stranger) == {("ETREAT", "emergency")}
     check(page)
     go(page, "Emergency access")

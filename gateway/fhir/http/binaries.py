@@ -280,7 +280,9 @@ async def _created(
     }
     if context.prefer.returns == "minimal":
         return web.Response(status=201, headers=headers)
-    return resource_response(with_server_elements(shown, fhir_id, 1, at_ms), 201, headers)
+    return resource_response(
+        with_server_elements(shown, fhir_id, 1, at_ms, context.source), 201, headers
+    )
 
 
 async def read(context: RequestContext) -> web.StreamResponse:
@@ -300,7 +302,7 @@ async def read(context: RequestContext) -> web.StreamResponse:
     parts = BinaryParts(stream.chunks, context.call.backend)
     await parts.open()
     if wants_resource(context.request, parts.media_type):
-        chunks = parts.as_fhir(record_id(stream.record), entry.version, entry.timestamp_ms)
+        chunks = parts.as_fhir(record_id(stream.record), entry)
         return await _stream(context, {**headers, "Content-Type": CONTENT_TYPE}, chunks)
     headers |= {**_SANDBOX_HEADERS, "Content-Type": parts.media_type}
     return await _stream(context, headers, parts.as_bytes())

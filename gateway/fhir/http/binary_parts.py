@@ -16,6 +16,8 @@ from client.fhir_json import Value, canonical, parse
 from gateway.errors import Unreadable
 from gateway.fhir.http.limits import DOCUMENT_BYTES_MAX
 from gateway.fhir.model.meta import with_server_elements
+from gateway.fhir.model.names import source_of
+from ledger.schema.record import RecordEntry
 from node.backend import Backend
 
 _DATA: Final = b'"data":"'
@@ -70,15 +72,18 @@ class BinaryParts:
         if remainder:
             raise Unreadable("fhir.not_base64")
 
-    async def as_fhir(self, fhir_id: str, version: int, at_ms: int) -> AsyncIterator[bytes]:
-        """Yields the resource's JSON in chunks, with the server's id, version and timestamp."""
+    async def as_fhir(self, fhir_id: str, entry: RecordEntry) -> AsyncIterator[bytes]:
+        """Yields the resource's JSON in chunks, with the server's id and `meta`."""
         opening = b"{"
         if self._first_data is not None:
             yield canonical(self._members)[:-1] + b"," + _DATA
             async for text in self._data():
                 yield text
             opening = b'",'
-        whole = with_server_elements(self._members, fhir_id, version, at_ms)
+        source = source_of(entry.organization, entry.actor)
+        whole = with_server_elements(
+            self._members, fhir_id, entry.version, entry.timestamp_ms, source
+        )
         yield opening + (await self._backend.in_thread(lambda: canonical(whole)))[1:]
 
     async def _data(self) -> AsyncIterator[bytes]:

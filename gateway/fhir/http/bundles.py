@@ -192,6 +192,6 @@ def _response(context: RequestContext, done: StepResult) -> EntryResponse:
         place,
         done.version,
         done.updated_ms,
-        representation(done) if with_body else None,
+        representation(context, done) if with_body else None,
         report,
     )

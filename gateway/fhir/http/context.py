@@ -26,6 +26,7 @@ from gateway.fhir.http.negotiation import (
 )
 from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.identity import etag
+from gateway.fhir.model.names import source_of
 from gateway.fhir.model.outcome import Issue, problem
 from gateway.fhir.model.search.query import decode_pairs
 from gateway.gateway import Gateway
@@ -120,6 +121,11 @@ class RequestContext:
     @property
     def base(self) -> str:
         return base_of(self.call)
+
+    @property
+    def source(self) -> str:
+        """The `meta.source` of the resources that this request writes."""
+        return source_of(self.gateway.submitter.member, self.requester.principal)
 
     @property
     def path(self) -> str:

@@ -163,8 +163,8 @@ class _ResourceBuilder:
     ) -> Resource:
         author = owner_of(record) if entry.organization is None else None
         party = self.party(author) if author is not None else self.member(entry.organization or "")
-        signer = self.party(entry.signer)
-        return provenance_resource(record, entry, resource_type, party, signer, receipt)
+        actor, signer = self.party(entry.actor), self.party(entry.signer)
+        return provenance_resource(record, entry, resource_type, party, actor, signer, receipt)
 
     def _type_of(self, record: bytes) -> str | None:
         return None if self._view is None else self._view.visible_type(record)

@@ -35,7 +35,7 @@ async def as_updates(context: RequestContext, entries: Sequence[Entry]) -> Seque
     conditions = [Lookup(each.type, each.query) for _, each in patches if each.query is not None]
     found = await match_conditions(context, conditions)
     records = [
-        await resolve_record(context, request.type, _target(entry, request, found))
+        await resolve_record(context, request.type, _target(entry, request, found), own=True)
         for entry, request in patches
     ]
     opened = await context.gateway.reader.open(context.requester, records)

@@ -130,7 +130,9 @@ async def resolved_id(context: RequestContext, resource_type: str, fhir_id: str)
     return await context.in_thread(lambda: readable_id(context, resource_type, fhir_id))
 
 
-async def resolve_record(context: RequestContext, resource_type: str, fhir_id: str) -> bytes:
+async def resolve_record(
+    context: RequestContext, resource_type: str, fhir_id: str, *, own: bool = False
+) -> bytes:
     """Returns the record id for `Type/id`, where a Patient's id may be a pseudonym. Raises
     `FhirProblem` (404) if the id is not a record id. The type is content, so callers check it only
     after they have read the record."""
@@ -140,20 +142,21 @@ async def resolve_record(context: RequestContext, resource_type: str, fhir_id: s
         owner = to_pseudonym(fhir_id) if resource_type == "Patient" else None
         if owner is None:
             raise unknown()
-        return await patient_record(context, owner)
+        return await patient_record(context, owner, own=own)
     return record
 
 
-async def patient_record(context: RequestContext, owner: bytes) -> bytes:
-    """Returns the id of the newest Patient record for the pseudonym `owner`. Raises `Unknown`,
-    `Erased` or `Denied`."""
+async def patient_record(context: RequestContext, owner: bytes, *, own: bool = False) -> bytes:
+    """Returns the id of the newest Patient record for the pseudonym `owner`, or with `own` the
+    newest that this organization wrote. Raises `Unknown`, `Erased` or `Denied`."""
     context = context.fresh()
     await open_missing(context, owner)
     record_index = context.gateway.record_index
 
     def fetch() -> tuple[bytes, ...]:
         with record_index.view(context.requester) as view:
-            return view.everything(owner, None, ("Patient",))
+            author = context.gateway.submitter.owner if own else None
+            return view.written_by(author).everything(owner, None, ("Patient",))
 
     read_version = await context.in_search_thread(fetch)
     if not read_version:

@@ -14,7 +14,7 @@ from gateway.errors import Unreadable
 from gateway.fhir.model.careplans import with_answer, without_ledger_extensions
 from gateway.fhir.model.identity import record_id
 from gateway.fhir.model.meta import with_server_elements
-from gateway.fhir.model.names import Member, Party, Principal
+from gateway.fhir.model.names import Member, Party, Principal, source_of
 from gateway.fhir.model.narrative import sanitize
 from gateway.fhir.model.patient_links import with_links
 from gateway.gateway import Gateway
@@ -77,7 +77,10 @@ def resource_of(opened: Opened) -> Resource:
     if b'"div"' in opened.content or b"\\u" in opened.content:
         value = {name: sanitize(each) for name, each in value.items()}
     entry = opened.entry
-    return with_server_elements(value, record_id(opened.record), entry.version, entry.timestamp_ms)
+    source = source_of(entry.organization, entry.actor)
+    return with_server_elements(
+        value, record_id(opened.record), entry.version, entry.timestamp_ms, source
+    )
 
 
 def to_response_resource(gateway: Gateway, opened: Opened) -> Resource:

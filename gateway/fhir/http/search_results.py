@@ -233,7 +233,8 @@ async def match_conditions(
     context: RequestContext, conditions: Sequence[Lookup]
 ) -> dict[Lookup, tuple[str, ...]]:
     """Runs each search in `conditions` as the caller, and returns at most two matching ids for
-    each. A Patient who was merged into another counts only if nothing else matches."""
+    each. A Patient who was merged into another counts only if nothing else matches. Only this
+    organization's records match, so that another member cannot redirect or suppress a write."""
     if not conditions:
         return {}
     # Other conditional writes are waiting, so do not queue behind the caller's own searches.
@@ -268,6 +269,7 @@ def _query(context: RequestContext, lookup: Lookup) -> Query:
 
 
 def _matches(context: RequestContext, view: View, query: Query) -> tuple[str, ...]:
+    view = view.written_by(context.gateway.submitter.owner)
     found = view.find(query).matches
     if query.type == "Patient":
         used = [each for each in found if survivor(view.state, owner_of(each)) == owner_of(each)]

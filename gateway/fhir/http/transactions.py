@@ -13,6 +13,7 @@ from typing import Final
 from chain.errors import Rejected
 from client.crypto.content import sealed_size
 from client.fhir_json import canonical
+from gateway.errors import Denied, Erased
 from gateway.fhir.http import client_ids, ledger_resources
 from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.errors import unknown
@@ -28,6 +29,7 @@ from gateway.fhir.model.ownership import KnownPatient, NewPatient, Owner, OwnOrg
 from gateway.fhir.model.patient_links import without_links
 from gateway.fhir.model.planning import ExternalReference, Lookup, Plan, Step, lookups, plan
 from gateway.records.contents import Contents
+from gateway.records.permissions import Permissions
 from gateway.records.reading import Opened
 from gateway.records.record_index import IndexItem
 from gateway.records.writing import Destination, Draft
@@ -292,7 +294,8 @@ class TransactionWriter:
 
     def _existing_record(self, state: DecodedState, step: Step) -> tuple[bytes, RecordEntry]:
         """Returns the id and ledger entry of the record that the planned `step` updates or deletes.
-        Raises `FhirProblem` unless it exists and this organization wrote it.
+        Raises `FhirProblem` unless it exists and this organization wrote it, and `Denied` unless
+        the caller may read it.
         """
         assert step.id is not None, "an update or delete must have a resource id"
         record = self._record_of(step)
@@ -304,11 +307,17 @@ class TransactionWriter:
                 fix = "create the resource with POST, or choose a different id"
                 raise problem(405, "fhir.update_as_create", text, url, fix=fix)
             raise unknown(url)
-        if self._has_other_type(record, step.type):
-            raise unknown(url)
-        if entry.organization != self._gateway.submitter.member:
+        submitter = self._gateway.submitter
+        if entry.organization != submitter.member:
             text = "only the organization that wrote this resource may change it"
             raise problem(403, "record.not_author", text, url)
+        # The ledger decides too, but the remaining checks would reveal the type and content first.
+        requester, at_ms = self._exchange.requester, submitter.next_block_ms()
+        decision = Permissions(state, requester, submitter.member, at_ms).decision(record)
+        if decision is not None and not decision.permit:
+            raise Erased if decision.why == "scope.erased" else Denied(decision)
+        if self._has_other_type(record, step.type):
+            raise unknown(url)
         return record, entry
 
     def _record_of(self, step: Step) -> bytes | None:
@@ -317,7 +326,9 @@ class TransactionWriter:
         if owner is None or step.type != "Patient":
             return to_record(step.id)
         with self._gateway.record_index.view(self._exchange.requester) as view:
-            found = view.everything(owner, None, ("Patient",))
+            found = view.written_by(self._gateway.submitter.owner).everything(
+                owner, None, ("Patient",)
+            )
         return found[0] if found else None
 
     async def _commit(

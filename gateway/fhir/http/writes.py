@@ -160,10 +160,10 @@ async def _answer(context: RequestContext, result: StepResult) -> web.Response:
                 _outcome("written", "the resource was committed to the chain"), status, headers
             )
         case _:
-            return resource_response(representation(result), status, headers)
+            return resource_response(representation(context, result), status, headers)
 
 
-def representation(result: StepResult) -> Resource:
+def representation(context: RequestContext, result: StepResult) -> Resource:
     """Returns the written resource as a read would return it."""
     assert result.resource is not None, "a written resource must have content"
     assert result.fhir_id is not None, "a written resource must have an id"
@@ -171,7 +171,9 @@ def representation(result: StepResult) -> Resource:
     assert result.updated_ms is not None, "a written resource must have a timestamp"
     request = result.step.entry.request
     fhir_id = request.own_id if request and request.own_id else result.fhir_id
-    return with_server_elements(result.resource, fhir_id, result.version, result.updated_ms)
+    return with_server_elements(
+        result.resource, fhir_id, result.version, result.updated_ms, context.source
+    )
 
 
 async def _existing(context: RequestContext, result: StepResult) -> web.Response:

@@ -27,10 +27,11 @@ _BOUND: Final = re.compile(r"\$(\d+)")
 @dataclass(frozen=True, slots=True)
 class ReaderFilter:
     """What a reader may see. `condition` returns the SQL filter for a table alias. `same_person`
-    maps a pseudonym to all of that person's pseudonyms."""
+    maps a pseudonym to all of that person's pseudonyms. `author` hides all other authors."""
 
     condition: Callable[[str], str]
     same_person: Callable[[bytes], Iterable[bytes]] = lambda owner: (owner,)
+    author: bytes | None = None
 
 
 EVERYTHING: Final = ReaderFilter(lambda _: "1 = 1")
@@ -85,7 +86,11 @@ class Statements:
 
     def permits(self, alias: str) -> str:
         """Returns SQL that is true if the reader may see the current row of the table `alias`."""
-        return f"({self.visible.condition(alias)})"
+        condition = f"({self.visible.condition(alias)})"
+        if self.visible.author is not None:
+            ours = f"ours.id = {alias}.id AND ours.author = {self.bind(self.visible.author)}"
+            condition += f" AND {exists('resource ours', ours)}"
+        return condition
 
     def join(self, table: str, alias: str, condition: str) -> str:
         """Returns a join clause that forces `table` to be the inner loop."""

@@ -23,6 +23,7 @@ from gateway.fhir.model.names import (
     part,
     patient_reference,
     reference_to,
+    source_of,
 )
 from ledger.ids import logged_ms, owner_of
 from ledger.schema.consent import AccessEntry, DisputeEntry
@@ -60,6 +61,7 @@ def audit_event(
         "meta": {
             "versionId": "1" if dispute is None else "2" if dispute.outcome is None else "3",
             "lastUpdated": instant(_changed_ms(at_ms, dispute)),
+            "source": source_of(entry.organization, entry.actor),
         },
         "type": coding(_EVENT_TYPE, "rest", "RESTful Operation"),
         "subtype": [coding(_INTERACTION, "read", "read")],

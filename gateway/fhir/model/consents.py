@@ -38,6 +38,7 @@ from gateway.fhir.model.names import (
     extension,
     patient_reference,
     reference_to,
+    source_of,
 )
 from gateway.fhir.model.outcome import FhirProblem, Issue, problem
 from gateway.fhir.model.references import relative
@@ -121,7 +122,9 @@ def consent_resource(
     return {
         **_frame(patient, entry.granted_ms),
         "id": consent_id(consent),
-        "meta": _meta(1 if entry.revoked_ms is None else 2, changed_ms),
+        "meta": _meta(
+            1 if entry.revoked_ms is None else 2, changed_ms, source_of(None, entry.granted_by)
+        ),
         "status": "inactive" if ended or entry.revoked_ms is not None else "active",
         "performer": [reference_to(granted_by)],
         "verification": [
@@ -147,7 +150,9 @@ def request_resource(request: bytes, entry: RequestEntry, organization: Member) 
     found: Resource = {
         **_frame(patient, entry.requested_ms),
         "id": case_id(request),
-        "meta": _meta(1 if entry.decided_ms is None else 2, changed_ms),
+        "meta": _meta(
+            1 if entry.decided_ms is None else 2, changed_ms, source_of(entry.organization, patient)
+        ),
         "status": status,
         "provision": {**provision, **_scope(entry.purposes, entry.categories)},
     }
@@ -373,8 +378,8 @@ def _frame(patient: bytes, at_ms: int) -> Resource:
     }
 
 
-def _meta(version: int, at_ms: int) -> Resource:
-    return {"versionId": version_id(version), "lastUpdated": instant(at_ms)}
+def _meta(version: int, at_ms: int, source: str) -> Resource:
+    return {"versionId": version_id(version), "lastUpdated": instant(at_ms), "source": source}
 
 
 def _actor(party: Party) -> Resource:

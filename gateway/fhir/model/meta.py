@@ -1,22 +1,28 @@
 """Adds the server's elements to a resource on read, and removes them before sealing.
 
-The server controls `id`, `meta.versionId` and `meta.lastUpdated` (FHIR R4 §2.26.3.1). Everything
-else is kept exactly as the author wrote it, in the canonical form of `client.fhir_json`.
+The server controls `id`, `meta.versionId` and `meta.lastUpdated` (FHIR R4 §2.26.3.1), and names the
+author in `meta.source`. Everything else is kept exactly as the author wrote it.
 """
 
 from typing import Final
 
-from chain.errors import InvalidMessage
-from client.fhir_json import Value, canonical, parse
+from client.fhir_json import Value
 from gateway.fhir.model.identity import instant, version_id
 
 Resource = dict[str, Value]
 
-_SERVER_MANAGED: Final = ("versionId", "lastUpdated", "_versionId", "_lastUpdated")
+_SERVER_MANAGED: Final = (
+    "versionId",
+    "lastUpdated",
+    "source",
+    "_versionId",
+    "_lastUpdated",
+    "_source",
+)
 
 
 def without_server_elements(resource: Resource) -> Resource:
-    """Returns `resource` without `id`, `meta.versionId` and `meta.lastUpdated`."""
+    """Returns `resource` without the elements that the server controls."""
     kept = {name: value for name, value in resource.items() if name not in {"id", "_id"}}
     meta = kept.get("meta")
     if isinstance(meta, dict):
@@ -28,22 +34,16 @@ def without_server_elements(resource: Resource) -> Resource:
     return kept
 
 
-def with_server_elements(resource: Resource, fhir_id: str, version: int, at_ms: int) -> Resource:
-    """Returns `resource` with the server's id, version and commit time. This replaces any id that
-    was sealed with it, for example by `record put`."""
-    bare = without_server_elements(resource)
-    meta = bare.get("meta")
-    theirs = meta if isinstance(meta, dict) else {}
-    return {
-        **bare,
-        "id": fhir_id,
-        "meta": {**theirs, "versionId": version_id(version), "lastUpdated": instant(at_ms)},
-    }
+def with_server_elements(
+    resource: Resource, fhir_id: str, version: int, at_ms: int, source: str
+) -> Resource:
+    """Returns `resource` with the server's id, version, commit time and `source`. They replace
+    any that were sealed with it, because an author with its own software can seal anything."""
+    ours = {"versionId": version_id(version), "lastUpdated": instant(at_ms), "source": source}
+    return {**with_meta(without_server_elements(resource), **ours), "id": fhir_id}
 
 
-def read_form(content: bytes, fhir_id: str, version: int, at_ms: int) -> bytes:
-    """Adds the id, version and timestamp to stored JSON. Raises `InvalidMessage` if malformed."""
-    value = parse(content)
-    if not isinstance(value, dict):
-        raise InvalidMessage("fhir.not_a_resource", "", "expected an object")
-    return canonical(with_server_elements(value, fhir_id, version, at_ms))
+def with_meta(resource: Resource, **elements: str) -> Resource:
+    """Returns `resource` with `elements` set in its `meta`."""
+    meta = resource.get("meta")
+    return {**resource, "meta": {**(meta if isinstance(meta, dict) else {}), **elements}}

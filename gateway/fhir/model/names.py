@@ -80,6 +80,11 @@ def reference_to(party: Party) -> Resource:
             }
 
 
+def source_of(organization: str | None, principal: bytes) -> str:
+    """Returns the `meta.source` of an author: a member, or else a patient or proxy."""
+    return f"{PRINCIPAL}:{principal.hex()}" if organization is None else f"{MEMBER}:{organization}"
+
+
 def patient_reference(patient: bytes) -> Resource:
     return {"reference": f"Patient/{pseudonym(patient)}"}
 

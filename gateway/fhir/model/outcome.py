@@ -108,12 +108,14 @@ _FORBIDDEN: Final = frozenset(
         "organization.former",
         "organization.suspended",
         "owner.foreign",
+        "owner.not_permitted",
         "patient.not_registrar",
         "patient.not_sender",
         "proxy.beyond_scope",
         "proxy.not_appointed",
         "record.not_actor",
         "record.not_author",
+        "record.not_reader",
         "sender.wrong_kind",
     }
 )

@@ -13,13 +13,16 @@ from typing import Final, NamedTuple, Protocol
 from client.bundle import ADMINISTRATIVE_TYPES, PARTY_ELEMENTS, SUBJECT_ELEMENTS, objects_at
 from client.fhir_json import Value
 from gateway.fhir.model.bundles import Entry, Resource
+from gateway.fhir.model.names import CATEGORY
 from gateway.fhir.model.outcome import FhirProblem, Issue, problem
 from gateway.fhir.model.references import references, type_of
 
 SHAREABLE_TYPES: Final = ADMINISTRATIVE_TYPES | {"Device", "Group"}
 """The types that can belong to an organization, whose records every member can read."""
 _REVEALING_TYPES: Final = frozenset({"Device", "Medication"})
-"""Resource types that an organization can own, unless they are specific to one patient."""
+"""Resource types that can be specific to one patient without naming them. An organization owns
+one only if it has the tag `PUBLIC`."""
+PUBLIC: Final = "public"
 
 
 @dataclass(frozen=True, slots=True)
@@ -302,6 +305,11 @@ class Ownership:
             raise _no_patient(here)
         if is_update and person == OwnOrganization() and (others or evidence.unclear):
             raise _owner_changed(here)
+        resource = self._written[index].resource or {}
+        if person == OwnOrganization() and _is_revealing(resource) and not _is_public(resource):
+            cause = "every member could read this Device or Medication, which names no patient"
+            fix = f"send it with its patient's resources, or add the meta.tag {CATEGORY}|{PUBLIC}"
+            raise problem(400, "record.not_public", cause, here, code="business-rule", fix=fix)
 
     def _is_personal(self, found: Referent) -> bool:
         """Returns whether a reference's target is a Patient, or a resource about one."""
@@ -325,6 +333,16 @@ class Ownership:
 
 def _type(entry: Entry) -> str:
     return str((entry.resource or {}).get("resourceType"))
+
+
+def _is_revealing(resource: Resource) -> bool:
+    parts = (resource, *(each for _, each in objects_at(resource, ("contained",))))
+    return any(each.get("resourceType") in _REVEALING_TYPES for each in parts)
+
+
+def _is_public(resource: Resource) -> bool:
+    tags = objects_at(resource, ("meta.tag",))
+    return any((tag.get("system"), tag.get("code")) == (CATEGORY, PUBLIC) for _, tag in tags)
 
 
 def _is_shared(entry: Entry) -> bool:

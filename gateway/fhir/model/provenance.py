@@ -2,9 +2,9 @@
 and the receipt with which anyone can verify it offline."""
 
 from base64 import b64encode
+from collections.abc import Iterator
 from typing import Final
 
-from client.fhir_json import Value
 from gateway.fhir.model.identity import instant, provenance_id, record_id
 from gateway.fhir.model.names import (
     DATA_OPERATION,
@@ -14,6 +14,7 @@ from gateway.fhir.model.names import (
     coding,
     concept,
     reference_to,
+    source_of,
 )
 from ledger.schema.record import RecordEntry
 
@@ -29,24 +30,30 @@ def provenance(
     entry: RecordEntry,
     resource_type: str,
     author: Party,
+    actor: Party,
     signer: Party,
     receipt: bytes | None = None,
 ) -> Resource:
     """Returns the Provenance of one version of `record`, with the encoded `receipt` if given.
 
-    `author` is the organization, or the patient for self-reports. `signer` signed the transaction.
+    `author` is the organization, or the patient for self-reports. `actor` made the change, and
+    `signer` signed the transaction.
     """
     at = instant(entry.timestamp_ms)
     target = f"{resource_type}/{record_id(record)}/_history/{entry.version}"
     found: Resource = {
         "resourceType": "Provenance",
         "id": provenance_id(record, entry.version),
-        "meta": {"versionId": "1", "lastUpdated": at},
+        "meta": {
+            "versionId": "1",
+            "lastUpdated": at,
+            "source": source_of(entry.organization, entry.actor),
+        },
         "target": [{"reference": target}],
         "occurredDateTime": at,
         "recorded": at,
         "activity": concept(DATA_OPERATION, _activity(entry)),
-        "agent": list(_agents(author, signer)),
+        "agent": list(_agents(author, actor, signer)),
         "entity": [
             {
                 "role": "source",
@@ -73,13 +80,12 @@ def _activity(entry: RecordEntry) -> str:
     return "CREATE" if entry.version == 1 else "UPDATE"
 
 
-def _agents(author: Party, signer: Party) -> tuple[Resource, ...]:
-    wrote: Resource = {"type": concept(_PARTICIPANT, "author"), "who": reference_to(author)}
-    if signer == author:
-        return (wrote,)
-    signed: dict[str, Value] = {
-        "type": concept(_PARTICIPANT, "enterer"),
-        "who": reference_to(signer),
-        "onBehalfOf": reference_to(author),
-    }
-    return wrote, signed
+def _agents(author: Party, actor: Party, signer: Party) -> Iterator[Resource]:
+    yield {"type": concept(_PARTICIPANT, "author"), "who": reference_to(author)}
+    for role, party, named in (("enterer", actor, author), ("assembler", signer, actor)):
+        if party != named:
+            yield {
+                "type": concept(_PARTICIPANT, role),
+                "who": reference_to(party),
+                "onBehalfOf": reference_to(author),
+            }

@@ -2,7 +2,8 @@
 
 Patients see their own, proxies those of the patients who appointed them, staff those of patients
 with whom they have a care relationship (`ledger.access.care_relationships`), and services and
-administrators all. An appointment limited to categories covers only entries in those categories,
+administrators all. Other staff see only the records, categories and care plans that their own
+organization wrote. An appointment limited to categories covers only entries in those categories,
 not unfiltered lists. Denied requests get the same response as entries that do not exist.
 """
 
@@ -10,7 +11,7 @@ from typing import Final
 
 from ledger.access.care_relationships import may_know_of
 from ledger.identity.proxies import PROXY_KINDS, covers, is_active
-from ledger.ids import OWNER_BYTES
+from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.schema.consent import APPOINTMENT
 from ledger.schema.fields import Permission
 from ledger.schema.goods import EVENT, EVENT_NUMBER
@@ -37,17 +38,25 @@ _BY_PATIENT: Final = (EPOCH.prefix, SCOPE.prefix)
 
 
 async def may_see(
-    call: Call, owner: bytes, power: Permission = "read", category: bytes | None = None
+    call: Call,
+    owner: bytes,
+    power: Permission = "read",
+    category: bytes | None = None,
+    author: bytes | None = None,
 ) -> bool:
     """Returns whether the caller may see `owner`'s entries in `category`, or in all categories if
-    it is None. A proxy needs either the named permission or permission to read."""
+    it is None. A proxy needs either the named permission or permission to read. `author`
+    limits the question to the entries that this author wrote."""
     caller = call.authenticated.principal
     if call.may(Scope.LEDGER_READ) or owner == caller:
         return True
     if call.authenticated.kind not in PROXY_KINDS:
+        own = author == organization_owner(call.authenticated.member)
         return await read_state(
             call,
-            lambda state: may_know_of(state, caller, owner, call.next_block_ms(state)),
+            lambda state: may_know_of(
+                state, caller, owner, call.next_block_ms(state), as_author=own
+            ),
         )
     return await read_state(
         call,
@@ -91,6 +100,19 @@ async def check_owner(
     """Raises a 404 `Problem` if the caller may not see the entries of `owner`."""
     if not await may_see(call, owner, power, category):
         raise not_found("owner", "path.owner")
+
+
+async def only_author(
+    call: Call, owner: bytes, power: Permission = "read", category: bytes | None = None
+) -> bytes | None:
+    """Returns the one author whose entries about `owner` the caller may list, or None for all
+    authors. Raises a 404 `Problem` if the caller may list none."""
+    if await may_see(call, owner, power, category):
+        return None
+    own = organization_owner(call.authenticated.member)
+    if not await may_see(call, owner, power, category, own):
+        raise not_found("owner", "path.owner")
+    return own
 
 
 async def check_key(call: Call, key: bytes) -> None:

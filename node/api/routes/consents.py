@@ -10,7 +10,6 @@ from client.models.patients import (
     Grantee,
     ListedAccess,
     ListedConsent,
-    Reader,
 )
 from ledger import queries
 from ledger.access import patient_queries
@@ -25,7 +24,7 @@ from ledger.schema.identity import OWNER
 from ledger.state import StateReader, decoded
 from node.api.auth.access import PATIENT_DATA
 from node.api.auth.visibility import check_owner, may_see
-from node.api.routes.records import CATEGORY_KEY, RECORD_ID
+from node.api.routes.records import CATEGORY_KEY, RECORD_ID, describe_principal
 from node.api.server.calls import Call
 from node.api.server.paging import or_404, read_page, read_state
 from node.api.server.parameters import PATIENT, choice, cursor, identifier, number, paginated
@@ -99,7 +98,7 @@ async def list_accesses(call: Call) -> Page[ListedAccess]:
 async def explain_record_decision(call: Call) -> ExplainedDecision:
     """Explains whether someone may read a record now."""
     found = await read_state(call, lambda it: target_of(decoded(it), call.arguments["id"]))
-    if found is None or not await may_see(call, found.patient, category=found.category):
+    if found is None or not await _may_ask(call, found):
         raise not_found("record", "path.id")
     return await _decide(call, found)
 
@@ -108,8 +107,10 @@ async def explain_record_decision(call: Call) -> ExplainedDecision:
 async def explain_category_decision(call: Call) -> ExplainedDecision:
     """Explains whether someone may read all of an author's records in a category now."""
     owner, category, author = (call.arguments[each.name] for each in CATEGORY_KEY)
-    await check_owner(call, owner, category=category)
-    return await _decide(call, Target(owner, category, author, None, None))
+    target = Target(owner, category, author, None, None)
+    if not await _may_ask(call, target):
+        raise not_found("owner", "path.owner")
+    return await _decide(call, target)
 
 
 def exemptions_of(
@@ -126,11 +127,7 @@ def exemptions_of(
 
 def listed_access(state: StateReader, access: bytes, entry: AccessEntry) -> ListedAccess:
     """Adds the reader's identity and any dispute to a logged access."""
-    principal = queries.principal(state, entry.actor)
-    assert principal is not None, "the reader of a logged access is unknown"
-    member = None if entry.organization is None else queries.organization(state, entry.organization)
-    name = _name_note(state, owner_of(access), entry.actor)
-    reader = Reader(principal.kind, None if member is None else member.name, name)
+    reader = describe_principal(state, owner_of(access), entry.actor, entry.organization)
     dispute = patient_queries.dispute(state, access)
     return ListedAccess(access, logged_ms(access), reader, entry, dispute)
 
@@ -142,14 +139,18 @@ def _consent(state: StateSnapshot, consent: bytes, entry: ConsentEntry) -> Liste
     assert named is not None, "a consent's grantee is neither a clinician nor an organization"
     member = queries.organization(state, named.organization)
     assert member is not None, "a grantee's organization is missing from the state"
-    name = _name_note(state, owner_of(consent), grantee_id)
+    known = patient_queries.reader(state, owner_of(consent), grantee_id)
+    name = None if known is None else known.note
     grantee = Grantee(member.id, member.name, None if clinician is None else grantee_id, name)
     return ListedConsent(consent, grantee, entry, exemptions_of(state, consent, entry))
 
 
-def _name_note(state: StateReader, patient: bytes, reader: bytes) -> bytes | None:
-    found = patient_queries.reader(state, patient, reader)
-    return None if found is None else found.note
+async def _may_ask(call: Call, target: Target) -> bool:
+    """Returns whether the caller may see this decision. A mere author may ask only about
+    themselves, because a decision lists the reader's consents."""
+    is_own = call.arguments["actor"] in {b"", call.authenticated.principal}
+    author = target.author if is_own else None
+    return await may_see(call, target.patient, category=target.category, author=author)
 
 
 async def _decide(call: Call, target: Target) -> ExplainedDecision:

@@ -19,7 +19,7 @@ from ledger.access.patient_queries import attestations
 from ledger.authority import PRIVACY_OFFICER_KINDS, treats_patients
 from ledger.identity import key_changes, recoveries
 from ledger.identity.persons import links_of
-from ledger.ids import owner_of
+from ledger.ids import organization_owner, owner_of
 from ledger.schema.care import CARE_PLAN, EMERGENCY, ERASURE, GOAL_REPORT, HOLD, CarePlanEntry
 from ledger.schema.consent import ACCESS_REQUEST, APPOINTMENT
 from ledger.schema.fields import Permission
@@ -27,8 +27,9 @@ from ledger.schema.recovery import RECOVERY
 from ledger.schema.table import Table
 from ledger.state import StateReader, decoded
 from node.api.auth.access import PATIENT_DATA, Scope
-from node.api.auth.visibility import check_owner, may_see
+from node.api.auth.visibility import check_owner, may_see, only_author
 from node.api.server.calls import Call
+from node.api.server.limits import RECORDS_SCAN_MAX
 from node.api.server.paging import read_page, read_state, to_page
 from node.api.server.parameters import AFTER_VERSION, LIMIT, PATIENT, identifier, paginated
 from node.api.server.problems import not_found
@@ -91,19 +92,32 @@ async def list_appointments(call: Call) -> Page[Appointment]:
 @ROUTES.get(endpoints.CARE_PLANS, PATIENT_DATA, *_BY_CASE)
 async def list_care_plans(call: Call) -> Page[Any]:
     """Lists the current versions of a patient's care plans, with the patient's responses."""
-    return await _patient_page(call, CARE_PLAN, endpoints.CARE_PLANS.item, "care")
+    owner = call.arguments["owner"]
+    author = await only_author(call, owner, "care")
+
+    def rows(state: StateReader, limit: int, after: bytes) -> list[tuple[bytes, CarePlanEntry]]:
+        found = CARE_PLAN.page(state, owner, RECORDS_SCAN_MAX if author else limit, after)
+        return [row for row in found if author in {None, organization_owner(row[1].organization)}]
+
+    return await read_page(call, rows, endpoints.CARE_PLANS.item)
+
+
+async def _check_plan(call: Call, plan: bytes) -> None:
+    found = await read_state(call, lambda state: CARE_PLAN.get(decoded(state), plan))
+    if found is None or not await may_see(
+        call, owner_of(plan), "care", author=organization_owner(found.organization)
+    ):
+        raise not_found("careplan", "path.id")
 
 
 @ROUTES.get(endpoints.PLAN_VERSIONS, PATIENT_DATA, _PLAN_ID, AFTER_VERSION, LIMIT)
 async def list_plan_versions(call: Call) -> Page[CarePlanEntry]:
     """Lists the versions of a care plan, oldest first, with the patient's responses."""
     plan, limit, after = (call.arguments[name] for name in ("id", "limit", "after"))
-    is_visible = await may_see(call, owner_of(plan), "care")
+    await _check_plan(call, plan)
     found = await read_state(
         call, lambda state: patient_queries.care_plan_versions(state, plan, limit + 1, after)
     )
-    if not is_visible or (not found and after == 0):
-        raise not_found("careplan", "path.id")
     return to_page(found, limit, lambda entry: entry.version)
 
 
@@ -111,9 +125,7 @@ async def list_plan_versions(call: Call) -> Page[CarePlanEntry]:
 async def list_goal_reports(call: Call) -> Page[Any]:
     """Lists the progress reports on a care plan's goals."""
     plan, item = call.arguments["id"], endpoints.GOAL_REPORTS.item
-    found = await read_state(call, lambda state: CARE_PLAN.get(decoded(state), plan))
-    if found is None or not await may_see(call, owner_of(plan), "care"):
-        raise not_found("careplan", "path.id")
+    await _check_plan(call, plan)
     return await read_page(call, lambda state, *page: GOAL_REPORT.page(state, plan, *page), item)
 
 

@@ -5,16 +5,17 @@ from typing import Any, Final
 from client import endpoints
 from client.crypto.content import HEADER_BYTES
 from client.models.paging import Page
-from client.models.patients import KeyGrant, ListedCategory, ListedRecord, RecordPreview
+from client.models.patients import KeyGrant, ListedCategory, ListedRecord, Reader, RecordPreview
 from ledger import queries
 from ledger.access import patient_queries
+from ledger.access.decision import author_of
 from ledger.access.patient_queries import release_cursor
 from ledger.ids import owner_of
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
 from ledger.schema.record import RECORD, CategoryEntry, RecordEntry
 from ledger.state import StateReader, decoded
 from node.api.auth.access import PATIENT_DATA
-from node.api.auth.visibility import check_owner, may_see
+from node.api.auth.visibility import check_owner, may_see, only_author
 from node.api.server.calls import Call
 from node.api.server.limits import INLINE_BYTES_MAX, RECORDS_SCAN_MAX
 from node.api.server.paging import read_page, read_state, to_page
@@ -54,22 +55,28 @@ _CONTENT: Final = choice(
 async def list_records(call: Call) -> Page[RecordPreview]:
     """Lists the current versions of a patient's or organization's records."""
     owner, category, limit = (call.arguments[name] for name in ("owner", "category", "limit"))
-    await check_owner(call, owner, category=category or None)
+    author = await only_author(call, owner, category=category or None)
 
     def read(state: StateReader) -> Page[RecordPreview]:
         view = decoded(state)
         scope = scope_of(view, owner)
-        # A search for one category stops early instead of scanning all records of a large owner.
-        scan_max = RECORDS_SCAN_MAX if category else limit + 1
+        # A filtered list stops early instead of scanning all records of a large owner.
+        scan_max = RECORDS_SCAN_MAX if category or author else limit + 1
         scanned = RECORD.page(view, owner, scan_max, call.arguments["after"])
-        found = [each for each in scanned if not category or _category_of(each[1]) == category]
+        found = [
+            each
+            for each in scanned
+            if (not category or _category_of(each[1]) == category)
+            and author in {None, author_of(*each)}
+        ]
         page = to_page(found, limit, lambda row: row[0].hex())
         items = []
         for record, entry in page.items:
             erased = is_erased(scope, _category_of(entry)) or is_record_erased(view, record)
             content = "none" if erased else call.arguments["content"]
             sealed = _sealed_content(call.backend.attachments, entry, content)
-            items.append(RecordPreview(record, entry, erased, *sealed))
+            writer = describe_principal(view, owner, entry.actor, entry.organization)
+            items.append(RecordPreview(record, entry, erased, *sealed, writer))
         stopped_at = scanned[-1][0].hex() if len(scanned) == scan_max else None
         return Page(tuple(items), page.next or stopped_at)
 
@@ -81,7 +88,7 @@ async def get_record(call: Call) -> ListedRecord:
     """Returns the current version of a record."""
     record = call.arguments["id"]
     found = await read_state(call, lambda state: queries.record(state, record))
-    if found is None or not await may_see(call, owner_of(record), category=_category_of(found)):
+    if found is None or not await _may_see_versions(call, record, found):
         raise not_found("record", "path.id")
     return ListedRecord(record, found)
 
@@ -91,8 +98,7 @@ async def list_versions(call: Call) -> Page[RecordEntry]:
     """Lists the versions of a record, oldest first."""
     record, limit, after = (call.arguments[name] for name in ("id", "limit", "after"))
     found = await read_state(call, lambda it: queries.record_versions(it, record, limit + 1, after))
-    is_visible = await may_see(call, owner_of(record), category=_category_of(*found))
-    if not is_visible or (not found and after == 0):
+    if not await _may_see_versions(call, record, *found) or (not found and after == 0):
         raise not_found("record", "path.id")
     return to_page(found, limit, lambda entry: entry.version)
 
@@ -101,10 +107,11 @@ async def list_versions(call: Call) -> Page[RecordEntry]:
 async def list_categories(call: Call) -> Page[ListedCategory]:
     """Lists the current epochs of an owner's category keys, by category and author."""
     owner, limit, after = (call.arguments[name] for name in ("owner", "limit", "after"))
-    await check_owner(call, owner)
+    author = await only_author(call, owner)
     start = (after[:16], after[16:]) if after else None
-    rows = await read_state(call, lambda it: queries.categories_of(it, owner, limit + 1, start))
-    items = [ListedCategory(owner, *row) for row in rows]
+    scan_max = RECORDS_SCAN_MAX if author else limit + 1
+    rows = await read_state(call, lambda it: queries.categories_of(it, owner, scan_max, start))
+    items = [ListedCategory(owner, *row) for row in rows if author in {None, row[1]}]
     return to_page(items, limit, lambda item: (item.category + item.author).hex())
 
 
@@ -126,7 +133,7 @@ async def get_category(call: Call) -> ListedCategory:
         return None if earlier is None else CategoryEntry(epoch, earlier.seals)
 
     found = await read_state(call, read)
-    if found is None or not await may_see(call, owner, category=category):
+    if found is None or not await may_see(call, owner, category=category, author=author):
         raise not_found("category", "path.category")
     return ListedCategory(owner, category, author, found)
 
@@ -142,6 +149,24 @@ async def list_key_grants(call: Call) -> Page[KeyGrant]:
         return [(release_cursor(owner, each)[len(owner) :], each) for each in found]
 
     return await read_page(call, rows, lambda _, grant: KeyGrant(*grant))
+
+
+def describe_principal(
+    state: StateReader, patient: bytes, principal: bytes, organization: str | None
+) -> Reader:
+    """Describes someone who read or wrote one of the patient's records for `organization`."""
+    entry = queries.principal(state, principal)
+    assert entry is not None, "the actor of a read or write is unknown"
+    member = None if organization is None else queries.organization(state, organization)
+    name = patient_queries.reader(state, patient, principal)
+    return Reader(
+        entry.kind, None if member is None else member.name, None if name is None else name.note
+    )
+
+
+async def _may_see_versions(call: Call, record: bytes, *versions: RecordEntry) -> bool:
+    author = author_of(record, versions[0]) if versions else None
+    return await may_see(call, owner_of(record), category=_category_of(*versions), author=author)
 
 
 def _category_of(*versions: RecordEntry) -> bytes | None:

@@ -62,7 +62,7 @@ BATCH_RECHECK_S: Final = 5.0
 BLOCKS_PAGE_MAX: Final = 100
 RECORDS_PAGE_MAX: Final = 200
 RECORDS_SCAN_MAX: Final = 5_000
-"""The most records that are scanned to fill one page when listing a single category."""
+"""The most entries that are scanned to fill one page when listing one category or author."""
 INLINE_BYTES_MAX: Final = 4_096
 """The largest attachment whose content is included in a list of records."""
 STATE_KEY_BYTES_MAX: Final = 256

@@ -203,7 +203,9 @@ def test_explain_lists_every_applicable_consent(cli: PatientCommands) -> None:
 def test_denial_names_a_permission_that_still_wins(cli: PatientCommands) -> None:
     grant = ("consent", "grant", "--as", cli.patient)
     in_person = cli.ok(*grant, cli.id_of("hospital-b-doctor"))["consent"]
-    assert f"until you revoke it. Its ID is {in_person}" in cli.output(*grant, "hospital-b", "--deny")
+    assert f"until you revoke it. Its ID is {in_person}" in cli.output(
+        *grant, "hospital-b", "--deny"
+    )
 
 
 def test_denial_applies_to_the_home_hospital_and_lists_exemptions(cli: PatientCommands) -> None:

@@ -46,14 +46,15 @@ def anna() -> Harness:
     return harness
 
 
-def could_read(harness: Harness, reader: str) -> bool:
+def could_read(harness: Harness, reader: str, *, as_author: bool) -> bool:
     """Checks every category and purpose by brute force."""
     state, at_ms = decoded(harness.state), harness.next_block.timestamp_ms
     groups = {(SUMMARY, HOSPITAL_A), *(each[:2] for each in queries.categories_of(state, ANNA, 99))}
-    return any(
-        decide(state, actor(harness, reader), Target(ANNA, *group, None, ms), purpose, at_ms).permit
+    bases = {
+        decide(state, actor(harness, reader), Target(ANNA, *group, None, ms), purpose, at_ms).basis
         for group, ms, purpose in product(groups, (None, 0), care_relationships._PURPOSES)
-    )
+    }
+    return bool(bases - ({None} if as_author or reader.endswith("-a") else {None, "author"}))
 
 
 @pytest.mark.parametrize("count", range(4))
@@ -63,11 +64,11 @@ def test_any_potential_reader_may_know_of_the_patient(count: int) -> None:
         harness = anna()
         for sender, action in steps:
             harness.submit(sender, action)
-        for reader in READERS:
+        for reader, own in product(READERS, (False, True)):
             known = may_know_of(
-                harness.state, person(reader), ANNA, harness.next_block.timestamp_ms
+                harness.state, person(reader), ANNA, harness.next_block.timestamp_ms, as_author=own
             )
-            assert known == could_read(harness, reader), (reader, steps)
+            assert known == could_read(harness, reader, as_author=own), (reader, steps)
             answers.add(known)
     assert answers == {True, False}
 

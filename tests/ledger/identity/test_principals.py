@@ -118,7 +118,7 @@ def test_category_opens_once_per_author(harness: Harness) -> None:
         "category.already_open", "actions[0].category"
     )
     assert harness.submit("admin-b", opening(person("anna"))) == OK
-    assert harness.submit("gateway-w", opening(person("anna"))) == OK
+    assert harness.submit("gateway-w", opening(person("anna"))).code == "owner.not_permitted"
     assert harness.submit("anna", opening(person("anna"))) == OK
     assert harness.submit("doctor-b", opening(person("anna"))).code == "category.already_open"
     assert harness.submit("guardian-a", opening(person("anna"))) == Result(

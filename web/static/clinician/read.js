@@ -48,8 +48,8 @@ function Read({ session, patient, query }) {
           <p class="muted">
             ${isEmergency ? t("clinician.read.logged_emergency") : t("clinician.read.logged")}
           </p>
-          <${Essential} name="allergies" resources=${allergies} />
-          <${Essential} name="medicines" resources=${medicines} />
+          <${Essential} session=${session} name="allergies" resources=${allergies} />
+          <${Essential} session=${session} name="medicines" resources=${medicines} />
         `
       }
     <//>
@@ -66,7 +66,7 @@ function Read({ session, patient, query }) {
         ${ask}
       </section>`
     }
-    <${Resources} resources=${Object.values(others).flat()} />
+    <${Resources} session=${session} resources=${Object.values(others).flat()} />
   `;
 }
 
@@ -85,11 +85,11 @@ async function readRecord(session, patient, purpose) {
 
 /**
  * Lists allergies or medications, with a warning if there are none.
- * @param {{name: string, resources?: any[]}} props
+ * @param {{session: Session, name: string, resources?: any[]}} props
  */
-const Essential = ({ name, resources }) =>
+const Essential = ({ session, name, resources }) =>
   resources
-    ? html`<${Resources} resources=${resources} />`
+    ? html`<${Resources} session=${session} resources=${resources} />`
     : html`<section class="notice warning">
         <h2>${t(`fhir.groups.${name}`)}</h2>
         <p>${t("clinician.read.none_seen")}</p>

@@ -275,15 +275,25 @@ export function Resource({ resource, source = "" }) {
   </div>`;
 }
 
-/** Renders resources grouped by type, newest first. @param {{resources: any[]}} props */
-export function Resources({ resources }) {
+/**
+ * Renders the gateway's resources grouped by type, newest first, each with its author.
+ * @param {{session: import("./session.js").Session, resources: any[]}} props
+ */
+export function Resources({ session, resources }) {
+  /** @param {any} resource */
+  function sourceOf(resource) {
+    const [, member] = text(resource, "meta.source").split("urn:medlock:organization:");
+    return member
+      ? t("patient.record.source", { author: session.nameOf(member) })
+      : t("fhir.self_reported");
+  }
   const sorted = resources.toSorted((a, b) => text(b, ...DATES).localeCompare(text(a, ...DATES)));
   return grouped(sorted, (each) => text(each, "resourceType")).map(
     ({ heading, items }) =>
       html`<section class="card">
         <h2>${heading}</h2>
         <ul class="list">
-          ${items.map((resource) => html`<li><${Resource} resource=${resource} /></li>`)}
+          ${items.map((resource) => html`<li><${Resource} resource=${resource} source=${sourceOf(resource)} /></li>`)}
         </ul>
       </section>`,
   );

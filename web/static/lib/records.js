@@ -14,7 +14,7 @@ import { keyring, ownerId } from "./wallet.js";
 /** @import {Options, Session} from "./session.js" */
 
 /**
- * @typedef {{id: string, record: any, erased: boolean, header: string | null, attachment: string | null}} Listed
+ * @typedef {{id: string, record: any, writer: any, erased: boolean, header: string | null, attachment: string | null}} Listed
  *   An entry of the API's list of records.
  */
 

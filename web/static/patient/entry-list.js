@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { fromBase64url } from "../lib/bytes.js";
+import { shortId } from "../lib/cases.js";
 import { Resource, filesOf, grouped, titleOf } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Failure, Loaded, download, html, useLoad } from "../lib/ui.js";
@@ -64,7 +65,13 @@ export function OpenedEntry({ patient, entry }) {
     async () => (isSkipped ? null : (await openEntry(patient, entry)).resource),
     [entry.record.content.ciphertext, isSkipped],
   );
-  const source = t("patient.record.source", { author: authorOf(patient, entry) });
+  const { writer, record } = entry;
+  const names = useLoad(() => patient.names([writer.name]), [writer.name]);
+  const source = t(`patient.record.${writer.kind === "clinician" ? "source_person" : "source"}`, {
+    author: authorOf(patient, entry),
+    person:
+      names.data?.[writer.name] ?? t("patient.record.clinician", { id: shortId(record.actor) }),
+  });
   const save = html`<${Button} kind="link" action=${() => saveFiles(patient, entry)}
     >${t("patient.record.save_file")}<//
   >`;

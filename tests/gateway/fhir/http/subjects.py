@@ -12,6 +12,7 @@ TEMPLATES = ABOUT_LIZ | {
 }
 SENSITIVE = "5e" * 16
 TAGGED = {"tag": [{"system": CATEGORY, "code": SENSITIVE}]}
+PUBLIC = {"tag": [{"system": CATEGORY, "code": "public"}]}
 
 
 def about(kind: str, subject: Any, **more: Any) -> Any:

@@ -74,7 +74,7 @@ async def test_writes_reveal_nothing_to_callers_who_may_not_read(harness: Harnes
     builder.grant_consent(owner, harness.a.staff["clinician"].principal, Provision("deny"))
     await harness.finish(builder)
     callers: list[dict[str, Any]] = [{}, {"who": "service", "scope": "system/*.write"}]
-    for version, caller in enumerate(callers, 2):
+    for caller in callers:
         answers = set()
         for guess in ("female", "male"):
             tested = await patch(
@@ -88,5 +88,6 @@ async def test_writes_reveal_nothing_to_callers_who_may_not_read(harness: Harnes
             )
         assert len(answers) == 1
         assert (await harness.a.ask("HEAD", path, **caller)).status == 403
-        assert (await harness.a.put(path, liz, **caller)).headers["ETag"] == f'W/"{version}"'
+    assert (await harness.a.put(path, liz)).status == 403
+    assert (await harness.a.put(path, liz, **callers[1])).headers["ETag"] == 'W/"2"'
     assert harness.accesses(owner) == []

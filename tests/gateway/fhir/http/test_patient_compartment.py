@@ -16,7 +16,16 @@ from gateway.records.permissions import Requester
 from ledger.access import patient_queries
 from ledger.ids import emergency_summary
 from ledger.schema.person import PatientMerge
-from tests.gateway.fhir.http.subjects import SENSITIVE, TAGGED, about, entry, owner, to, write
+from tests.gateway.fhir.http.subjects import (
+    PUBLIC,
+    SENSITIVE,
+    TAGGED,
+    about,
+    entry,
+    owner,
+    to,
+    write,
+)
 from tests.gateway.harness import Hospitals
 from tests.gateway.http import harness as harness_module
 from tests.gateway.http.harness import Harness, Hospital, observation, patient
@@ -101,7 +110,7 @@ async def test_create_only_token_cannot_read_an_existing_patient(harness: Harnes
 
 
 async def test_shared_device_or_ward_does_not_identify_a_patient(harness: Harness) -> None:
-    pump = about("Device", None, identifier=[{"value": "pump"}])
+    pump = about("Device", None, identifier=[{"value": "pump"}], meta=PUBLIC)
     device, ward = await write(harness, pump, {"resourceType": "Organization", "name": "Ward"})
     liz, _, scales = await write(
         harness,

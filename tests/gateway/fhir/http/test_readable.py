@@ -11,6 +11,7 @@ from gateway.fhir.model.definitions import type_definition
 from gateway.fhir.model.search.parameters import parameters_of
 from gateway.fhir.model.supported import SUPPORTED
 from gateway.fhir.model.validation import validate
+from tests.gateway.fhir.http.subjects import PUBLIC
 from tests.gateway.fhir.index.archive import value
 from tests.gateway.http.harness import JSON, Harness
 from tests.gateway.http.sample_resources import ABOUT_LIZ, LIZ
@@ -85,6 +86,8 @@ async def test_every_type_with_every_primitive_reads_back_unchanged(harness: Har
     kinds = [name for name, each in SUPPORTED.items() if each.allows("update")]
     for turn, kind in enumerate(kinds):
         sent = extreme(kind, liz, turn)
+        if kind == "Medication":
+            sent["meta"] = PUBLIC
         made = await harness.a.ask("POST", f"/{kind}", data=canonical(sent), headers=JSON)
         assert made.status == 201, (kind, made.body)
         name = made.headers["Location"].split("/")[-3]
@@ -97,6 +100,8 @@ async def test_every_type_with_every_primitive_reads_back_unchanged(harness: Har
             for member in sent.keys() if whole else sent.keys() & read.keys():
                 if member == "extension":  # the gateway adds extensions to care plans and goals
                     assert read[member][: len(sent[member])] == sent[member], path
+                elif member == "meta":
+                    assert PUBLIC["tag"][0] in read[member]["tag"], path
                 else:
                     assert read[member] == sent[member], path
 

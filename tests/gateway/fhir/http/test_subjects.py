@@ -10,6 +10,7 @@ from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.model.supported import SUPPORTED
 from ledger.access import patient_queries
 from tests.gateway.fhir.http.subjects import (
+    PUBLIC,
     SENSITIVE,
     TAGGED,
     about,
@@ -48,7 +49,7 @@ class Known:
 
 @pytest.fixture
 async def known(harness: Harness) -> Known:
-    things = about("Device", None), {"resourceType": "Location"}, about("Group", None)
+    things = about("Device", None, meta=PUBLIC), {"resourceType": "Location"}, about("Group", None)
     people = patient("Liz"), patient("Bob")
     return Known(*await write(harness, *people, about("Encounter", LIZ), *things))
 
@@ -107,7 +108,7 @@ async def test_clinical_resources_never_belong_to_the_organization(
     accepted = set()
     for kind in TYPES:
         for subject in (None, *map(to, (known.device, known.location, known.group))):
-            reply = await harness.a.post(f"/{kind}", about(kind, subject))
+            reply = await harness.a.post(f"/{kind}", about(kind, subject, meta=PUBLIC))
             if reply.status == 201:
                 accepted.add(kind)
             else:

@@ -152,7 +152,9 @@ def test_provenance_has_author_signer_and_receipt() -> None:
     service = Principal(SERVICE, "service")
     receipt = b"\x01receipt"
     found = valid(
-        provenance.provenance(RECORDS[0], version(2), "Observation", HOSPITAL, service, receipt)
+        provenance.provenance(
+            RECORDS[0], version(2), "Observation", HOSPITAL, service, service, receipt
+        )
     )
     assert found["id"] == provenance_id(RECORDS[0], 2)
     assert found["target"] == [{"reference": f"Observation/{RECORDS[0].hex()}/_history/2"}]
@@ -175,7 +177,9 @@ def test_provenance_activity_follows_from_the_version() -> None:
     for entry, code in (
         (version(1), "CREATE"), (version(2), "UPDATE"), (version(3, retracted=True), "NULLIFY"),
     ):  # fmt: skip
-        found = valid(provenance.provenance(RECORDS[0], entry, "Observation", patient, patient))
+        found = valid(
+            provenance.provenance(RECORDS[0], entry, "Observation", patient, patient, patient)
+        )
         activity = json.loads(canonical(found["activity"]))
         assert activity["coding"][0]["code"] == code
         assert "signature" not in found

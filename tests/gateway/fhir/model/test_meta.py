@@ -1,11 +1,7 @@
 """Adding and removing id and meta leaves all other bytes unchanged."""
 
-import pytest
-
-from chain.errors import InvalidMessage
 from client.fhir_json import Value, canonical, parse
 from gateway.fhir.model.meta import (
-    read_form,
     with_server_elements,
     without_server_elements,
 )
@@ -13,11 +9,22 @@ from gateway.fhir.model.meta import (
 ID = "ab" * 32
 
 
+def seal_form(resource: dict[str, Value]) -> bytes:
+    return canonical(without_server_elements(resource))
+
+
+def read_form(content: bytes, fhir_id: str, version: int, at_ms: int) -> bytes:
+    value = parse(content)
+    assert isinstance(value, dict)
+    return canonical(with_server_elements(value, fhir_id, version, at_ms, "urn:author"))
+
+
 def test_read_adds_id_version_and_time() -> None:
     content = b'{"resourceType":"Observation","valueQuantity":{"value":1.10}}'
     assert read_form(content, ID, 3, 1_500) == (
         b'{"id":"' + ID.encode() + b'","meta":{"lastUpdated":"1970-01-01T00:00:01.500Z",'
-        b'"versionId":"3"},"resourceType":"Observation","valueQuantity":{"value":1.10}}'
+        b'"source":"urn:author","versionId":"3"},'
+        b'"resourceType":"Observation","valueQuantity":{"value":1.10}}'
     )
 
 
@@ -25,12 +32,10 @@ def test_keeps_the_authors_meta_elements() -> None:
     raw = b'{"id":"x","meta":{"profile":["http://a"],"versionId":"9"},"resourceType":"Basic"}'
     value = parse(raw)
     assert isinstance(value, dict)
-    assert (
-        canonical(without_server_elements(value))
-        == b'{"meta":{"profile":["http://a"]},"resourceType":"Basic"}'
-    )
-    shown = with_server_elements(value, ID, 1, 0)
+    assert seal_form(value) == b'{"meta":{"profile":["http://a"]},"resourceType":"Basic"}'
+    shown = with_server_elements(value, ID, 1, 0, "urn:author")
     assert shown["meta"] == {
+        "source": "urn:author",
         "profile": ["http://a"],
         "versionId": "1",
         "lastUpdated": "1970-01-01T00:00:00.000Z",
@@ -47,9 +52,3 @@ def test_every_sample_round_trips_unchanged(sample_resources: list[dict[str, Val
         assert shown | {"id": resource["id"], "meta": resource.get("meta")} == resource | {
             "meta": resource.get("meta")
         }
-
-
-@pytest.mark.parametrize("content", [b"[1]", b'"x"', b"{", b"\xff", b""])
-def test_rejects_content_that_is_not_a_resource(content: bytes) -> None:
-    with pytest.raises(InvalidMessage):
-        read_form(content, ID, 1, 0)

@@ -111,6 +111,8 @@ async def test_lists_a_patients_records(node: Node) -> None:
     entry = from_document(RecordEntry, found[0]["record"])
     assert (entry.version, entry.organization) == (1, "hospital-a")
     one = (await node.get(f"/v1/records/{found[0]['id']}", node.cast.clinician)).document
+    writer = found[0].pop("writer")
+    assert (writer["organization"], writer["name"]) == ("Hospital-A", None)
     assert one | {"erased": False, "header": None, "attachment": None} == found[0]
 
 

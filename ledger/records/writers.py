@@ -1,0 +1,57 @@
+"""Decides which staff may write about a patient, and who may change what is already written.
+
+Both decisions are made for the purpose of treatment, so an emergency never permits a change.
+"""
+
+from typing import Final
+
+from chain.errors import Rejected
+from ledger.access.care_relationships import named_categories
+from ledger.access.decision import (
+    Actor,
+    Target,
+    applicable_consents,
+    decide_for_staff,
+    permits,
+    reader_blocking_reason,
+)
+from ledger.authority import treats_patients
+from ledger.request import Request
+
+ANY_CATEGORY: Final = bytes(16)
+"""Stands for a category that no consent names."""
+
+
+def check_permitted(
+    request: Request, actor: bytes, owner: bytes, category: bytes, field: str
+) -> None:
+    """Requires the patient's permission for a write by a member that does not treat patients."""
+    member = request.organization
+    if member is None or owner == request.author or treats_patients(request.state, member):
+        return
+    now_ms = request.block.timestamp_ms
+    target = Target(owner, category, request.author, None, now_ms)
+    if not permits(
+        applicable_consents(request.state, Actor(actor, member), target, "TREAT", now_ms)
+    ):
+        raise Rejected("owner.not_permitted", field)
+
+
+def may_change(request: Request, actor: bytes, target: Target) -> bool:
+    """Returns True if `actor` may read `target`, which the sender's organization wrote."""
+    if request.organization is None or target.patient == request.author:
+        return True
+    reader, now_ms = Actor(actor, request.organization), request.block.timestamp_ms
+    return (
+        reader_blocking_reason(request.state, reader) is None
+        and decide_for_staff(request.state, reader, target, "TREAT", now_ms).permit
+    )
+
+
+def may_change_all(request: Request, patient: bytes) -> bool:
+    """Returns True if the sender may read all that their organization wrote about `patient`."""
+    named = named_categories(request.state, Actor(request.sender, request.organization), patient)
+    return all(
+        may_change(request, request.sender, Target(patient, each, request.author, None, None))
+        for each in (ANY_CATEGORY, *sorted(named))
+    )
