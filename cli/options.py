@@ -82,7 +82,7 @@ category_option = click.option(
     "--category",
     "categories",
     multiple=True,
-    help="general, emergency-summary, or a category ID. Repeatable.",
+    help="general, emergency-summary, restricted, or a category ID. Repeatable.",
 )
 outcome_option = click.option(
     "--outcome",
@@ -138,9 +138,11 @@ def format_purposes(purposes: Iterable[Purpose], *, deny: bool = False) -> str:
     return ", ".join(f"{PURPOSES[each]} ({each})" for each in purposes) or unnamed
 
 
-def format_categories(categories: Sequence[bytes], patient: bytes, wallet: Wallet) -> str:
+def format_categories(
+    categories: Sequence[bytes], patient: bytes, wallet: Wallet, *, permits: bool = False
+) -> str:
     names = [category_label(each, patient, wallet) for each in categories]
-    return ", ".join(names) or "every category"
+    return ", ".join(names) or ("all but restricted" if permits else "every category")
 
 
 def _read_note(path: Path | None, prompt: str | None) -> str | None:

@@ -60,7 +60,9 @@ from ledger.schema.record import (
     CategoryRotate,
     KeyRelease,
     RecordAmend,
+    RecordEntry,
     RecordPut,
+    RecordReseal,
     RecordRetract,
 )
 from ledger.schema.recovery import KeyReseal
@@ -480,6 +482,15 @@ class TransactionBuilder:
                 self.actor,
             )
         )
+
+    def reseal(self, record: bytes, entry: RecordEntry, content: bytes, key: CategoryKey) -> None:
+        """Encrypts `content`, an earlier version (`entry`) of a restricted `record`, again."""
+        assert entry.content is not None, "a retraction has nothing to reseal"
+        content_id = content_id_of(key, self.network.chain_id, record, entry.version)
+        sealed = seal_content(content, content_id, key, self.random, label_of(content))
+        new = (key.name.category, key.name.epoch, self._attach(sealed.attachment))
+        old = entry.content.ciphertext
+        self._actions.append(RecordReseal(record, entry.version, *new, sealed.key_commitment, old))
 
     def retract(self, record: bytes, version: int) -> None:
         """Marks `record` as entered in error, with `version` as its final version."""

@@ -5,7 +5,7 @@ import contextlib
 import logging
 import os
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, tzinfo
 from functools import partial
 from pathlib import Path
@@ -21,6 +21,7 @@ from gateway.database.retry import run_with_retries, watch
 from gateway.epcis.service.supply import DEFAULTS, EpcisSettings, Supply
 from gateway.failures import Failures
 from gateway.fair_executor import FairExecutor
+from gateway.fhir.model.categories import CategoryRules
 from gateway.follower import BlockConsumer, Follower
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.key_grants import KeyGranter, run_standby
@@ -70,6 +71,7 @@ class GatewaySettings:
     database: DatabaseUrl | None = None
     time_zone: tzinfo = UTC
     """The time zone assumed for FHIR dates that do not specify one."""
+    category_rules: CategoryRules = field(default_factory=CategoryRules)
 
 
 DEFAULT_SETTINGS: Final = GatewaySettings()
@@ -100,6 +102,7 @@ class Gateway:
         self.writer = RecordWriter(submitter, vault, self.keyring, self.key_rotator, wallets)
         self.deferred = DeferredAccesses(submitter, local_log, LocalLogBroken)
         self.time_zone = settings.time_zone
+        self.category_rules = settings.category_rules
         self.record_index = RecordIndex(submitter, vault, self.keyring, self.time_zone)
         self.search_executor = FairExecutor()
         self.known_patients = KnownPatients(submitter.backend, vault, settings.patient_systems)

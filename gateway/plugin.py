@@ -11,6 +11,8 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 import tzlocal
 
 from gateway.epcis.service.supply import EpcisSettings
+from gateway.fhir.model.categories import CategoryRules
+from gateway.fhir.model.supported import SUPPORTED
 from gateway.gateway import ErasureService, Gateway, GatewaySettings
 from gateway.http.extension import extension_of
 from gateway.oidc.provider import OidcSettings
@@ -96,6 +98,7 @@ def open_plugin(
                 oidc=_oidc(config),
                 database=config.gateway_database,
                 time_zone=time_zone_of(config),
+                category_rules=category_rules_of(config),
             ),
         )
     if gateway is not None:
@@ -122,6 +125,20 @@ def time_zone_of(config: NodeConfig) -> tzinfo:
             "time_zone is not set, and the system time zone cannot be determined",
             fix='set it in node.toml, for example time_zone = "Europe/Berlin"',
         ) from None
+
+
+def category_rules_of(config: NodeConfig) -> CategoryRules:
+    """Returns the settings that choose categories. Raises `OperatorError` (E004)."""
+    if unknown := sorted(set(config.gateway_emergency_types) - SUPPORTED.keys()):
+        raise InvalidSetting(
+            f"gateway.emergency_types has unsupported resource types: {', '.join(unknown)}",
+            fix='use FHIR type names, such as "AllergyIntolerance"',
+        )
+    return CategoryRules(
+        config.gateway_emergency_types,
+        config.gateway_sensitive_drugs,
+        config.gateway_restricted_labels,
+    )
 
 
 def _oidc(config: NodeConfig) -> OidcSettings | None:

@@ -495,6 +495,15 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "different people.",
             "Ask the hospital to separate the patients first.",
         ),
+        "record.not_resealable": Explanation(
+            "Only a version from before the record was restricted can be resealed, and only once.",
+            "Amend the record into the restricted category first. Then name that category and the "
+            "version's current ciphertext.",
+        ),
+        "record.restricted": Explanation(
+            "The record is restricted, and a new version cannot lift that restriction.",
+            "Write the version to the patient's restricted category.",
+        ),
         "record.retracted": Explanation(
             "The record was retracted as entered in error and cannot be changed.",
             "Add a new record.",

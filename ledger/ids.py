@@ -12,11 +12,14 @@ RANDOM_BYTES: Final = 16
 TIME_BYTES: Final = 8
 EVENT_CATEGORY: Final = b"events"
 """The prefix of the category ids used to encrypt EPCIS event documents."""
+EMERGENCY_TYPES: Final = ("AllergyIntolerance", "MedicationRequest", "MedicationStatement")
+"""The FHIR types that gateways put in the emergency summary by default."""
 _ORGANIZATION: Final = b"organization"
 RESTORED_SUFFIX: Final = b"restored"
 """The last bytes of the principal ids that are reserved for restore cards."""
 _DEVICE: Final = b"measuring device"
 _EMERGENCY_SUMMARY: Final = b"emergency summary"
+_RESTRICTED: Final = b"restricted records"
 
 
 @lru_cache(maxsize=MEMBERS_MAX)
@@ -50,9 +53,22 @@ def owner_of(record: bytes) -> bytes:
 
 
 def emergency_summary(patient: bytes) -> bytes:
-    """Returns the category of a patient's emergency summary. Other patient categories have random
-    ids; this one is derived because the rules must recognize it (docs/adr/0013)."""
+    """Returns the category of a patient's emergency summary. Its id is derived instead of random,
+    because the rules must recognize it (docs/adr/0013)."""
     return sha256(_EMERGENCY_SUMMARY + patient).digest()[:OWNER_BYTES]
+
+
+def restricted_category(patient: bytes) -> bytes:
+    """Returns the category of a patient's records that have a restricting security label."""
+    return sha256(_RESTRICTED + patient).digest()[:OWNER_BYTES]
+
+
+def derived_categories(patient: bytes) -> dict[str, bytes]:
+    """Returns the patient's categories with derived ids, by their names in tags and commands."""
+    return {
+        "emergency-summary": emergency_summary(patient),
+        "restricted": restricted_category(patient),
+    }
 
 
 def new_case_id(patient: bytes, random: bytes) -> bytes:

@@ -88,7 +88,7 @@ async def requests_command(session: Session, patient: bytes | None) -> None:
     requests = [
         entry_document(
             each,
-            about=format_categories(each.entry.categories, owner, session.wallet),
+            about=format_categories(each.entry.categories, owner, session.wallet, permits=True),
             note=await decrypt_note(session, owner, each.entry.note),
         )
         async for each in session.api.items(endpoints.REQUESTS, owner)

@@ -33,7 +33,7 @@ from client.files import read_bounded
 from client.models.patients import ListedRecord
 from client.reading import RecordReader, category_name
 from client.writing import category_target
-from ledger.ids import emergency_summary, owner_of
+from ledger.ids import derived_categories, owner_of
 from ledger.schema.care import CarePlanEntry, CarePlanRespond, CarePlanRevise
 from ledger.schema.fields import Answer
 from node.operator.errors import OperatorError, RecordDenied
@@ -189,13 +189,13 @@ async def _put_in(
 
 def _previous_category(session: Session, patient: bytes) -> bytes | None:
     """Returns the category that this clinician has used for the patient before, if any."""
-    summary = emergency_summary(patient)
+    named = derived_categories(patient).values()
     return next(
         (
             key.name.category
             for key in session.wallet.category_keys
             if (key.name.owner, key.name.author) == (patient, session.wallet.author)
-            and key.name.category != summary
+            and key.name.category not in named
         ),
         None,
     )

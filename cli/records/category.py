@@ -1,7 +1,7 @@
 """Resolves category names to IDs.
 
-Category IDs are random, except for the emergency summary's. The general category can therefore be
-identified only with its key, or if the patient has no other category.
+Category IDs are random, except for those in `derived_categories`. The general category can
+therefore be identified only with its key, or if the patient has no other category.
 """
 
 from typing import Final
@@ -12,22 +12,22 @@ from cli.arguments import hex_id
 from client import endpoints
 from client.api import Client
 from client.wallets.wallet import Wallet
-from ledger.ids import emergency_summary, organization_owner
+from ledger.ids import derived_categories, organization_owner
 from node.operator.errors import InvalidArgument
 
 GENERAL: Final = "general"
 """The name of the category that is created when a patient is registered."""
-SUMMARY: Final = "emergency-summary"
 
 
 async def find_category(api: Client, wallet: Wallet, patient: bytes, name: str) -> bytes:
-    """Returns the ID of a patient's category, given `general`, `emergency-summary` or a hex ID.
+    """Returns the ID of a patient's category, given its name or hex ID.
 
-    `general` is the category that the patient's hospital created, other than the emergency summary.
+    `general` is the category that the patient's hospital created, other than the derived ones.
     If it created several, the one whose key was added to the wallet first is used.
     """
-    if name == SUMMARY:
-        return emergency_summary(patient)
+    named = derived_categories(patient)
+    if name in named:
+        return named[name]
     if name != GENERAL:
         try:
             return hex_id(16)(name)
@@ -38,7 +38,7 @@ async def find_category(api: Client, wallet: Wallet, patient: bytes, name: str) 
         each.category
         async for each in api.items(endpoints.CATEGORIES, patient)
         if each.author == organization_owner(home)
-    } - {emergency_summary(patient)}
+    } - set(named.values())
     if len(found) == 1:
         return found.pop()
     kept = _general_in_wallet(wallet, patient)
@@ -58,12 +58,12 @@ def _general_in_wallet(wallet: Wallet, patient: bytes) -> bytes | None:
     because it has keys only for the clinician's own records."""
     if wallet.principal != patient and not wallet.organization_keys:
         return None
-    summary = emergency_summary(patient)
+    named = derived_categories(patient).values()
     return next(
         (
             key.name.category
             for key in wallet.category_keys
-            if key.name.owner == patient and key.name.category != summary
+            if key.name.owner == patient and key.name.category not in named
         ),
         None,
     )
@@ -71,6 +71,7 @@ def _general_in_wallet(wallet: Wallet, patient: bytes) -> bytes | None:
 
 def category_label(category: bytes, patient: bytes, wallet: Wallet) -> str:
     """Returns a category's name if it is known, or else its hex ID."""
-    if category == emergency_summary(patient):
-        return SUMMARY
+    for name, each in derived_categories(patient).items():
+        if each == category:
+            return name
     return GENERAL if category == _general_in_wallet(wallet, patient) else category.hex()

@@ -28,7 +28,7 @@ from client import endpoints
 from client.builder import Provision, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.submission import organization_recipient
-from ledger.access.decision import Considered
+from ledger.access.decision import Considered, covers_category
 from ledger.ids import grantee_of, organization_owner
 from ledger.schema.consent import ConsentEntry, ConsentRevoke
 from ledger.schema.fields import STANDING_KEYS_MAX, Period, Purpose
@@ -77,8 +77,9 @@ async def grant(  # noqa: PLR0913 - one parameter per option
     """Permit or deny access to an organization (by name) or a clinician (by ID).
 
     The consent covers all purposes and categories unless you limit it, but a permission covers
-    research only with --purpose HRESCH. It must be signed by the patient, or by a proxy whose
-    appointment covers it. A denial revokes the grantee's earlier permissions that it covers.
+    research only with --purpose HRESCH, and restricted records only with --category restricted. It
+    must be signed by the patient, or by a proxy whose appointment covers it. A denial revokes the
+    grantee's earlier permissions that it covers.
     """
     owner, builder = session.patient(patient), session.builder()
     covered = await session.categories(owner, categories)
@@ -135,7 +136,9 @@ async def list_command(session: Session, *, patient: bytes | None, everything: b
         entry_document(
             each,
             grantee=_grantee(each.id, names),
-            about=format_categories(each.entry.categories, owner, session.wallet),
+            about=format_categories(
+                each.entry.categories, owner, session.wallet, permits=each.entry.effect == "permit"
+            ),
             status=_status(each.entry, at_ms),
         )
         async for each in session.api.items(endpoints.CONSENTS, owner)
@@ -160,7 +163,7 @@ async def list_command(session: Session, *, patient: bytes | None, everything: b
     "--category",
     default=GENERAL,
     show_default=True,
-    help="general, emergency-summary, or a category ID.",
+    help="general, emergency-summary, restricted, or a category ID.",
 )
 @click.option(
     "--author", help="The organization that wrote the records (default: the patient's hospital)."
@@ -257,7 +260,7 @@ async def _standing_keys(
     opener, keys = session.reader(), []
     async for each in session.api.items(endpoints.CATEGORIES, patient):
         scope = (each.category, each.author, each.entry.epoch)
-        wanted = not provision.categories or each.category in provision.categories
+        wanted = covers_category(provision.effect, provision.categories, patient, each.category)
         if wanted and each.author != reader and scope not in given:
             keys.append(await opener.category_key(CategoryName(patient, *scope)))
     if len(keys) > STANDING_KEYS_MAX:

@@ -40,7 +40,7 @@ record = click.Group("record")
     "--category",
     default=GENERAL,
     show_default=True,
-    help="general, emergency-summary, or a category ID. Created if it does not exist.",
+    help="general, emergency-summary, restricted, or a category ID. Created if it does not exist.",
 )
 @connection_options
 @json_option

@@ -22,7 +22,7 @@ from gateway.database.cursors import Cursors
 from gateway.database.engines import open_database
 from gateway.database.keys import SECRET_BYTES
 from gateway.fhir.model.demographics import Demographics
-from ledger.ids import EVENT_CATEGORY, emergency_summary, owner_of
+from ledger.ids import EVENT_CATEGORY, derived_categories, owner_of
 from ledger.schema.fields import Version
 from node.operator.errors import InsecurePermissions, KeysUnavailable, ObsoleteStoreFormat
 from node.operator.keys import SERVICE_WALLET
@@ -295,7 +295,8 @@ class Vault(Cursors):
 
 
 def _can_be_general(owner: bytes, category: bytes) -> bool:
-    return category != emergency_summary(owner) and not category.startswith(EVENT_CATEGORY)
+    is_named = category in derived_categories(owner).values()
+    return not is_named and not category.startswith(EVENT_CATEGORY)
 
 
 def open_vault(

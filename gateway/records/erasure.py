@@ -19,7 +19,7 @@ from ledger.identity.persons import ciphertexts
 from ledger.ids import owner_of
 from ledger.schema.care import ErasureApprove, ErasureAttest, ErasureEntry
 from ledger.schema.person import RecordMove
-from ledger.schema.record import RECORD
+from ledger.schema.record import RECORD, RecordReseal
 from ledger.state import decoded
 from node.backend import Backend
 
@@ -39,7 +39,7 @@ class Eraser:
     """
 
     name = "erasure"
-    kinds: frozenset[type[Action]] = frozenset({ErasureApprove, RecordMove})
+    kinds: frozenset[type[Action]] = frozenset({ErasureApprove, RecordMove, RecordReseal})
 
     def __init__(
         self,
@@ -58,15 +58,17 @@ class Eraser:
         self._forget.append(forget)
 
     def wants(self, block: FollowedBlock) -> bool:
-        return any(isinstance(each.action, ErasureApprove | RecordMove) for each in block.actions)
+        return any(type(each.action) in self.kinds for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Deletes the data that `block` erased or moved, and confirms each erasure on the chain."""
+        """Deletes the data that `block` erased, moved or resealed, and confirms each erasure."""
         for erasure in _approved(block):
             entry = await self._entry(erasure)
             if entry is not None and entry.status == "erased":
                 await self._erase(erasure, entry)
-        moved = [each.action for each in block.actions if isinstance(each.action, RecordMove)]
+        actions = [each.action for each in block.actions]
+        await self._overwrite([each.replaces for each in actions if isinstance(each, RecordReseal)])
+        moved = [each for each in actions if isinstance(each, RecordMove)]
         for move in moved:
             await self._delete_moved(move.record)
         if moved:

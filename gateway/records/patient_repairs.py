@@ -27,7 +27,7 @@ from gateway.submitter import NoQuorum, Submitter
 from gateway.turns import Turns
 from ledger import queries
 from ledger.identity.persons import are_separated
-from ledger.ids import emergency_summary, new_record_id, owner_of
+from ledger.ids import derived_categories, new_record_id, owner_of
 from ledger.records.legal_holds import is_held
 from ledger.records.scopes import is_record_erased
 from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
@@ -259,9 +259,14 @@ class PatientRepairs:
         general = self._vault.current_key(patient)
         if general is not None and general.name.category == category:
             return Destination(other)
-        if category == emergency_summary(patient):
-            return Destination(other, emergency_summary(other))
-        return Destination(other, category)
+        theirs = dict(
+            zip(
+                derived_categories(patient).values(),
+                derived_categories(other).values(),
+                strict=True,
+            )
+        )
+        return Destination(other, theirs.get(category, category))
 
 
 def _chunks(records: Iterable[_Record]) -> Iterator[list[_Record]]:

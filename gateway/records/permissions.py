@@ -11,8 +11,16 @@ from chain.types import PrincipalKind
 from gateway.errors import Denied, Erased, ReadError, Retracted, TooLarge, Unknown
 from ledger import queries
 from ledger.access import patient_queries
-from ledger.access.decision import Actor, Decision, Target, author_of, blocking_reason, target_of
-from ledger.ids import organization_owner
+from ledger.access.decision import (
+    Actor,
+    Decision,
+    Target,
+    author_of,
+    blocking_reason,
+    is_restricted,
+    target_of,
+)
+from ledger.ids import organization_owner, restricted_category
 from ledger.records.scopes import is_record_erased
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT
 from ledger.schema.fields import BasisKind, Cited, Purpose
@@ -162,6 +170,15 @@ class Permissions:
                     return True
         return False
 
+    def hides(self, record: bytes) -> bool:
+        """Returns whether `record` is restricted and the requester must get no sign of it."""
+        return is_restricted(self._state, record) and not self._is_record_permitted(record)
+
+    def hides_category(self, owner: bytes, category: bytes, author: bytes) -> bool:
+        """Returns whether `category` is restricted and the requester may not read all of it."""
+        target = Target(owner, category, author, None, None)
+        return category == restricted_category(owner) and not self._decide(target).permit
+
     # Records.
 
     def plan(self, record: bytes, version: int | None = None) -> ReadPlan:
@@ -170,7 +187,7 @@ class Permissions:
         if entry is not None and version is not None:
             entry = queries.record_version(self._state, record, version)
         target = target_of(self._state, record)
-        if entry is None or target is None:
+        if entry is None or target is None or self.hides(record):
             raise Unknown
         basis = self._basis(target)
         content = entry.content
@@ -233,7 +250,7 @@ class Permissions:
         """Returns the access decision for `record`, or None for an organization's own record, which
         every member may read. Raises `Unknown`."""
         target = target_of(self._state, record)
-        if target is None:
+        if target is None or self.hides(record):
             raise Unknown
         return self._decision(target)
 
@@ -273,7 +290,8 @@ def _error_for_groups(groups: Collection[Group]) -> ReadError:
     """Returns the most informative error for a patient whose records are all denied, preferring one
     that cites consents.
     """
-    decisions = [each.decision for each in groups if each.decision is not None]
+    usual = [each for each in groups if each.category != restricted_category(each.owner)]
+    decisions = [each.decision for each in usual or groups if each.decision is not None]
     decisions.sort(key=lambda each: (each.why == "scope.erased", -len(each.considered)))
     return _error_for(decisions[0])
 

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, TypeAlias
 from ledger import queries
 from ledger.access.decision import Actor, Target, decide_for_staff
 from ledger.identity.persons import same_person
-from ledger.ids import emergency_summary, organization_owner
+from ledger.ids import emergency_summary, organization_owner, restricted_category
 from ledger.records.scopes import is_erased, scope_of
 from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
@@ -86,6 +86,7 @@ class PermittedPeriods:
         changes = [each.valid_from_ms for each in consents]
         changes += [each.valid_until_ms or END_MS for each in consents]
         named = {category for each in consents for category in each.categories}
+        named.add(restricted_category(patient))
         latest = EMERGENCY_LATEST.get(state, patient, own)
         emergency = None if latest is None else EMERGENCY.get(state, latest.case)
         if emergency is not None:

@@ -195,6 +195,16 @@ class RecordIndex:
         with self._reading() as rows:
             return self._index.with_suffix(rows, suffix)
 
+    def entries(self, records: Sequence[bytes], resource_type: str) -> dict[bytes, Entry]:
+        """Returns the search values of those `records` that have this type, without checking
+        permissions."""
+        with self._reading() as rows:
+            return {
+                record: self._index.entry(rows, known.id)
+                for record, known in self._index.known(rows, records).items()
+                if known.searchable and known.type == resource_type
+            }
+
     def own_entries(self, patients: Iterable[bytes], resource_type: str) -> list[Entry]:
         """Returns the index entries of one resource type that this organization wrote about
         `patients`, without checking permissions."""

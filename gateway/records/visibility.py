@@ -43,7 +43,7 @@ from ledger.schema.care import EmergencyClose, EmergencyOpen, ErasureApprove
 from ledger.schema.consent import ConsentGrant, ConsentRevoke
 from ledger.schema.fields import RESEARCH, Purpose
 from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
-from ledger.schema.record import RecordAmend, RecordRetract
+from ledger.schema.record import RecordAmend, RecordReseal, RecordRetract
 from ledger.state import DecodedState
 from node.backend import Busy
 from node.containment import in_short, is_local
@@ -93,6 +93,7 @@ AFFECTED_PATIENTS: Final[Mapping[type[Action], Callable[[Any], tuple[bytes, ...]
             PatientMerge: lambda it: (it.patient, it.into),
             PatientSeparate: lambda it: (it.patient, it.other),
             RecordMove: lambda it: (owner_of(it.record),),
+            RecordReseal: lambda it: (owner_of(it.record),),
         }
     )
 )

@@ -25,7 +25,7 @@ from gateway.submitter import COMMIT_S, NoQuorum, Submitter
 from gateway.turns import Turns
 from ledger import queries
 from ledger.access.decision import target_of
-from ledger.ids import EVENT_CATEGORY, OWNER_BYTES, emergency_summary, organization_owner, owner_of
+from ledger.ids import EVENT_CATEGORY, OWNER_BYTES, derived_categories, organization_owner, owner_of
 from ledger.state import DecodedState, decoded
 from node.backend import Committed
 from node.operator.keys import PASSPHRASE, RANDOM_PASSPHRASE, find_passphrase
@@ -375,7 +375,7 @@ class RecordWriter:
     def _resolve(self, destination: Destination) -> "CategoryName | _PendingOpen":
         submitter = self._submitter
         state = decoded(submitter.backend.store.state)
-        category = destination.category or self._general(state, destination.owner)
+        category = destination.category or self.general_category(state, destination.owner)
         if category is not None:
             name = current_name(state, destination.owner, category, submitter.owner)
             if name is not None:
@@ -387,7 +387,7 @@ class RecordWriter:
                 return name
         return _PendingOpen(category, _recipients(state, destination, submitter))
 
-    def _general(self, state: DecodedState, owner: bytes) -> bytes | None:
+    def general_category(self, state: DecodedState, owner: bytes) -> bytes | None:
         """Returns the general category of `owner`, or None if it is ambiguous. Falls back to the
         one that the patient's hospital uses, so that consents for it also cover this organization's
         records.
@@ -403,7 +403,7 @@ class RecordWriter:
             names = current_names(state, owner, author)
             usual = {
                 each.category for each in names if not each.category.startswith(EVENT_CATEGORY)
-            } - {emergency_summary(owner)}
+            } - set(derived_categories(owner).values())
             if len(usual) == 1:
                 return usual.pop()
         return None

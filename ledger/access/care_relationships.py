@@ -15,7 +15,7 @@ from ledger.access.decision import Actor, Target, decide, is_suspended
 from ledger.authority import PRIVACY_OFFICER_KINDS, reviewer_of, treats_patients
 from ledger.governance.succession import acting_for
 from ledger.identity.persons import same_person
-from ledger.ids import emergency_summary, grantee_of, organization_owner
+from ledger.ids import derived_categories, emergency_summary, grantee_of, organization_owner
 from ledger.records.scopes import scope_of
 from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
@@ -86,7 +86,7 @@ def _groups(
 
 def named_categories(state: EntryReader, actor: Actor, patient: bytes) -> set[bytes]:
     """Returns a patient's categories that a consent, revocation, erasure or emergency refers to."""
-    named = {emergency_summary(patient)}
+    named = set(derived_categories(patient).values())
     named.update(each.category for each in scope_of(state, patient).categories)
     for each in same_person(state, patient):
         for consent in _consents(state, actor, each):

@@ -7,7 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.access.decision import specificity
+from ledger.access.decision import covers_category, specificity
 from ledger.identity.persons import same_person
 from ledger.identity.proxies import check_end, check_registered, check_start, require_patient
 from ledger.ids import grantee_of, organization_owner, owner_of
@@ -116,11 +116,15 @@ def _covers(denial: ConsentEntry, other: ConsentEntry, at_ms: int) -> bool:
     )
 
 
-def _overlap(a: ConsentEntry, b: ConsentEntry, at_ms: int) -> bool:
+def _overlap(patient: bytes, a: ConsentEntry, b: ConsentEntry, at_ms: int) -> bool:
     """Returns True if two consents can apply to the same read at or after `at_ms`."""
+    shared = [
+        all(covers_category(it.effect, it.categories, patient, category) for it in (a, b))
+        for category in (*a.categories, *b.categories)
+    ]
     return (
         not set(a.covered_purposes).isdisjoint(b.covered_purposes)
-        and not (a.categories and b.categories and set(a.categories).isdisjoint(b.categories))
+        and (not shared or any(shared))
         and all(
             max(one.start_ms, other.start_ms) < min(one.end_ms, other.end_ms)
             for one, other in _periods(a, b, at_ms)
@@ -144,7 +148,8 @@ def overriding(
             listed = _listed(state, patient, grantee) if denied in {grantee, organization} else {}
             for each, entry in listed.items():
                 is_narrower = specificity(entry, clinician=grantee != organization) > rank
-                if entry.effect == "permit" and is_narrower and _overlap(denial, entry, at_ms):
+                wins = entry.effect == "permit" and is_narrower
+                if wins and _overlap(patient, denial, entry, at_ms):
                     yield each
 
 
@@ -164,7 +169,8 @@ def _release(
 ) -> None:
     """Stores a category key that the patient included in a consent, if the consent covers it."""
     patient = owner_of(action.consent)
-    if action.effect == "deny" or (action.categories and key.category not in action.categories):
+    is_covered = covers_category(action.effect, action.categories, patient, key.category)
+    if action.effect == "deny" or not is_covered:
         raise Rejected("consent.standing_not_covered", f"{field}.category")
     require_patient(request, patient, "consent", (key.category,), f"{field}.category")
     check_open(request.state, patient, (key.category,), f"{field}.category")

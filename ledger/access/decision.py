@@ -17,11 +17,17 @@ from chain.types import PrincipalKind
 from ledger.authority import treats_patients
 from ledger.identity.persons import same_person
 from ledger.identity.proxies import PROXY_KINDS, covers, is_active
-from ledger.ids import emergency_summary, grantee_of, organization_owner, owner_of
+from ledger.ids import (
+    emergency_summary,
+    grantee_of,
+    organization_owner,
+    owner_of,
+    restricted_category,
+)
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
 from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST
 from ledger.schema.consent import ACTIVE_CONSENTS, APPOINTMENT, CONSENT, ConsentEntry
-from ledger.schema.fields import RESEARCH, BasisKind, Cited, ConsentId, Effect, Purpose
+from ledger.schema.fields import RESEARCH, BasisKind, Categories, Cited, ConsentId, Effect, Purpose
 from ledger.schema.identity import OWNER, PRINCIPAL, SUSPENSION
 from ledger.schema.policies import policies
 from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
@@ -160,6 +166,12 @@ def target_of(state: EntryReader, record: bytes) -> Target | None:
     return Target(patient, content.category, author_of(record, entry), record, entry.timestamp_ms)
 
 
+def is_restricted(state: EntryReader, record: bytes) -> bool:
+    """Returns True if `record` exists and is in its patient's restricted category."""
+    target = target_of(state, record)
+    return target is not None and target.category == restricted_category(target.patient)
+
+
 def author_of(record: bytes, entry: RecordEntry) -> bytes:
     """Returns the 16-byte id of the organization or patient that wrote the record."""
     if entry.organization is None:
@@ -276,8 +288,18 @@ def applicable_consents(
     return tuple(found)
 
 
+def covers_category(
+    effect: Effect, categories: Categories, patient: bytes, category: bytes
+) -> bool:
+    """Returns True if a consent for `categories` applies to `category`. An empty list means all,
+    except that a permission must name the patient's restricted category."""
+    if categories:
+        return category in categories
+    return effect == "deny" or category != restricted_category(patient)
+
+
 def _fits(entry: ConsentEntry, target: Target, purpose: Purpose) -> bool:
-    if entry.categories and target.category not in entry.categories:
+    if not covers_category(entry.effect, entry.categories, target.patient, target.category):
         return False
     if purpose not in entry.covered_purposes:
         return False

@@ -1,15 +1,19 @@
 """Rules for sealed records. Versions are consecutive, and the author and owner never change
 (invariant 1 of docs/ledger.md)."""
 
-from typing import Final
+from typing import Final, TypeAlias
+
+from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.access.decision import Target
+from ledger.access.decision import Target, is_restricted
 from ledger.identity.patients import check_owner
-from ledger.ids import owner_of
-from ledger.records.scopes import check_fresh, check_open, is_record_erased
+from ledger.ids import owner_of, restricted_category
+from ledger.records.legal_holds import is_held
+from ledger.records.scopes import check_fresh, check_open, is_record_erased, set_tombstone
 from ledger.records.writers import check_permitted, may_change
 from ledger.request import Request
+from ledger.schema.care import TombstoneEntry
 from ledger.schema.identity import PRINCIPAL
 from ledger.schema.record import (
     CATEGORY,
@@ -19,11 +23,13 @@ from ledger.schema.record import (
     RecordContent,
     RecordEntry,
     RecordPut,
+    RecordReseal,
     RecordRetract,
 )
 
 ACTOR_KINDS: Final = ("clinician", "device", "service")
 FIRST_VERSION: Final = 1
+_Sealing: TypeAlias = RecordPut | RecordAmend | RecordReseal
 
 
 def put(request: Request, action: RecordPut) -> None:
@@ -41,7 +47,31 @@ def amend(request: Request, action: RecordAmend) -> None:
     """Adds the next version of a record, encrypted with the author's current category key."""
     actor = _actor(request, action)
     current = _current(request, actor, action)
+    restricted = restricted_category(owner_of(action.record))
+    if action.category != restricted and is_restricted(request.state, action.record):
+        raise Rejected("record.restricted", "category")
     _add_version(request, actor, action.record, current, _content(request, actor, action))
+
+
+def reseal(request: Request, action: RecordReseal) -> None:
+    """Replaces the ciphertext of a version from before the record was restricted. Each version can
+    be resealed only once, so this is the only way in which a stored version changes."""
+    state, patient = request.state, owner_of(action.record)
+    entry = RECORD_VERSION.get(state, action.record, action.version)
+    if entry is None or entry.content is None:
+        raise Rejected("record.unknown", "version")
+    if not _is_author(request, action.record, entry):
+        raise Rejected("record.not_author", "record")
+    _check_not_erased(request, action.record, entry)
+    old, restricted = entry.content, restricted_category(patient)
+    is_due = is_restricted(state, action.record) and old.category != restricted
+    if not is_due or (action.category, action.replaces) != (restricted, old.ciphertext):
+        raise Rejected("record.not_resealable", "version")
+    if is_held(state, patient, old.category):
+        raise Rejected("erasure.on_hold", "record")
+    resealed = replace(entry, content=_content(request, request.sender, action))
+    RECORD_VERSION.put(state, action.record, action.version, entry=resealed)
+    set_tombstone(request, old.ciphertext, TombstoneEntry(action.record))
 
 
 def retract(request: Request, action: RecordRetract) -> None:
@@ -102,7 +132,7 @@ def _check_not_erased(request: Request, record: bytes, entry: RecordEntry) -> No
     check_open(request.state, owner_of(record), categories, "record")
 
 
-def _content(request: Request, actor: bytes, action: RecordPut | RecordAmend) -> RecordContent:
+def _content(request: Request, actor: bytes, action: _Sealing) -> RecordContent:
     """Returns the reference to a new record version's ciphertext. Rejects an
     outdated category key.
     """
@@ -116,7 +146,7 @@ def _content(request: Request, actor: bytes, action: RecordPut | RecordAmend) ->
     return RecordContent(action.category, action.epoch, action.ciphertext, action.key_commitment)
 
 
-def _check_epoch(request: Request, owner: bytes, action: RecordPut | RecordAmend) -> None:
+def _check_epoch(request: Request, owner: bytes, action: _Sealing) -> None:
     author = request.author
     category = request.state.read(CATEGORY.key(owner, action.category, author), CATEGORY)
     if category is None:

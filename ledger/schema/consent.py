@@ -81,8 +81,8 @@ class ProxyRevoke(Record, frozen=True, tag="proxy.revoke"):
 class ConsentGrant(Record, frozen=True, tag="consent.grant"):
     """Permits or denies access for the organization or clinician named in the consent id.
 
-    Empty `purposes` or `categories` mean all, but only a permission that names research (HRESCH)
-    permits it. By default the consent starts with this block.
+    Empty `purposes` or `categories` mean all, but a permission covers research (HRESCH) and the
+    restricted category only if it names them. By default the consent starts with this block.
     `data_period` limits it to records whose current version was committed in that period.
     `standing` keys are granted with the consent, so that the grantee can read while the author's
     node is down. A denial revokes the grantee's earlier permissions that it covers completely.

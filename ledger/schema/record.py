@@ -70,6 +70,22 @@ class RecordRetract(Record, frozen=True, tag="record.retract"):
     actor: PrincipalId | None = None
 
 
+class RecordReseal(Record, frozen=True, tag="record.reseal"):
+    """Moves an earlier version of a restricted record into the restricted `category`, and erases
+    `replaces`, the ciphertext that it had. The version keeps its author and time.
+
+    Sender: a service of the author.
+    """
+
+    record: RecordId
+    version: Version
+    category: CategoryId
+    epoch: Unsigned
+    ciphertext: Hash
+    key_commitment: KeyCommitment
+    replaces: Hash
+
+
 class CategoryRotate(Record, frozen=True, tag="category.rotate"):
     """Starts the next epoch of the sender's category key. The attachment `seals` has the new key.
 
@@ -95,7 +111,13 @@ class KeyRelease(Record, frozen=True, tag="key.release"):
 
 
 RecordAction: TypeAlias = (
-    CategoryOpen | RecordPut | RecordAmend | RecordRetract | CategoryRotate | KeyRelease
+    CategoryOpen
+    | RecordPut
+    | RecordAmend
+    | RecordRetract
+    | RecordReseal
+    | CategoryRotate
+    | KeyRelease
 )
 
 

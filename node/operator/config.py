@@ -5,6 +5,7 @@ Precedence: flag, `MEDLOCK_*` variable, node.toml, default. An unknown key is an
 
 import difflib
 import ipaddress
+import re
 import tomllib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -15,6 +16,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from chain.errors import InvalidMessage
 from chain.transport import check_address
+from ledger.ids import EMERGENCY_TYPES
 from node.operator.database_url import DatabaseUrl, database_url
 from node.operator.errors import (
     DevelopmentOnlySetting,
@@ -188,6 +190,13 @@ def _strings(value: Any) -> tuple[str, ...]:
     if not isinstance(value, list | tuple) or not all(isinstance(each, str) for each in value):
         raise ValueError('a list such as ["urn:oid:1.2.36.146"]')
     return tuple(value)
+
+
+def _codes(value: Any) -> tuple[str, ...]:
+    codes = _strings(value)
+    if not all(re.fullmatch(r"[^|\s]+\|[^|]+", each) for each in codes):
+        raise ValueError('a list of codes with their systems, such as ["urn:example|code"]')
+    return codes
 
 
 def _webhook(value: Any) -> str:
@@ -389,6 +398,18 @@ class NodeConfig:
             development=True,
         ),
     ] = None
+    gateway_emergency_types: Annotated[
+        tuple[str, ...],
+        Setting("gateway.emergency_types", _strings, "FHIR types that enter the emergency summary"),
+    ] = EMERGENCY_TYPES
+    gateway_sensitive_drugs: Annotated[
+        tuple[str, ...],
+        Setting("gateway.sensitive_drugs", _codes, "drug codes kept out of the emergency summary"),
+    ] = ()
+    gateway_restricted_labels: Annotated[
+        tuple[str, ...],
+        Setting("gateway.restricted_labels", _codes, "more security labels that restrict a record"),
+    ] = ()
     gateway_patient_systems: Annotated[
         tuple[str, ...],
         Setting(

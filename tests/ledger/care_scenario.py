@@ -3,7 +3,7 @@
 from hashlib import sha256
 
 from chain.keys import EncryptionKey
-from ledger.ids import access_id
+from ledger.ids import access_id, restricted_category
 from ledger.prepare import Prepared
 from ledger.schema.care import (
     CarePlanRespond,
@@ -32,7 +32,7 @@ from ledger.schema.identity import (
     PrincipalEnroll,
 )
 from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
-from ledger.schema.record import RecordAmend, RecordRetract
+from ledger.schema.record import RecordAmend, RecordReseal, RecordRetract
 from ledger.schema.recovery import (
     KeyReseal,
     PatientActivate,
@@ -116,6 +116,19 @@ def care_scenario(harness: Harness) -> list[list[Prepared]]:
         *_lost_phone(harness),
         *_care_and_erasure(harness),
         *_merges_and_moves(harness),
+        _restriction(harness),
+    ]
+
+
+def _restriction(harness: Harness) -> list[Prepared]:
+    record, restricted = record_of("carl", "x-ray"), restricted_category(person("carl"))
+    return [
+        harness.prepared(
+            "gateway-a",
+            opening(person("carl"), restricted),
+            RecordAmend(record, 2, restricted, 0, digest("labeled"), digest("k")),
+            RecordReseal(record, 1, restricted, 0, digest("again"), digest("k"), digest("carl's")),
+        )
     ]
 
 

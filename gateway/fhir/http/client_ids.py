@@ -39,7 +39,7 @@ def ledger_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
     several records have it, prefers one that is not deleted. Does blocking I/O."""
     if not is_client_id(fhir_id):
         return fhir_id
-    records = gateway.record_index.with_suffix(_suffix(gateway, resource_type, fhir_id))
+    records = records_of(gateway, resource_type, fhir_id)
     return record_id(max(records, key=partial(_is_current, gateway))) if records else fhir_id
 
 
@@ -50,6 +50,11 @@ def readable_id(context: RequestContext, resource_type: str, fhir_id: str) -> st
     if found == fhir_id or resource_type == "Patient":
         return found
     return found if context.may_read(bytes.fromhex(found)) else fhir_id
+
+
+def records_of(gateway: Gateway, resource_type: str, own_id: str) -> list[bytes]:
+    """Returns every record that has had the client-assigned id `own_id`. Does blocking I/O."""
+    return gateway.record_index.with_suffix(_suffix(gateway, resource_type, own_id))
 
 
 def exists(gateway: Gateway, resource_type: str, own_id: str) -> bool:

@@ -31,12 +31,13 @@ from gateway.fhir.model.outcome import Issue, problem
 from gateway.fhir.model.search.query import decode_pairs
 from gateway.gateway import Gateway
 from gateway.http.app_key import gateway_of
-from gateway.records.permissions import Requester
+from gateway.records.permissions import Permissions, Requester
 from gateway.records.permitted_periods import GroupKey
 from gateway.records.reading import Opened
 from gateway.records.record_index_view import View
+from ledger.access.decision import EMERGENCY_PURPOSE
 from ledger.identity.persons import same_person
-from ledger.state import decoded
+from ledger.state import StateReader, decoded
 from node.api.server.bodies import read_bounded, read_pairs
 from node.api.server.calls import Call
 
@@ -196,8 +197,24 @@ class RequestContext:
     def may_read(self, record: bytes) -> bool:
         """Returns whether the access decision permits reading an existing `record`. Blocking."""
         with self.gateway.reader.permissions_for(self.requester) as permissions:
+            if permissions.hides(record):
+                return False
             decision = permissions.decision(record)
         return decision is None or decision.permit
+
+    def permissions(self, state: StateReader) -> Permissions:
+        """Returns the caller's access decisions in `state`."""
+        submitter = self.gateway.submitter
+        return Permissions(state, self.requester, submitter.member, submitter.next_block_ms())
+
+    def warnings(self) -> Iterator[Issue]:
+        """Yields the warnings for a list of results. The one for emergencies is always given, so it
+        does not reveal whether anything is hidden."""
+        if self.requester.purpose == EMERGENCY_PURPOSE:
+            text = "only part of the record was searched, so there may be more than these results"
+            fix = "ask the patient, a relative or the patient's hospital"
+            yield Issue("incomplete", "search.emergency", text, ("http.request",), fix, "warning")
+        yield from self.omitted.warnings()
 
     def may(self, permissions: str, resource_type: str) -> bool:
         """Returns whether the caller's scopes grant `permissions` (such as `rs`) on the type."""

@@ -153,7 +153,7 @@ def _bundle(
     entries: list[Value] = [
         entry for each in page if (entry := _entry(context, each, outcomes.get(each)))
     ]
-    if warnings := list(context.omitted.warnings()):
+    if warnings := list(context.warnings()):
         # Every history entry needs a request and a response (bdl-3, bdl-4).
         request: Resource = {"method": "GET", "url": context.path[1:]}
         entries.append(

@@ -14,6 +14,8 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
+from msgspec.structs import replace as replace_fields
+
 from gateway.errors import Denied, Erased, ReadError
 from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.errors import unknown
@@ -53,7 +55,7 @@ from gateway.records.record_index_view import View
 from ledger import queries
 from ledger.access import patient_queries, task_queries
 from ledger.access.care_relationships import is_grantee, may_know_of
-from ledger.ids import grantee_of, new_case_id, owner_of
+from ledger.ids import grantee_of, new_case_id, owner_of, restricted_category
 from ledger.schema.consent import (
     ACCESS,
     ACCESS_REQUEST,
@@ -113,6 +115,7 @@ class _ResourceBuilder:
         self._is_service = context.call.authenticated.kind == "service"
         self._is_auditing = context.call.may(Scope.LEDGER_AUDIT)
         self._known: dict[bytes, bool] = {}
+        self._permissions = context.permissions(state)
 
     def may_know_of(self, patient: bytes) -> bool:
         """Returns whether the requester may know that the ledger has data on this patient."""
@@ -125,13 +128,28 @@ class _ResourceBuilder:
         relationship with its patient, or be a privacy officer of the organization that made the
         access."""
         is_own = self._is_auditing and entry.organization == self.our_member
-        return is_own or self.may_know_of(owner_of(access))
+        is_known = is_own or self.may_know_of(owner_of(access))
+        return is_known and self._without_restricted(access, entry) is not None
 
-    def may_see_consent(self, consent: bytes) -> bool:
+    def _without_restricted(self, access: bytes, entry: AccessEntry) -> AccessEntry | None:
+        """Returns an access without the restricted records that are hidden from the requester, or
+        None if nothing remains. Privacy officers must be able to review every access."""
+        if self._is_auditing:
+            return entry
+        if entry.records:
+            records = tuple(each for each in entry.records if not self._permissions.hides(each))
+            return replace_fields(entry, records=records) if records else None
+        hides = partial(self._permissions.hides_category, owner_of(access))
+        return None if any(hides(it.category, it.author) for it in entry.contents) else entry
+
+    def may_see_consent(self, consent: bytes, entry: ConsentEntry) -> bool:
         """Returns whether the requester may see a consent. It must name them or this node's
-        organization, or they must have a care relationship with its patient."""
+        organization, or they must have a care relationship with its patient. Another grantee's
+        consent for restricted records would suggest that there are some, so it is hidden."""
+        patient = owner_of(consent)
+        hints = restricted_category(patient) in entry.categories and not self._is_auditing
         is_named = is_grantee(consent, self._reader, self.our_member)
-        return is_named or self.may_know_of(owner_of(consent))
+        return is_named or (not hints and self.may_know_of(patient))
 
     def may_see_request(self, request: bytes, entry: RequestEntry) -> bool:
         """Returns whether the requester may see an access request. This node's organization must
@@ -150,7 +168,7 @@ class _ResourceBuilder:
         observer = self.member(entry.organization or self.our_member)
         return audit_event(
             access,
-            entry,
+            self._without_restricted(access, entry) or entry,
             self.party(entry.actor),
             observer,
             signer=self.party(entry.signer),
@@ -208,7 +226,7 @@ def _named(
     consent, request = to_consent(fhir_id), to_case(fhir_id)
     if consent is not None:
         granted = CONSENT.get(state, consent)
-        if granted is not None and builder.may_see_consent(consent):
+        if granted is not None and builder.may_see_consent(consent, granted):
             yield _Candidate(consent, builder.consent(consent, granted))
     if request is not None:
         pending = ACCESS_REQUEST.get(state, request)
@@ -356,9 +374,9 @@ def _candidates(builder: _ResourceBuilder, view: View, query: Query) -> Iterator
 def _consents(builder: _ResourceBuilder, view: View, owner: bytes) -> Iterator[_Candidate]:
     """Yields a patient's visible consents and access requests. An empty `owner` means everyone."""
     for key, raw in view.state.scan(CONSENT.prefix + owner):
-        consent = key.removeprefix(CONSENT.prefix)
-        if builder.may_see_consent(consent):
-            yield _Candidate(consent, builder.consent(consent, CONSENT.decode(raw)))
+        consent, granted = key.removeprefix(CONSENT.prefix), CONSENT.decode(raw)
+        if builder.may_see_consent(consent, granted):
+            yield _Candidate(consent, builder.consent(consent, granted))
     for key, raw in view.state.scan(ACCESS_REQUEST.prefix + owner):
         request, pending = key.removeprefix(ACCESS_REQUEST.prefix), ACCESS_REQUEST.decode(raw)
         if builder.may_see_request(request, pending):

@@ -228,7 +228,7 @@ def _url(context: RequestContext, query: Query, page: str | None) -> str:
 
 def warning_entries(context: RequestContext, *others: Issue) -> Iterable[Value]:
     """Yields an OperationOutcome entry with the warnings, if there are any (FHIR R4 §3.1.1.2.3)."""
-    issues = [*others, *context.omitted.warnings()]
+    issues = [*others, *context.warnings()]
     if issues:
         yield {"resource": outcome(issues), "search": {"mode": "outcome"}}
 

@@ -19,6 +19,7 @@ from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.http.patient_entries import PatientEntries
+from gateway.fhir.http.recategorizing import Moves, StoredRecords
 from gateway.fhir.http.search_results import match_conditions
 from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.careplans import without_ledger_extensions
@@ -29,7 +30,6 @@ from gateway.fhir.model.ownership import KnownPatient, NewPatient, Owner, OwnOrg
 from gateway.fhir.model.patient_links import without_links
 from gateway.fhir.model.planning import ExternalReference, Lookup, Plan, Step, lookups, plan
 from gateway.records.contents import Contents
-from gateway.records.permissions import Permissions
 from gateway.records.reading import Opened
 from gateway.records.record_index import IndexItem
 from gateway.records.writing import Destination, Draft
@@ -61,7 +61,7 @@ class StepResult:
 @dataclass(frozen=True, slots=True, repr=False)
 class _Change:
     """A pending write of one record version. `destination`, its owner and category, is None for a
-    delete.
+    delete. `moves` is true for an update that changes the record's category.
     """
 
     step: Step
@@ -69,6 +69,7 @@ class _Change:
     version: int
     destination: Destination | None
     content: bytes
+    moves: bool = False
 
 
 _Composed = tuple[tuple[Step, ...], list[_Change], list[tuple[Step, AccessRequest]]]
@@ -120,7 +121,7 @@ class TransactionWriter:
 
     async def _no_op_results(self, changes: Sequence[_Change]) -> dict[int, StepResult]:
         """Returns the results of updates that change nothing and so need no new version."""
-        updates = [each for each in changes if each.step.action == "update"]
+        updates = [each for each in changes if each.step.action == "update" and not each.moves]
         same = await unchanged_records(
             self._exchange, {each.record: (each.step.type, each.content) for each in updates}
         )
@@ -202,7 +203,7 @@ class TransactionWriter:
             found = queries.principal(state, owner)
             return found is not None and found.kind == "patient"
         record = to_record(external.id)
-        entry = None if record is None else queries.record(state, record)
+        entry = self._entry_of(state, record)
         if record is None or entry is None or entry.retracted:
             return False
         if external.version is not None and int(external.version) > entry.version:
@@ -212,12 +213,13 @@ class TransactionWriter:
     def _changes(self, state: DecodedState, steps: tuple[Step, ...]) -> _Composed:
         changes: list[_Change] = []
         drafts: list[tuple[Step, AccessRequest]] = []
+        stored = StoredRecords(self._gateway, state)
         written = {
             record: step
             for step in steps
-            if step.resource is not None and (record := to_record(step.id or "")) is not None
+            if step.action in {"create", "update"} and (record := self._record_of(step))
         }
-        chosen = categories(written, lambda record: _stored_category(state, record))
+        chosen = categories(written, self._gateway.category_rules, stored)
         for step in steps:
             self._check_put_creates(step)
             if step.type in LEDGER_TYPES and step.action != "read":
@@ -227,7 +229,7 @@ class TransactionWriter:
             elif step.action == "keep":
                 self._patients.check_found(step)
             elif step.action in {"update", "delete"} and step.id is not None:
-                change = self._revision(state, step)
+                change = self._revision(state, step, chosen)
                 if change is not None:
                     changes.append(change)
         return steps, changes, drafts
@@ -259,7 +261,9 @@ class TransactionWriter:
         destination = Destination(owner_of(record), chosen[record])
         return _Change(step, record, 1, destination, canonical(step.resource))
 
-    def _revision(self, state: DecodedState, step: Step) -> _Change | None:
+    def _revision(
+        self, state: DecodedState, step: Step, chosen: Mapping[bytes, bytes | None]
+    ) -> _Change | None:
         """Returns the change for an update or delete, or None if the record is already deleted."""
         record, entry = self._existing_record(state, step)
         if entry.retracted:
@@ -289,8 +293,10 @@ class TransactionWriter:
         self._patients.check_update(step, record, entry.version)
         target = target_of(state, record)
         assert target is not None, "a committed record is missing from the state"
-        destination = Destination(owner_of(record), target.category)
-        return _Change(step, record, entry.version + 1, destination, canonical(step.resource))
+        stays = chosen[record] == StoredRecords(self._gateway, state).category(record)
+        destination = Destination(owner_of(record), target.category if stays else chosen[record])
+        content = canonical(step.resource)
+        return _Change(step, record, entry.version + 1, destination, content, moves=not stays)
 
     def _existing_record(self, state: DecodedState, step: Step) -> tuple[bytes, RecordEntry]:
         """Returns the id and ledger entry of the record that the planned `step` updates or deletes.
@@ -299,7 +305,7 @@ class TransactionWriter:
         """
         assert step.id is not None, "an update or delete must have a resource id"
         record = self._record_of(step)
-        entry = None if record is None else queries.record(state, record)
+        entry = self._entry_of(state, record)
         url = step.entry.request_expression("url")
         if record is None or entry is None:
             if step.action == "update":
@@ -307,24 +313,27 @@ class TransactionWriter:
                 fix = "create the resource with POST, or choose a different id"
                 raise problem(405, "fhir.update_as_create", text, url, fix=fix)
             raise unknown(url)
-        submitter = self._gateway.submitter
-        if entry.organization != submitter.member:
+        if entry.organization != self._gateway.submitter.member:
             text = "only the organization that wrote this resource may change it"
             raise problem(403, "record.not_author", text, url)
         # The ledger decides too, but the remaining checks would reveal the type and content first.
-        requester, at_ms = self._exchange.requester, submitter.next_block_ms()
-        decision = Permissions(state, requester, submitter.member, at_ms).decision(record)
+        decision = self._exchange.permissions(state).decision(record)
         if decision is not None and not decision.permit:
             raise Erased if decision.why == "scope.erased" else Denied(decision)
         if self._has_other_type(record, step.type):
             raise unknown(url)
         return record, entry
 
+    def _entry_of(self, state: DecodedState, record: bytes | None) -> RecordEntry | None:
+        """Returns a record's ledger entry, or None if it is unknown or hidden from the caller."""
+        if record is None or self._exchange.permissions(state).hides(record):
+            return None
+        return queries.record(state, record)
+
     def _record_of(self, step: Step) -> bytes | None:
-        assert step.id is not None
-        owner = to_pseudonym(step.id)
+        owner = to_pseudonym(step.id or "")
         if owner is None or step.type != "Patient":
-            return to_record(step.id)
+            return to_record(step.id or "")
         with self._gateway.record_index.view(self._exchange.requester) as view:
             found = view.written_by(self._gateway.submitter.owner).everything(
                 owner, None, ("Patient",)
@@ -337,15 +346,17 @@ class TransactionWriter:
         if not changes and not drafts:
             return {}
         gateway = self._gateway
+        sealed = {it.record: (it.destination, it.content) for it in changes if it.destination}
+        moves = Moves(self._exchange, sealed)
+        await moves.prepare()
         destinations = [
-            each.destination
-            for each in changes
-            if each.destination is not None and not self._patients.is_new(each.destination.owner)
+            to for to, _ in (*sealed.values(), *moves.moving) if not self._patients.is_new(to.owner)
         ]
 
         def compose(draft: Draft) -> None:
             for each in changes:
                 _add(draft, each)
+            moves.add_to(draft)
             for _, request in drafts:
                 draft.builder.add(request)
 
@@ -447,11 +458,6 @@ def _unwritten_result(step: Step) -> StepResult:
     match, a repeated delete, or a read, which is executed elsewhere.
     """
     return StepResult(step, 204 if step.action == "delete" else 200, step.id)
-
-
-def _stored_category(state: DecodedState, record: bytes) -> bytes | None:
-    target = target_of(state, record)
-    return None if target is None else target.category
 
 
 async def unchanged_records(

@@ -72,7 +72,8 @@ class Entry:
     """One entry of a bundle.
 
     `problem` is set if a batch entry is invalid; an invalid transaction is rejected as a whole.
-    `patch` is the body of a standalone PATCH request.
+    `patch` is the body of a standalone PATCH request. `bundle_meta` is the bundle's `meta`, whose
+    security labels apply to every entry.
     """
 
     index: int
@@ -81,6 +82,7 @@ class Entry:
     request: Request | None
     problem: FhirProblem | None = None
     patch: Value = None
+    bundle_meta: Value = None
 
     @property
     def expression(self) -> str:
@@ -178,7 +180,7 @@ def read_bundle(value: Resource) -> BundleRequest:
     envelope_issues = list(validate_envelope(value))
     if envelope_issues or not isinstance(entries, list):
         raise FhirProblem(400, *envelope_issues)
-    read = tuple(_entry(each, index) for index, each in enumerate(entries))
+    read = tuple(_entry(each, index, value.get("meta")) for index, each in enumerate(entries))
     if kind == "batch":
         return BundleRequest("batch", _without_repeats(read))
     _check_transaction(read)
@@ -238,7 +240,7 @@ def _repeated_urls(entries: Sequence[Entry]) -> Iterator[Issue]:
         seen.add(each.full_url)
 
 
-def _entry(value: Value, index: int) -> Entry:
+def _entry(value: Value, index: int, bundle_meta: Value) -> Entry:
     assert isinstance(value, dict), "a validated bundle entry must be an object"
     place = f"Bundle.entry[{index}]"
     full_url = value.get("fullUrl")
@@ -265,6 +267,7 @@ def _entry(value: Value, index: int) -> Entry:
         resource if isinstance(resource, dict) else None,
         request,
         problem_for(status, issues),
+        bundle_meta=bundle_meta,
     )
 
 

@@ -1,68 +1,115 @@
-"""Chooses which of its owner's categories a new resource is sealed in."""
+"""Chooses which of its owner's categories a resource is sealed in.
 
+A restricting security label comes first, then the writer's tag, then the types of the emergency
+summary. Throughout this module, a category of None is the owner's general category.
+"""
+
+import re
 from collections import defaultdict
-from collections.abc import Callable, Mapping
-from typing import Final
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final, Protocol
 
 from client.bundle import objects_at
+from client.fhir_json import canonical
 from gateway.fhir.model.bundles import Resource
 from gateway.fhir.model.identity import to_pseudonym, to_record
+from gateway.fhir.model.labels import is_labeled
 from gateway.fhir.model.names import CATEGORY
 from gateway.fhir.model.outcome import problem
-from gateway.fhir.model.ownership import attachment_urls
 from gateway.fhir.model.planning import Step
-from gateway.fhir.model.references import references, relative
-from ledger.ids import emergency_summary, owner_of
+from gateway.fhir.model.references import relative
+from ledger.ids import EMERGENCY_TYPES, derived_categories, owner_of, restricted_category
 
-EMERGENCY_SUMMARY: Final = "emergency-summary"
-"""The tag code (meta.tag, system `names.CATEGORY`) that puts a resource in the emergency summary.
-Other codes are the patient's category ids, as 32 hex digits."""
+_PART: Final = re.compile(rb"\b(Binary|Medication)/([0-9a-f]{64})\b")
+_DRUG_CODINGS: Final = ("medicationCodeableConcept.coding", "code.coding", "contained.code.coding")
+
+
+@dataclass(frozen=True, slots=True)
+class CategoryRules:
+    """The operator's `[gateway]` settings of the same names. Codes have the form `system|code`."""
+
+    emergency_types: tuple[str, ...] = EMERGENCY_TYPES
+    sensitive_drugs: tuple[str, ...] = ()
+    restricted_labels: tuple[str, ...] = ()
+
+
+class Stored(Protocol):
+    """The facts about stored records that the choice of a category depends on."""
+
+    def category(self, record: bytes) -> bytes | None:
+        """Returns the current category of `record`."""
+        ...
+
+    def summary(self, owner: bytes) -> bytes | None:
+        """Returns the emergency summary of `owner`, or None if `owner` cannot have one."""
+        ...
+
+    def is_organization(self, owner: bytes) -> bool: ...
+
+    def was_restricted(self, step: Step) -> bool:
+        """Returns whether `step` reuses the client-assigned id of a deleted restricted record."""
+        ...
+
+    def drug_codes(self, record: bytes) -> set[str]:
+        """Returns the codes of a Medication, as `system|code`."""
+        ...
 
 
 def tagged_category(owner: bytes, resource: Resource) -> bytes | None:
-    """Returns the category that the author chose with a tag, or None for the general category."""
+    """Returns the category that the author chose with a tag, which has its name or hex id."""
     for _, tag in objects_at(resource, ("meta.tag",)):
         code = tag.get("code") if tag.get("system") == CATEGORY else None
-        if code == EMERGENCY_SUMMARY:
-            return emergency_summary(owner)
-        if isinstance(code, str) and (found := to_pseudonym(code)) is not None:
+        if isinstance(code, str) and (
+            found := derived_categories(owner).get(code, to_pseudonym(code))
+        ):
             return found
     return None
 
 
-def categories(
-    written: Mapping[bytes, Step], stored: Callable[[bytes], bytes | None]
-) -> dict[bytes, bytes | None]:
-    """Returns the category for each new record of a transaction, or None for the general category.
+def parts_of(content: bytes) -> dict[bytes, str]:
+    """Returns the type of each Binary and Medication that a resource's JSON mentions, by record id.
+    It matches text, because a link can use any of the server's host names or be in a narrative."""
+    return {bytes.fromhex(name.decode()): kind.decode() for kind, name in _PART.findall(content)}
 
-    `written` maps record ids to creates and updates. `stored` returns an existing record's
-    category. An untagged Binary takes the category of its securityContext, or else of the resources
-    that attach it (422 if they differ). An untagged Medication takes the category of the resources
-    that refer to it, if they agree.
+
+def categories(
+    written: Mapping[bytes, Step], rules: CategoryRules, stored: Stored
+) -> dict[bytes, bytes | None]:
+    """Returns the category for each record that a transaction creates or updates (`written`).
+
+    Binaries and Medications follow a restricted resource that mentions them, and Medications also
+    follow one in the emergency summary. Otherwise, a new, untagged Binary takes the category of its
+    securityContext, or else of the resources that attach it (422 if they differ), and a Medication
+    takes that of the resources that refer to it, if they agree.
     """
-    found = {
-        record: tagged_category(owner_of(record), step.resource or {})
+    found = {record: _own_category(record, written, rules, stored) for record in written}
+    parts = [
+        record
         for record, step in written.items()
-        if step.action == "create"
-    }
-    binaries = [each for each in found if written[each].type == "Binary" and found[each] is None]
-    attaching: defaultdict[bytes | None, list[bytes]] = defaultdict(list)
-    for record, step in written.items() if binaries else ():
-        for url in attachment_urls(step.resource):
-            attaching[_record(url)].append(record)
-    for binary in binaries:
-        step = written[binary]
-        context = [
-            named
-            for _, each in objects_at(step.resource or {}, ("securityContext",))
-            if (named := _record(each.get("reference"))) is not None
-        ]
-        followed = {
-            found[each] if each in found else stored(each)
-            for each in context or attaching[binary]
-            if owner_of(each) == owner_of(binary)
+        if step.type in {"Binary", "Medication"} and not stored.is_organization(owner_of(record))
+    ]
+    users: defaultdict[bytes, list[bytes]] = defaultdict(list)
+    for record, step in written.items() if parts else ():
+        for part in parts_of(canonical(step.resource)):
+            users[part].append(record)
+    for part in parts:
+        step, owner = written[part], owner_of(part)
+        context = list(_records(step.resource, "securityContext"))
+        theirs = {
+            each: found[each] if each in found else stored.category(each)
+            for each in (*context, *users[part])
         }
-        if len(followed) > 1:
+        followed = {theirs[each] for each in context or users[part] if owner_of(each) == owner}
+        if any(theirs[each] == restricted_category(owner_of(each)) for each in theirs):
+            found[part] = restricted_category(owner)
+        elif found[part] is not None:
+            continue
+        elif step.type == "Medication" and stored.summary(owner) in followed - {None}:
+            found[part] = stored.summary(owner)
+        elif step.action == "create" and len(followed) == 1:
+            found[part] = followed.pop()
+        elif step.type == "Binary" and followed:
             raise problem(
                 422,
                 "binary.several_categories",
@@ -70,19 +117,48 @@ def categories(
                 step.entry.resource_expression,
                 fix="set the Binary's securityContext to one of those resources",
             )
-        found[binary] = next(iter(followed), None)
-    drugs: dict[bytes, set[bytes | None]] = {
-        each: set() for each in found if written[each].type == "Medication" and found[each] is None
-    }
-    for record, step in written.items() if drugs else ():
-        for _, text in references(step.resource):
-            drug = _record(text)
-            if drug is not None and drug in drugs and owner_of(drug) == owner_of(record):
-                drugs[drug].add(found[record] if record in found else stored(record))
-    return found | {drug: each.pop() for drug, each in drugs.items() if len(each) == 1}
+    return found
 
 
-def _record(reference: object) -> bytes | None:
-    """Returns the record that `reference` points to, or None if it is a Patient or not local."""
-    local = relative(reference) if isinstance(reference, str) else None
-    return None if local is None or local[0] == "Patient" else to_record(local[1])
+def _own_category(
+    record: bytes, written: Mapping[bytes, Step], rules: CategoryRules, stored: Stored
+) -> bytes | None:
+    step, owner = written[record], owner_of(record)
+    resource, restricted = step.resource or {}, restricted_category(owner)
+    tagged = tagged_category(owner, resource)
+    current = tagged if step.action == "create" else stored.category(record)
+    labeled = tagged == restricted or is_labeled(resource, rules.restricted_labels)
+    if stored.is_organization(owner):
+        if labeled:
+            text = "the resource is restricted, but without a patient every member can read it"
+            fix = "remove the security label, or link the resource to its patient"
+            raise problem(422, "label.no_patient", text, step.entry.resource_expression, fix=fix)
+        return current
+    in_labeled_bundle = is_labeled(step.entry.bundle_meta, rules.restricted_labels)
+    if labeled or in_labeled_bundle or stored.was_restricted(step):
+        return restricted
+    summary = stored.summary(owner)
+    is_chosen = tagged is not None or current not in {None, summary}
+    if is_chosen or step.type not in rules.emergency_types:
+        return current
+    if not step.type.startswith("Medication"):
+        return summary
+    codes = _codes(resource)
+    for drug in _records(resource, "medicationReference"):
+        codes |= _codes(written[drug].resource) if drug in written else stored.drug_codes(drug)
+    if not set(map(str.casefold, codes)).isdisjoint(map(str.casefold, rules.sensitive_drugs)):
+        return None
+    return summary if resource.get("status") == "active" else current
+
+
+def _codes(resource: Resource | None) -> set[str]:
+    codings = objects_at(resource or {}, _DRUG_CODINGS)
+    return {f"{each.get('system')}|{each.get('code')}" for _, each in codings}
+
+
+def _records(resource: Resource | None, element: str) -> Iterator[bytes]:
+    """Yields the records that `element` refers to, except Patients and those on other servers."""
+    for _, each in objects_at(resource or {}, (element,)):
+        local = relative(str(each.get("reference")))
+        if local is not None and local[0] != "Patient" and (record := to_record(local[1])):
+            yield record

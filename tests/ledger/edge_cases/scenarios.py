@@ -12,7 +12,13 @@ from chain.card import sign_card
 from chain.keys import EncryptionKey
 from chain.readiness import SignedReadiness, sign_readiness
 from chain.transport import transport_certificate
-from ledger.ids import access_id, emergency_summary, organization_owner, restored_principal
+from ledger.ids import (
+    access_id,
+    emergency_summary,
+    organization_owner,
+    restored_principal,
+    restricted_category,
+)
 from ledger.schema.care import (
     CarePlanRespond,
     CarePlanRevise,
@@ -47,7 +53,7 @@ from ledger.schema.identity import (
     PrincipalEnroll,
 )
 from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
-from ledger.schema.record import RecordAmend, RecordRetract
+from ledger.schema.record import RecordAmend, RecordReseal, RecordRetract
 from ledger.schema.recovery import (
     KeyReseal,
     PatientActivate,
@@ -312,6 +318,17 @@ def amend_record(_: EdgeCaseHarness, run: str) -> Scenario:
     yield by("hospital-a-nurse", put(record))
     amended = RecordAmend(record, 2, GENERAL, 0, digest("new"), digest("commitment"))
     yield example("hospital-a-nurse", amended)
+
+
+def reseal_record(_: EdgeCaseHarness, run: str) -> Scenario:
+    patient, step = registered(run)
+    record, restricted = record_of(patient, "x-ray"), restricted_category(person(patient))
+    yield step
+    first = put(record, f"unrestricted {run}")
+    amended = RecordAmend(record, 2, restricted, 0, digest("new"), digest("commitment"))
+    yield by("hospital-a-service", first, opening(person(patient), restricted), amended)
+    resealed = (digest("resealed"), digest("commitment"), first.ciphertext)
+    yield example("hospital-a-service", RecordReseal(record, 1, restricted, 0, *resealed))
 
 
 def retract_record(_: EdgeCaseHarness, run: str) -> Scenario:
@@ -935,6 +952,7 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     put_record,
     amend_record,
     retract_record,
+    reseal_record,
     rotate_category,
     appoint_proxy,
     revoke_proxy,

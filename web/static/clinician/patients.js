@@ -43,7 +43,13 @@ const resourcesOf = ({ entry = [] }) =>
 export async function everything(session, patient, purpose = "TREAT") {
   const headers = { "Purpose-Of-Use": purpose };
   const bundle = await session.get(`/fhir/R4/Patient/${patient}/$everything`, { headers });
-  const isIncomplete = bundle.entry?.at(-1).search.mode === "outcome";
+  const last = bundle.entry?.at(-1);
+  // The page has its own wording for the warning that every emergency result carries.
+  const isIncomplete =
+    last?.search.mode === "outcome" &&
+    last.resource.issue.some(
+      (/** @type {any} */ each) => each.details.coding[0].code !== "search.emergency",
+    );
   return { resources: resourcesOf(bundle), isIncomplete };
 }
 

@@ -45,7 +45,7 @@ function Read({ session, patient, query }) {
       ${
         resources &&
         html`
-          <p class="muted">
+          <p class=${isEmergency ? "notice warning" : "muted"}>
             ${isEmergency ? t("clinician.read.logged_emergency") : t("clinician.read.logged")}
           </p>
           <${Essential} session=${session} name="allergies" resources=${allergies} />

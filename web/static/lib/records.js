@@ -26,9 +26,11 @@ const isLocked = (error) =>
   error instanceof Problem &&
   ["key.not_sealed_to_us", "sealing.does_not_open"].includes(error.code);
 
-/** The category that an emergency opens, as in `ledger/ids.py`. @param {string} patient */
-export const emergencySummary = async (patient) =>
-  hex((await sha256(concat(utf8("emergency summary"), fromHex(patient)))).subarray(0, 16));
+/** Derives the ID of a patient's category, as in `ledger/ids.py`. @param {string} name */
+const derivedCategory = (name) => async (/** @type {string} */ patient) =>
+  hex((await sha256(concat(utf8(name), fromHex(patient)))).subarray(0, 16));
+export const emergencySummary = derivedCategory("emergency summary");
+export const restrictedCategory = derivedCategory("restricted records");
 
 /**
  * Returns a category key from its epoch's seals or from a key grant to this reader. Throws a

@@ -18,14 +18,14 @@ export const purposesInWords = (purposes, effect = "permit") =>
   t(`patient.purposes.any.${effect}`);
 
 /** @param {string[]} categories @param {Map<string, string>} parts */
-export const partsInWords = (categories, parts) =>
+export const partsInWords = (categories, parts, isPermission = false) =>
   listed(
     categories.map((id) =>
       parts.has(id)
         ? t("patient.parts.named", { name: parts.get(id) })
         : t("patient.parts.unknown"),
     ),
-  ) || t("patient.parts.all");
+  ) || t(isPermission ? "patient.parts.unrestricted" : "patient.parts.all");
 
 /** @param {number | null} ms */
 export const untilInWords = (ms) =>
@@ -38,8 +38,9 @@ export function readerInWords(reader, name) {
 
 /** @param {Patient} patient */
 export async function loadParts(patient) {
-  const { entriesOf, partsOf } = await entriesModule();
-  return partsOf(patient, await entriesOf(patient));
+  const { entriesOf, partsOf, restrictedCategory } = await entriesModule();
+  const parts = await partsOf(patient, await entriesOf(patient));
+  return parts.set(await restrictedCategory(patient.id), t("patient.parts.restricted"));
 }
 
 /**
@@ -94,13 +95,19 @@ export function PermitForm({ view: { patient, done }, close, asked }) {
         : session.nowMs() + Number(period) * DAY_MS,
     };
     // The ledger treats an empty list as "all", so require a selection.
-    if (!terms.purposes.length || (isLimited && !terms.categories.length))
-      throw new Problem("consent.nothing_chosen");
-    const grant = patient.grant("permit", grantee, terms);
+    const scopes = isLimited && !terms.categories.length ? [] : [terms.categories];
+    // "All" excludes restricted records, so they get a permission of their own.
+    if (all.has("restricted"))
+      scopes.push([await (await entriesModule()).restrictedCategory(patient.id)]);
+    if (!terms.purposes.length || !scopes.length) throw new Problem("consent.nothing_chosen");
+    const grants = scopes.map((categories) =>
+      patient.grant("permit", grantee, { ...terms, categories }),
+    );
+    const [grant] = grants;
     const answer = asked
       ? [{ type: "access.decide", request: asked.id, effect: "permit", consent: grant.consent }]
       : [];
-    await session.submit([grant, ...answer]);
+    await session.submit([...grants, ...answer]);
     close();
     await done(
       t("patient.permit.done", {
@@ -123,6 +130,13 @@ export function PermitForm({ view: { patient, done }, close, asked }) {
     ${isLimited && html`<${PartChoices} patient=${patient} asked=${categories} />`}
     <${Choices}
       several
+      legend=${t("patient.permit.restricted_why")}
+      name="restricted"
+      chosen=${[]}
+      options=${[["yes", t("patient.permit.restricted")]]}
+    />
+    <${Choices}
+      several
       legend=${t("patient.permit.why")}
       name="purposes"
       chosen=${asked ? purposes : ["TREAT"]}
@@ -139,18 +153,30 @@ export function PermitForm({ view: { patient, done }, close, asked }) {
 
 /** @param {{patient: Patient, asked: string[]}} props */
 function PartChoices({ patient, asked }) {
-  const load = useLoad(() => loadParts(patient));
-  const options = [...new Set([...(load.data?.keys() ?? []), ...asked])].map((id) => [
-    id,
-    load.data?.get(id) ?? t("patient.permit.part_asked"),
-  ]);
+  const [chosen, setChosen] = useState(asked);
+  const load = useLoad(async () => {
+    const { emergencySummary, restrictedCategory } = await entriesModule();
+    const parts = await loadParts(patient);
+    const ids = new Set([...parts.keys(), ...asked]);
+    ids.delete(await restrictedCategory(patient.id));
+    const options = [...ids].map((id) => [id, parts.get(id) ?? t("patient.permit.part_asked")]);
+    return { options, summary: await emergencySummary(patient.id) };
+  });
+  /** @param {any} event */
+  const update = (event) =>
+    setChosen(new FormData(event.target.form).getAll("categories").map(String));
   return html`<${Loaded} load=${load}>
-    <${Choices}
-      several
-      legend=${t("patient.permit.parts")}
-      name="categories"
-      chosen=${asked}
-      options=${options}
-    />
+    <div onChange=${update}>
+      <${Choices}
+        several
+        legend=${t("patient.permit.parts")}
+        name="categories"
+        chosen=${asked}
+        options=${load.data?.options ?? []}
+      />
+    </div>
+    <div role="status">
+      ${!chosen.includes(load.data?.summary ?? "") && html`<p class="notice warning">${t("patient.permit.no_summary")}</p>`}
+    </div>
   <//>`;
 }

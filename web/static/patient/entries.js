@@ -3,13 +3,15 @@
 import { fromUtf8 } from "../lib/bytes.js";
 import { clearCache } from "../lib/database.js";
 import { grouped } from "../lib/fhir.js";
-import { RecordReader, emergencySummary } from "../lib/records.js";
+import { RecordReader, emergencySummary, restrictedCategory } from "../lib/records.js";
 import { listed, t } from "../lib/i18n.js";
 /** @import {Label} from "../lib/content.js" */
 /** @import {Listed} from "../lib/records.js" */
 /** @import {Patient} from "./patient.js" */
 
 /** @typedef {Listed & {label: Label, reference?: string, error?: unknown}} Entry `error` is set if it is unreadable. */
+
+export { emergencySummary, restrictedCategory };
 
 const NO_LABEL = { kind: "", date: "", code: "", title: "" };
 /** @type {Map<string, RecordReader>} */
@@ -113,6 +115,8 @@ export async function partsOf(patient, entries) {
     const authors = new Set(inside.map((entry) => authorOf(patient, entry)));
     parts.set(category, `${name} (${listed([...authors])})`);
   }
+  const restricted = await restrictedCategory(patient.id);
+  if (parts.has(restricted)) parts.set(restricted, t("patient.parts.restricted"));
   parts.delete(summary);
   return distinct(parts).set(summary, t("patient.parts.summary"));
 }

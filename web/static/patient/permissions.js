@@ -109,7 +109,7 @@ function sentenceOf({ who, consent }, parts, tense) {
   return [
     t(`patient.permissions.${effect}.${tense}`, {
       who,
-      parts: partsInWords(consent.categories, parts),
+      parts: partsInWords(consent.categories, parts, effect === "permit"),
       purposes: purposesInWords(consent.purposes, effect),
       until: untilInWords(consent.revoked_ms ?? consent.valid_until_ms),
     }),

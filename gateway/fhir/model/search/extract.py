@@ -51,6 +51,9 @@ _NAME_CHARACTERS_MAX: Final = 64
 _NAME_PARTS: Final = ("family", "given", "prefix", "suffix", "text")
 _ADDRESS_PARTS: Final = ("text", "line", "city", "district", "state", "postalCode", "country")
 
+SECURITY_CONTEXT: Final = "securityContext"
+"""The element of a Binary that is indexed so that it can follow that resource into restriction."""
+
 
 def extract(resource: dict[str, Value], zone: tzinfo = UTC) -> Entry:
     """Returns the index entry of `resource`, truncated to fit `ENTRY_BYTES_MAX`. Dates without a
@@ -88,6 +91,10 @@ class _Extraction:
                 continue
             if not self._take(parameter, resource) and _present(parameter, resource):
                 self.bare.append(parameter.name)
+        if resource_type == "Binary":
+            self._take(
+                Parameter(SECURITY_CONTEXT, "reference", (Path((SECURITY_CONTEXT,)),)), resource
+            )
         table = parameters_of(resource_type)
         for pair in dict.fromkeys(one for each in table.values() for one in each.pairs):
             if pair.within:

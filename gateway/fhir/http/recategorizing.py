@@ -1,0 +1,152 @@
+"""Moves stored records into the category that a write chooses (`model.categories`).
+
+A record changes its category with a new version. When it becomes restricted, its earlier versions
+are resealed too, because other hospitals may already hold the keys that open them.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+
+from gateway.errors import Erased
+from gateway.fhir.http import client_ids
+from gateway.fhir.http.context import RequestContext
+from gateway.fhir.model.categories import parts_of
+from gateway.fhir.model.identity import record_id
+from gateway.fhir.model.planning import Step
+from gateway.fhir.model.search.extract import SECURITY_CONTEXT
+from gateway.gateway import Gateway
+from gateway.records.permissions import RECORDS_MAX
+from gateway.records.reading import Opened
+from gateway.records.writing import Destination, Draft
+from ledger import queries
+from ledger.access.decision import is_restricted, target_of
+from ledger.identity.persons import same_person
+from ledger.ids import emergency_summary, owner_of, restricted_category
+from ledger.records.legal_holds import is_held
+from ledger.records.scopes import is_erased, scope_of
+from ledger.schema.record import RECORD
+from ledger.state import DecodedState, decoded
+
+
+@dataclass(frozen=True, slots=True)
+class StoredRecords:
+    """Implements `categories.Stored`. All methods block."""
+
+    gateway: Gateway
+    state: DecodedState
+
+    def category(self, record: bytes) -> bytes | None:
+        target = target_of(self.state, record)
+        general = self.gateway.writer.general_category(self.state, owner_of(record))
+        return None if target is None or target.category == general else target.category
+
+    def summary(self, owner: bytes) -> bytes | None:
+        category = emergency_summary(owner)
+        return None if is_erased(scope_of(self.state, owner), category) else category
+
+    def is_organization(self, owner: bytes) -> bool:
+        return queries.organization_of_owner(self.state, owner) is not None
+
+    def was_restricted(self, step: Step) -> bool:
+        name = step.entry.request and step.entry.request.new_client_id
+        earlier = client_ids.records_of(self.gateway, step.type, name) if name else ()
+        return any(is_restricted(self.state, each) for each in earlier)
+
+    def drug_codes(self, record: bytes) -> set[str]:
+        entries = self.gateway.record_index.entries([record], "Medication").values()
+        return {"|".join(code) for each in entries for code in each.tokens.get("code", ())}
+
+    def versions(self, records: Iterable[bytes]) -> Iterator[tuple[bytes, int]]:
+        """Yields (record, version) for the versions of `records` that are not restricted."""
+        for record in records:
+            last = queries.record(self.state, record)
+            for each in queries.record_versions(self.state, record, last.version) if last else ():
+                if each.content and each.content.category != restricted_category(owner_of(record)):
+                    yield record, each.version
+
+    def binaries_of(self, record: bytes) -> Iterator[bytes]:
+        """Yields the Binaries whose securityContext is `record`."""
+        siblings = [each for each, _ in RECORD.page(self.state, owner_of(record), RECORDS_MAX)]
+        for binary, entry in self.gateway.record_index.entries(siblings, "Binary").items():
+            if any(it == record_id(record) for _, it in entry.references.get(SECURITY_CONTEXT, ())):
+                yield binary
+
+    def can_follow(self, part: bytes, record: bytes) -> bool:
+        """Returns whether this organization can change `part`, and it has `record`'s patient."""
+        entry = queries.record(self.state, part)
+        return (
+            entry is not None
+            and not entry.retracted
+            and entry.organization == self.gateway.submitter.member
+            and owner_of(part) in same_person(self.state, owner_of(record))
+        )
+
+
+class Moves:
+    """The changes to stored records that a write entails, which are committed with that write.
+
+    `written` maps each record that is written to its destination and content.
+    """
+
+    def __init__(
+        self, context: RequestContext, written: Mapping[bytes, tuple[Destination, bytes]]
+    ) -> None:
+        self._context, self._written = context, written
+        self._stored = StoredRecords(context.gateway, decoded(context.call.backend.store.state))
+        self.moving: list[tuple[Destination, Opened]] = []
+
+    async def prepare(self) -> None:
+        """Reads the versions that move. This is authorized and logged like any other read, and
+        raises `ReadError`."""
+        if hidden := dict(self._written_to(restricted_category)):
+            await self._read(restricted_category, self._stored.versions(hidden))
+            await self._read(restricted_category, self._restricted_parts())
+        if any(self._written_to(emergency_summary)):
+            await self._read(emergency_summary, self._summary_drugs())
+
+    def add_to(self, draft: Draft) -> None:
+        """Adds the moves to a transaction that already has the written records. Blocks."""
+        state = self._stored.state
+        for to, each in self.moving:
+            current = queries.record(state, each.record)
+            if each.record not in self._written and current == each.entry:
+                draft.amend(to, each.record, each.entry.version + 1, each.content)
+        for to, each in self.moving:
+            is_hidden = to.category == restricted_category(to.owner)
+            if is_hidden and not is_held(state, to.owner, each.name.category):
+                draft.builder.reseal(each.record, each.entry, each.content, draft.key(to))
+
+    def _written_to(self, category: Callable[[bytes], bytes]) -> Iterator[tuple[bytes, bytes]]:
+        for record, (to, content) in self._written.items():
+            if to.category == category(to.owner):
+                yield record, content
+
+    def _restricted_parts(self) -> Iterator[tuple[bytes, int]]:
+        stored, earlier = self._stored, [(it.record, it.content) for _, it in self.moving]
+        contents = (*self._written_to(restricted_category), *earlier)
+        pairs = {(part, record) for record, content in contents for part in parts_of(content)}
+        pairs |= {(part, record) for record in dict(earlier) for part in stored.binaries_of(record)}
+        parts = {part for part, record in pairs if stored.can_follow(part, record)}
+        yield from stored.versions(sorted(parts - self._written.keys()))
+
+    def _summary_drugs(self) -> Iterator[tuple[bytes, None]]:
+        stored, taken = self._stored, {*self._written, *(it.record for _, it in self.moving)}
+        for record, content in self._written_to(emergency_summary):
+            for part, kind in parts_of(content).items():
+                is_free = kind == "Medication" and part not in taken
+                if is_free and stored.can_follow(part, record) and stored.category(part) is None:
+                    yield part, None
+
+    async def _read(
+        self, category: Callable[[bytes], bytes], versions: Iterator[tuple[bytes, int | None]]
+    ) -> None:
+        context = self._context
+        wanted = await context.in_thread(lambda: list(dict.fromkeys(versions)))
+        for each in (
+            await context.gateway.reader.versions(context.requester, wanted) if wanted else ()
+        ):
+            if isinstance(each, Opened):
+                owner = owner_of(each.record)
+                self.moving.append((Destination(owner, category(owner)), each))
+            elif not isinstance(each, Erased):
+                raise each

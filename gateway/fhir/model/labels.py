@@ -1,0 +1,38 @@
+"""Recognizes the security labels that restrict a resource (FHIR R4 §6.1.1, HL7 DS4P)."""
+
+import re
+from collections.abc import Collection, Iterator
+from typing import Final
+
+from client.bundle import objects_at
+from client.fhir_json import Value
+
+_HARMLESS: Final = {
+    re.compile(r"(.*v3[-/]Confidentiality|(urn:oid:)?2\.16\.840\.1\.113883\.5\.25|)"): "U L M N",
+    re.compile(r"(.*v3[-/]ActCode|(urn:oid:)?2\.16\.840\.1\.113883\.5\.4)"): (
+        "AOD AUDIT AUDTR ENCRYPT ENCRYPTR ENCRYPTT HIPAANOPP MINEC NOREUSE PERSISTLABEL"
+    ),
+}
+"""For each of the two code systems, under any of its names, the codes that do not restrict. Every
+other code does, so that new ones are safe. A code without a system counts as a confidentiality."""
+
+
+def is_labeled(value: Value, more: Collection[str]) -> bool:
+    """Returns whether a restricting label occurs anywhere in `value`, such as in a contained
+    resource. `more` lists additional restricting labels, as `system|code`."""
+    return any(
+        f"{system}|{code}" in more
+        or any(name.fullmatch(system) and code not in it.split() for name, it in _HARMLESS.items())
+        for system, code in _labels(value)
+    )
+
+
+def _labels(value: Value) -> Iterator[tuple[str, Value]]:
+    if isinstance(value, dict):
+        for _, each in objects_at(value, ("security", "securityLabel.coding")):
+            yield str(each.get("system", "")), each.get("code")
+        if "confidentiality" in value:  # Composition has this code instead of a Coding.
+            yield "", value["confidentiality"]
+    if isinstance(value, dict | list):
+        for inner in value.values() if isinstance(value, dict) else value:
+            yield from _labels(inner)
