@@ -36,6 +36,8 @@ from chain.validators import Validator, ValidatorSet
 
 GENESIS_BYTES_MAX: Final = 4 << 20
 MEMBERS_MAX: Final = 1_000
+BUCKET_ENTRIES: Final = 128
+"""The bucket size, in state entries, up to which hashing it is a small part of a state change."""
 _DAY_MS: Final = 86_400_000
 Positive = Annotated[int, Meta(ge=1, le=2**53)]
 
@@ -175,6 +177,12 @@ class Genesis(Record, frozen=True, dict=True, gc=True):
 
 GENESIS: Final = Codec[Genesis](Genesis, name="genesis", bytes_max=GENESIS_BYTES_MAX)
 MEMBER: Final = Codec[Member](Member, name="member", bytes_max=65_536)
+
+
+def buckets_for(entries: int) -> int:
+    """Returns a `state_buckets` value at which a state of this size has at most `BUCKET_ENTRIES`
+    entries in an average bucket, or the largest value if there is none."""
+    return next((16**power for power in (4, 5) if entries <= BUCKET_ENTRIES * 16**power), 16**6)
 
 
 def check_genesis(genesis: Genesis) -> None:

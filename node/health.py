@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from typing import Any, Final, Protocol
 
 from chain.block import Header
+from chain.genesis import BUCKET_ENTRIES
 from consensus.replica import Replica
 from ledger.governance.succession import former_member
 from ledger.queries import organization
@@ -27,7 +28,7 @@ from node.condition import (
 )
 from node.metrics import Metrics
 from node.observations import Observations
-from node.software import WARNING_CODES, NodeWarning, warnings_of
+from node.software import LARGE_STATE, WARNING_CODES, NodeWarning, warnings_of
 from p2p.mesh import Channel, Mesh
 from storage.attachments import AttachmentStore
 from storage.protocols import Store
@@ -104,7 +105,9 @@ class Health:
     def warnings(self) -> tuple[NodeWarning, ...]:
         """Returns the problems that need an operator's attention even if the node is ready."""
         active, peers = self._active(), self._mesh.peers()
-        return tuple(warnings_of(active.software, self._genesis_hash, active.activation, peers))
+        found = tuple(warnings_of(active.software, self._genesis_hash, active.activation, peers))
+        entries_max = 2 * BUCKET_ENTRIES * active.parameters.state_buckets
+        return (*found, LARGE_STATE) if self._store.state_entries() > entries_max else found
 
     def measure(self) -> None:
         """Updates the metrics and logs any new warnings."""

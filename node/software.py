@@ -14,7 +14,9 @@ from p2p.mesh import PeerView
 from p2p.versions import WIRE_VERSIONS, SoftwareVersion, common_version
 
 VERSION: Final = version("medlock")
-WarningCode = Literal["software.too_old", "peer.other_genesis", "peer.other_version"]
+WarningCode = Literal[
+    "software.too_old", "peer.other_genesis", "peer.other_version", "state.too_large"
+]
 WARNING_CODES: Final[tuple[WarningCode, ...]] = get_args(WarningCode)
 
 
@@ -24,6 +26,13 @@ class NodeWarning(Value, frozen=True):
     code: WarningCode
     cause: str
     fix: str
+
+
+LARGE_STATE: Final = NodeWarning(
+    "state.too_large",
+    "the state has outgrown its tree, so each change takes longer as the state grows further",
+    "state_buckets cannot be changed; plan a new network with a larger value of --records",
+)
 
 
 def installed_software() -> SoftwareVersion:

@@ -15,6 +15,7 @@ table, which the next `create` removes.
 import sys
 from array import array
 from collections.abc import Sequence
+from contextlib import closing
 from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import Final
@@ -24,8 +25,7 @@ from storage.errors import StoreDamaged
 from storage.protocols import Disk, DiskFile
 
 CYCLE_CHANGES: Final = 1 << 17
-"""The number of state changes over which one bucket file is written. It bounds the changes kept in
-memory and in the journal, which is replayed at startup."""
+"""The fewest state changes over which one bucket file is written. A large state takes more."""
 SYNC_BYTES: Final = 4 << 20
 """A bucket file is synced after this many new bytes, so that no block waits for all of it."""
 _MAGIC: Final = b"MLBUCK\0\1"
@@ -34,6 +34,7 @@ _ROW_BYTES: Final = 8
 """The size of one row in a bucket file's index: the bucket's size and its CRC-32."""
 _CHECK_BYTES: Final = 4
 _PREFIX: Final = "buckets-"
+_DIGESTS: Final = "bucket-digests"
 
 
 class BucketFile:
@@ -52,6 +53,11 @@ class BucketFile:
     @property
     def written(self) -> int:
         return len(self._checks)
+
+    @property
+    def size(self) -> int:
+        """The total size of the buckets written so far, in bytes."""
+        return self._ends[-1] - len(_MAGIC)
 
     def read(self, index: int) -> bytes:
         """Returns one bucket. Raises `StoreDamaged` if its checksum is wrong."""
@@ -134,7 +140,7 @@ class BucketFolder:
     deleted together with their database."""
 
     def __init__(self, disk: Disk, directory: Path, *, cycle_changes: int = CYCLE_CHANGES) -> None:
-        """`cycle_changes` is the number of state changes over which a bucket file is written."""
+        """`cycle_changes` is the fewest state changes over which a bucket file is written."""
         self.cycle_changes = cycle_changes
         self._disk = disk
         self._directory = directory
@@ -170,6 +176,19 @@ class BucketFolder:
             found.close()
             raise
         return found
+
+    def save_digests(self, raw: bytes) -> None:
+        """Replaces the saved bucket digests. They need no sync, because a start verifies them."""
+        self._disk.remove(self._directory / _DIGESTS)
+        with closing(self._disk.open(self._directory / _DIGESTS, create=True)) as file:
+            file.write_at(0, raw)
+
+    def saved_digests(self) -> bytes:
+        """Returns what `save_digests` wrote, which can be damaged, or an empty string."""
+        if not self._disk.exists(self._directory / _DIGESTS):
+            return b""
+        with closing(self._disk.open(self._directory / _DIGESTS)) as file:
+            return file.read_at(0, file.size())
 
     def _path(self, number: int) -> Path:
         return self._directory / f"{_PREFIX}{number:06}"

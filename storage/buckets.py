@@ -21,12 +21,12 @@ leaves the previous block and possibly an unreferenced file, which is deleted la
 it leaves the new block and the file that the batch refers to.
 """
 
-from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping
 from hashlib import sha256
 from itertools import pairwise
 from struct import Struct
 from typing import Final, NamedTuple
+from zlib import crc32
 
 from chain.state_proof import DIGEST_BYTES, PAIR_BYTES
 from storage import keyspace
@@ -37,12 +37,17 @@ from storage.protocols import KeyValueReader
 
 RUN_BUCKETS: Final = 1_024
 """How many buckets are read or written in one operation."""
+ENTRIES_PER_CHANGE: Final = 32
+"""How many stored pairs are copied to the next bucket file for each state change, at most. A large
+state takes more changes to rewrite, so the cost of a change does not grow with the state."""
 _JOURNAL_CYCLES_MAX: Final = 3
 _REPEATED_BYTES: Final = 32 * PAIR_BYTES
 """Once a bucket's unwritten changes exceed this size, only the latest for each key is kept."""
 _DELETED: Final = bytes(DIGEST_BYTES)
 """The placeholder hash that marks a state key as deleted. No known value hashes to it."""
 _PAIRS: Final = [Struct(f"{PAIR_BYTES}s" * count) for count in range(65)]
+_FINGERPRINT: Final = Struct(">QQQ")
+FINGERPRINT_BYTES: Final = _FINGERPRINT.size
 _PREFIX: Final = Struct(f">I{PAIR_BYTES - 4}x")
 """Extracts the leading bits of a state key's hash, which select its bucket in the state tree."""
 
@@ -77,7 +82,7 @@ class Buckets:
         """
         self._stored = pairs
         self._count = count
-        self._folder = folder
+        self.folder = folder
         self._pending: dict[int, Pairs] = {}
         """For each bucket, the changes since it was last written, in order."""
         self._file: BucketFile | None = None
@@ -93,6 +98,29 @@ class Buckets:
         self._journal: dict[int, int] = {}
         """The number of changes in each height's journal entry, in height order."""
         self._journal_changes = 0
+        self._journal_checks: dict[int, int] = {}
+        """The CRC-32 of each height's journal entry."""
+
+    @property
+    def entries(self) -> int:
+        """The approximate number of state entries: those in the current bucket file."""
+        return 0 if self._file is None else self._file.size // PAIR_BYTES
+
+    def fingerprint(self, height: int) -> bytes:
+        """Identifies the bucket file and the journal up to `height`. It differs once the next file
+        has replaced them, or if part of the journal was lost."""
+        checks = sum(check for at, check in self._journal_checks.items() if at <= height)
+        return _FINGERPRINT.pack(height, 0 if self._file is None else self._file.number, checks)
+
+    def changed_since(self, fingerprint: bytes) -> Iterator[tuple[int, bytes]] | None:
+        """Returns (index, bucket) for the buckets that have changed since `fingerprint` was taken,
+        or None if the journal no longer shows which ones those are."""
+        height = int.from_bytes(fingerprint[:8], "big")
+        if fingerprint != self.fingerprint(height):
+            return None
+        later = [keyspace.at_height(keyspace.JOURNAL, at) for at in self._journal if at > height]
+        changes = [each for key in later for each in split(self._stored.get(key) or b"")]
+        return ((index, self.get(index)) for index in by_bucket(changes, self._count))
 
     def get(self, index: int) -> bytes:
         return self.after(index, b"")
@@ -107,13 +135,19 @@ class Buckets:
         bucket = b"" if file is None else file.read(index)
         return with_changes(bucket, changes) if changes else bucket
 
-    def load(self) -> Iterator[tuple[int, bytes]]:
-        """Loads the journal and yields (index, bucket) for each non-empty bucket at the tip."""
+    def load(self) -> None:
+        """Loads the journal and opens the bucket file."""
         self._read_journal()
         raw = self._stored.get(keyspace.BUCKET_FILE)
         if raw is not None:
-            assert self._folder is not None, "reading a bucket file requires the store's folder"
-            self._file = self._folder.open(int.from_bytes(raw, "big"), self._count)
+            assert self.folder is not None, "reading a bucket file requires the store's folder"
+            self._file = self.folder.open(int.from_bytes(raw, "big"), self._count)
+
+    def all(self) -> Iterator[tuple[int, bytes]]:
+        """Yields (index, bucket) for each non-empty bucket. Valid only before the first `step`."""
+        if self._file is None:
+            yield from ((index, bucket) for index in self._pending if (bucket := self.get(index)))
+            return
         for first in range(0, self._count, RUN_BUCKETS):
             run = self._read_run(first, min(first + RUN_BUCKETS, self._count))
             for index, bucket in enumerate(run, first):
@@ -150,9 +184,8 @@ class Buckets:
         if step.file is not None:
             self._switch_to(step.file)
         self._add_pending(changes)
-        if count := sum(map(len, changes.values())) // PAIR_BYTES:
-            self._journal[step.height] = count
-            self._journal_changes += count
+        if changes:
+            self._add_journal(step.height, b"".join(changes.values()))
 
     def close(self) -> None:
         for file in (self._file, self._retired, self._next):
@@ -163,15 +196,17 @@ class Buckets:
         """Writes part of the next bucket file, in proportion to `more`, a block's number of
         changes.
         """
-        if self._folder is None:
+        if self.folder is None:
             return
-        cycle_changes = self._folder.cycle_changes
+        cycle_changes = max(
+            self.folder.cycle_changes, self._count, self.entries // ENTRIES_PER_CHANGE
+        )
         self._credit += more * self._count
         due, self._credit = divmod(self._credit, cycle_changes)
         if self._journal_changes + more > _JOURNAL_CYCLES_MAX * cycle_changes:
             due = self._count
         if due and self._next is None:
-            self._next = self._folder.create(0 if self._file is None else self._file.number)
+            self._next = self.folder.create(0 if self._file is None else self._file.number)
             # Fixed when the file starts: its first buckets lack all later changes, so the journal
             # of later heights must stay.
             self._covered = tip
@@ -209,6 +244,12 @@ class Buckets:
         self._retired, self._file, self._next = self._file, file, None
         for height in [each for each in self._journal if each <= self._covered]:
             self._journal_changes -= self._journal.pop(height)
+            del self._journal_checks[height]
+
+    def _add_journal(self, height: int, changes: Pairs) -> None:
+        self._journal[height] = len(changes) // PAIR_BYTES
+        self._journal_changes += self._journal[height]
+        self._journal_checks[height] = crc32(changes)
 
     def _add_pending(self, changes: Mapping[int, Pairs]) -> None:
         """Keeps `changes` in memory until they are written to a bucket file."""
@@ -226,14 +267,12 @@ class Buckets:
         shift = 33 - self._count.bit_length()
         found: dict[int, list[bytes]] = {}
         for key, raw in self._stored.scan(prefix, keyspace.after_prefix(prefix)):
-            count, rest = divmod(len(raw), PAIR_BYTES)
             height = keyspace.height_in(key)
-            if rest:
+            if len(raw) % PAIR_BYTES:
                 raise StoreDamaged(
                     "store.journal_damaged", f"the journal of block {height} is truncated"
                 )
-            self._journal[height] = count
-            self._journal_changes += count
+            self._add_journal(height, raw)
             for change in split(raw):
                 found.setdefault(int.from_bytes(change[:4], "big") >> shift, []).append(change)
         self._add_pending({index: b"".join(changes) for index, changes in found.items()})
@@ -263,27 +302,33 @@ def by_bucket(changes: Iterable[bytes], count: int) -> dict[int, Pairs]:
 
 def with_changes(bucket: bytes, changes: Pairs) -> bytes:
     """Returns `bucket` with `changes` applied in order."""
-    pairs = split(bucket)
+    pairs = bytearray(bucket)
     for change in split(changes):
-        key_digest = change[:DIGEST_BYTES]
-        # A pair sorts after its own key digest, which is a prefix of it.
-        position = bisect_left(pairs, key_digest)
-        if position < len(pairs) and pairs[position][:DIGEST_BYTES] == key_digest:
-            del pairs[position]
-        if change[DIGEST_BYTES:] != _DELETED:
-            pairs.insert(position, change)
-    return b"".join(pairs)
+        start, end = _span(pairs, change[:DIGEST_BYTES])
+        pairs[start:end] = b"" if change.endswith(_DELETED) else change
+    return bytes(pairs)
 
 
 def find_value(bucket: bytes, key_digest: bytes) -> bytes | None:
-    """Returns the hash of the value that a bucket stores for a key's hash, or None
-    if it has none.
-    """
-    pairs = split(bucket)
-    position = bisect_left(pairs, key_digest)
-    if position < len(pairs) and pairs[position].startswith(key_digest):
-        return pairs[position][DIGEST_BYTES:]
-    return None
+    """Returns the hash of the value that a bucket stores for a key's hash, or None."""
+    start, end = _span(bucket, key_digest)
+    return bucket[start + DIGEST_BYTES : end] or None
+
+
+def _span(bucket: bytes | bytearray, key_digest: bytes) -> tuple[int, int]:
+    """Returns the byte range of a key's pair in a bucket, or the empty range where it belongs."""
+    low, high = 0, len(bucket) // PAIR_BYTES
+    while low < high:
+        middle = (low + high) // 2
+        start = middle * PAIR_BYTES
+        found = bucket[start : start + DIGEST_BYTES]
+        if found == key_digest:
+            return start, start + PAIR_BYTES
+        if found < key_digest:
+            low = middle + 1
+        else:
+            high = middle
+    return low * PAIR_BYTES, low * PAIR_BYTES
 
 
 def split(pairs: bytes) -> list[bytes]:

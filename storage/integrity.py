@@ -76,11 +76,22 @@ def open_store(
     cache_bytes: int = BLOCK_CACHE_BYTES,
     disk: Disk | None = None,
     blocks: int = CHECKED_BLOCKS_DEFAULT,
+    use_digests: bool = True,
 ) -> LedgerStore:
-    """Opens and checks a store for the network `genesis_hash`. Raises `StoreProblem` on failure."""
+    """Opens and checks a store for the network `genesis_hash`. Raises `StoreProblem` on failure.
+
+    Without `use_digests`, every bucket of the state tree is read and hashed.
+    """
     pairs = LevelKeyValues.open(directory, compression, cache_bytes)
     try:
-        return open_over(pairs, directory, genesis_hash, disk or RealDisk(), blocks=blocks)
+        return open_over(
+            pairs,
+            directory,
+            genesis_hash,
+            disk or RealDisk(),
+            blocks=blocks,
+            use_digests=use_digests,
+        )
     except BaseException:
         pairs.close()
         raise
@@ -94,12 +105,15 @@ def open_over(
     *,
     blocks: int = CHECKED_BLOCKS_DEFAULT,
     cycle_changes: int = CYCLE_CHANGES,
+    use_digests: bool = False,
 ) -> LedgerStore:
     """Opens and checks a ledger store on a key-value database that is already open."""
     try:
         mark = HighWaterMark(disk, mark_path(directory))
         folder = BucketFolder(disk, directory, cycle_changes=cycle_changes)
-        store = LedgerStore.open(pairs, mark, folder)
+        store = LedgerStore.open(
+            pairs, mark, folder, folder.saved_digests() if use_digests else b""
+        )
         check_store(store, genesis_hash, blocks)
     except InvalidMessage as error:
         raise StoreDamaged("store.undecodable", f"cannot decode a stored value: {error}") from error

@@ -148,6 +148,13 @@ class Store(Protocol):
     def prove(self, key: bytes) -> Proven:
         """Returns the value of `key` at the tip, or its absence, with a proof."""
 
+    def state_entries(self) -> int:
+        """Returns the approximate number of state entries. Recent ones are not counted."""
+
+    def save_digests(self) -> None:
+        """Saves the digests of the state tree's buckets, so that the next start need not compute
+        them. Any thread may call this. Raises `OSError`."""
+
     def close(self) -> None:
         """Closes the files and releases the lock. The store must not be used afterward."""
 

@@ -82,9 +82,27 @@ class StateTree:
         return self._root
 
     def load(self, buckets: Iterable[tuple[int, bytes]]) -> None:
-        """Fills a new, empty tree by hashing the stored (index, bucket) pairs."""
+        """Hashes stored (index, bucket) pairs into the tree."""
         digests = [(index, sha256(b"\0" + bucket).digest()) for index, bucket in buckets]
-        self._apply(*self._propagate(digests))
+        self._apply(*self._propagate(digests, self._levels))
+
+    def lowest_nodes(self) -> list[bytearray]:
+        """Returns the nodes that contain the buckets' digests, in order. Nodes are immutable."""
+        return list(self._levels[0].values()) if self._levels else []
+
+    def load_nodes(self, raw: bytes) -> None:
+        """Fills a new, empty tree from concatenated `lowest_nodes`. Ignores `raw` if it has the
+        wrong size. The caller must verify the root."""
+        size = _CHILDREN[-1].stop
+        if not self._levels or len(raw) != size * len(self._levels[0]):
+            return
+        lowest = self._levels[0]
+        for index, empty in lowest.items():
+            node = raw[index * size : (index + 1) * size]
+            lowest[index] = empty if node == empty else bytearray(node)
+        digests = [(index, sha256(node).digest()) for index, node in lowest.items()]
+        changed, root = self._propagate(digests, self._levels[1:])
+        self._apply([{}, *changed], root)
 
     def stage(self, stored: BucketReader, writes: Mapping[bytes, bytes | None]) -> StagedTree:
         """Computes the effect of `writes` on the `stored` buckets without changing the tree."""
@@ -95,7 +113,7 @@ class StateTree:
         digests = [
             (index, sha256(b"\0" + after(index, each)).digest()) for index, each in changes.items()
         ]
-        return StagedTree(base, writes, changes, *self._propagate(digests))
+        return StagedTree(base, writes, changes, *self._propagate(digests, self._levels))
 
     def apply(self, staged: StagedTree) -> None:
         """Applies an update computed by `stage`. Its bucket changes must already be stored."""
@@ -125,11 +143,10 @@ class StateTree:
             return self._root
         return bytes(self._levels[0][index // ARITY][_CHILDREN[index % ARITY]])
 
-    def _propagate(self, digests: Digests) -> tuple[list[Nodes], bytes]:
-        """Returns the changed nodes of each level and the new root, given changed bucket
-        digests."""
+    def _propagate(self, digests: Digests, levels: list[Nodes]) -> tuple[list[Nodes], bytes]:
+        """Returns the changed nodes of `levels` and the new root, given the digests below them."""
         changed = []
-        for level in self._levels:
+        for level in levels:
             nodes = _parents(level, digests)
             changed.append(nodes)
             digests = [(index, sha256(node).digest()) for index, node in nodes.items()]

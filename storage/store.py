@@ -18,7 +18,7 @@ from chain.transaction import SIGNED
 from storage import formats, keyspace
 from storage.blocks import BlockReader, Changes, block_changes
 from storage.bucket_files import BucketFolder
-from storage.buckets import Buckets, find_value
+from storage.buckets import FINGERPRINT_BYTES, Buckets, find_value
 from storage.errors import StoreDamaged, StoreExists
 from storage.marks import HighWaterMark, Mark
 from storage.protocols import KeyValueReader, KeyValues, Proven, StagedState, StoredTip
@@ -88,6 +88,8 @@ BITS_MAX: Final = 25
 """The largest size of the bitmap that tracks which state keys exist: 2^25 bits, or 4 MiB. Its
 false-positive rate is 1 in 30 at a million keys and 1 in 4 at ten million.
 """
+KNOWN_KEYS_MAX: Final = 1 << 24
+"""Above this many state entries, the bitmap would be nearly full, so a start does not fill it."""
 _BITS_PER_BUCKET: Final = 9
 """The bitmap that tracks which state keys exist has 2^9 bits for each bucket of the state tree, so
 that a small state gets a small bitmap.
@@ -113,6 +115,10 @@ class KnownKeys:
     def for_tree(buckets: int) -> "KnownKeys":
         """Returns an empty bitmap of state keys, sized for this many buckets (a power of 2)."""
         return KnownKeys(min(BITS_MAX, buckets.bit_length() - 1 + _BITS_PER_BUCKET))
+
+    def assume_all(self) -> None:
+        """Makes the filter report that any key may exist."""
+        self._map = bytearray(b"\xff") * len(self._map)
 
     def add(self, pairs: bytes) -> None:
         """Records that the state keys in `pairs`, a series of key hashes and value
@@ -202,9 +208,13 @@ class LedgerStore(BlockReader):
 
     @staticmethod
     def open(
-        pairs: KeyValues, mark: HighWaterMark | None = None, folder: BucketFolder | None = None
+        pairs: KeyValues,
+        mark: HighWaterMark | None = None,
+        folder: BucketFolder | None = None,
+        digests: bytes = b"",
     ) -> "LedgerStore":
-        """Opens a store and rebuilds the state tree. `storage.integrity` checks the result."""
+        """Opens a store and rebuilds the state tree, starting from the saved `digests` if they are
+        usable. `storage.integrity` checks the result."""
         version = pairs.get(keyspace.FORMAT)
         buckets = pairs.get(keyspace.BUCKETS)
         if version is None or buckets is None:
@@ -213,9 +223,17 @@ class LedgerStore(BlockReader):
         if pairs.get(keyspace.TIP) is not None and pairs.get(keyspace.TRANSACTIONS_COUNT) is None:
             raise StoreDamaged("store.count_lost", "the transaction count is missing")
         count = int.from_bytes(buckets, "big")
-        tree = StateTree(count)
         stored, known = Buckets(pairs, count, folder), KnownKeys.for_tree(count)
-        tree.load(_recording_keys(stored.load(), known))
+        stored.load()
+        tree = _saved_tree(stored, count, digests, LedgerStore._read_tip(pairs))
+        if tree is None:
+            tree = StateTree(count)
+            tree.load(stored.all())
+        if stored.entries > KNOWN_KEYS_MAX:
+            known.assume_all()
+        else:
+            for _, bucket in stored.all():
+                known.add(bucket)
         return LedgerStore(pairs, tree, stored, known, mark)
 
     @property
@@ -233,6 +251,17 @@ class LedgerStore(BlockReader):
 
     def transactions_count(self) -> int:
         return self._count
+
+    def state_entries(self) -> int:
+        return self._buckets.entries
+
+    def save_digests(self) -> None:
+        with self._commit_lock:
+            assert self._tip is not None, "the store has no genesis block"
+            fingerprint = self._buckets.fingerprint(self._tip.header.height)
+            nodes = self._tree.lowest_nodes()
+        if self._buckets.folder is not None:
+            self._buckets.folder.save_digests(b"".join([fingerprint, *nodes]))
 
     def convert(self, rules_version: int) -> None:
         formats.convert(self._all, rules_version)
@@ -360,10 +389,15 @@ class LedgerStore(BlockReader):
         return StoredTip(header, certificate)
 
 
-def _recording_keys(
-    buckets: Iterable[tuple[int, bytes]], known: KnownKeys
-) -> Iterator[tuple[int, bytes]]:
-    """Yields the state tree's `buckets` unchanged, while recording in `known` which keys exist."""
-    for index, bucket in buckets:
-        known.add(bucket)
-        yield index, bucket
+def _saved_tree(
+    stored: Buckets, count: int, digests: bytes, tip: StoredTip | None
+) -> StateTree | None:
+    """Returns the state tree that follows from saved digests and the buckets changed since, or None
+    if the digests are missing, stale or damaged."""
+    changed = stored.changed_since(digests[:FINGERPRINT_BYTES])
+    if changed is None or tip is None:
+        return None
+    tree = StateTree(count)
+    tree.load_nodes(digests[FINGERPRINT_BYTES:])
+    tree.load(changed)
+    return tree if tree.root == tip.header.state_root else None

@@ -56,7 +56,7 @@ def _chain(directory: Directory, genesis: Genesis, scratch: Path) -> Part:
     if (mark := mark_path(directory.data_path)).exists():
         shutil.copyfile(mark, mark_path(copy))
     try:
-        store = open_store(copy, genesis.hash)
+        store = open_store(copy, genesis.hash, use_digests=False)
     except StoreProblem as problem:
         return _damaged("chain", {}, problem, directory)
     try:

@@ -70,6 +70,7 @@ GROWING = {
     "consensus/peers.py": {
         "Peers._connected": MEMBERS,
         "Peers._lost_at": MEMBERS,
+        "Peers._abstentions": MEMBERS,
         "Peers._heard_at": MEMBERS,
         "Peers._status": MEMBERS,
         "Peers._responded": MEMBERS,
@@ -112,7 +113,11 @@ GROWING = {
         "AttachmentStore._arrived": "UNSYNCED_BYTES_MAX",
         "AttachmentStore._packs": CHAIN,
     },
-    "storage/buckets.py": {"Buckets._pending": CHAIN, "Buckets._journal": CHAIN},
+    "storage/buckets.py": {
+        "Buckets._pending": CHAIN,
+        "Buckets._journal": CHAIN,
+        "Buckets._journal_checks": CHAIN,
+    },
     "storage/state.py": {"StateTree._levels": CHAIN},
     "storage/memory.py": {"MemoryKeyValues._pairs": CHAIN, "MemoryKeyValues._keys": CHAIN},
     "storage/pending.py": {

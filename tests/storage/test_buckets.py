@@ -52,7 +52,8 @@ class Twin:
         folder = BucketFolder(self.disk, DATA, cycle_changes=self.cycle_changes)
         self.buckets = Buckets(self.pairs, TREE, folder)
         self.tree = StateTree(TREE)
-        self.tree.load(self.buckets.load())
+        self.buckets.load()
+        self.tree.load(self.buckets.all())
         raw = self.pairs.get(keyspace.TIP)
         self.height = 0 if raw is None else int.from_bytes(raw, "big")
         assert self.tree.root == self.roots[self.height]
@@ -124,7 +125,7 @@ def test_restart_always_recovers_the_tip(
 
 @pytest.mark.parametrize("loss", ["kept", "lost", "torn"])
 def test_crash_at_any_step_leaves_the_previous_or_the_new_block(loss: Loss) -> None:
-    chain = blocks(10)
+    chain = blocks(16)
     crashes = named = 0
     for effects in itertools.count():
         twin = Twin(8)
@@ -196,7 +197,7 @@ def index_of(twin: Twin, key: bytes) -> int:
 
 
 def test_block_that_fails_on_a_full_disk_can_be_retried() -> None:
-    chain = blocks(40)
+    chain = blocks(60)
     twin = Twin(8)
     refused = 0
     for writes in chain:
@@ -325,5 +326,7 @@ def test_without_a_folder_everything_stays_in_the_journal() -> None:
         buckets.apply(step, staged.changes)
         tree.apply(staged)
     again = StateTree(TREE)
-    again.load(Buckets(pairs, TREE, None).load())
+    reopened = Buckets(pairs, TREE, None)
+    reopened.load()
+    again.load(reopened.all())
     assert again.root == tree.root

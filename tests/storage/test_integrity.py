@@ -35,9 +35,9 @@ GENESIS_HASH = sha256(b"a genesis").digest()
 def grown(on_disk: Chain) -> Chain:
     """A chain of six blocks, spread over LevelDB's tables and log, a bucket file and the
     journal."""
-    on_disk.store._buckets._folder.cycle_changes = 40
+    on_disk.store._buckets.folder.cycle_changes = 40
     for height in range(1, 7):
-        on_disk.grow({b"key %d" % i: b"%d" % height * 40 for i in range(20)}, (b"%d" % height,))
+        on_disk.grow({b"key %d" % i: b"%d" % height * 10 for i in range(100)}, (b"%d" % height,))
         if height == 3:
             on_disk.store._all._database.compact_range()
     assert on_disk.store._all.get(keyspace.BUCKET_FILE)

@@ -53,6 +53,10 @@ def test_genesis_is_replaced_only_with_force(medlock: Terminal, tmp_path: Path) 
     assert medlock.run(*create).code == 3
     assert medlock.run(*create, "--force", "--parameter", "term_blocks=7").code == 0
     assert read_genesis(Path("genesis.json")).parameters.term_blocks == 7
+    assert read_genesis(Path("genesis.json")).parameters.state_buckets == 16**5
+    for records, buckets in ((1, 16**4), (10**7, 16**5), (10**9, 16**6)):
+        assert medlock.run(*create, "--force", "--records", str(records)).code == 0
+        assert read_genesis(Path("genesis.json")).parameters.state_buckets == buckets
 
 
 @pytest.mark.parametrize(
