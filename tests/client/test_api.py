@@ -3,6 +3,7 @@
 import asyncio
 import traceback
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from hashlib import sha256
 from pathlib import Path
@@ -566,5 +567,7 @@ async def test_cosigning_ends_even_if_the_node_keeps_the_session_open(
 def test_wait_for_a_wallet_lock_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(files, "LOCK_S_MAX", 0.01)
     path = tmp_path / "wallet"
-    with files.locked(path), pytest.raises(TimeoutError, match="another medlock process"):
-        files.locked(path).__enter__()
+    with ThreadPoolExecutor(1) as thread, files.locked(path):
+        error = thread.submit(files.locked(path).__enter__).exception(TIMEOUT_S)
+    assert isinstance(error, TimeoutError)
+    assert "another medlock process" in str(error)

@@ -1,5 +1,6 @@
 """A request does not wait without limit behind other requests."""
 
+import asyncio
 import re
 from pathlib import Path
 
@@ -9,6 +10,7 @@ from gateway import turns
 from gateway.fhir.model.demographics import demographics_of
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import patient, served
+from tests.support.waiting import TIMEOUT_S
 
 
 async def test_requests_give_up_behind_one_that_does_not_finish(
@@ -23,7 +25,7 @@ async def test_requests_give_up_behind_one_that_does_not_finish(
         ):
             with monkeypatch.context() as patch:
                 patch.setattr(turns, "TURN_S_MAX", 0.01)
-                async with held:
+                async with held, asyncio.timeout(TIMEOUT_S):
                     reply = await harness.a.post("/Patient", liz, headers=condition)
             assert (reply.status, reply.reason) == (503, "gateway.busy")
         assert (await harness.a.post("/Patient", liz, headers=condition)).status == 201

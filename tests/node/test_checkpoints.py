@@ -186,7 +186,11 @@ def test_node_uses_the_saved_peers_until_the_checkpoint_and_then_takes_part() ->
         simulation.start("d")
         node = simulation.machines["d"].process.node
         assert [peer.member for peer in node.parts.mesh.peers()] == ["a", "b"]
+        # The daemon starts the gateway from this signal, and an idle chain sends no other.
+        told, committed = [], node.waiting.committed
+        node.waiting.committed = lambda block: (committed(block), told.append(node.is_member()))
         simulation.until(node.is_member)
+        assert told[:3] == [False, False, True]
         assert [peer.member for peer in node.parts.mesh.peers()] == ["a", "b", "c"]
         simulation.crash("b")
         grow(simulation, simulation.height("a") + 1)

@@ -8,6 +8,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
@@ -88,9 +89,14 @@ class Server:
                     os.kill(pid, number)
 
         send(signal.SIGSTOP)
+        # A wait without a deadline must fail its test instead of hanging with a suspended server.
+        rescue = threading.Timer(TIMEOUT_S, send, (signal.SIGCONT,))
+        rescue.start()
         try:
             yield
+            assert rescue.is_alive(), "a wait for the suspended server did not end"
         finally:
+            rescue.cancel()
             send(signal.SIGCONT)
 
     @contextmanager

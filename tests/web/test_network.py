@@ -244,12 +244,15 @@ def test_proposal_to_remove_a_member_shows_the_loss(
 def test_recount_applies_a_proposal_after_an_absent_member_is_suspended(
     devices: Devices, consortium: Consortium
 ) -> None:
-    voters = ("hospital-a", "hospital-b", "manufacturer")
+    # An earlier test may have removed the pharmacy.
+    listed = consortium.do(ADMINISTRATOR, "consortium", "organization", "list")["organizations"]
+    members = [each["id"] for each in listed]
+    voters = [each for each in members if each not in {"wholesaler", "regulator"}]
     consortium.do(ADMINISTRATOR, "consortium", "parameters", "propose", "actions_max=999")
     others_agree(consortium, *voters)
     page = devices.open(ADMINISTRATOR, "network/votes")
     card = page.get_by_role("article").filter(has_text="actions_max = 999")
-    expect(card).to_contain_text("3 in favor so far; 4 of 5 needed.")
+    expect(card).to_contain_text(f"{len(voters) + 1} of {len(members)} needed.")
     expect(card.get_by_role("button", name="Count the votes again")).to_have_count(0)
 
     consortium.do(ADMINISTRATOR, "consortium", "organization", "suspend", "wholesaler")

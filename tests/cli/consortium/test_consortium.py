@@ -4,10 +4,11 @@ import asyncio
 import json
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from aiohttp import web
@@ -21,7 +22,7 @@ from chain.genesis import Genesis, NodeEntry
 from chain.keys import SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import transport_certificate
-from cli.node.node import _check_key_change
+from cli.node.node import _Announcer
 from cli.output import format_time
 from cli.records.bundle_submission import VALIDITY_MS, now_ms
 from client.api import connect
@@ -33,7 +34,7 @@ from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.identity import OrganizationRekey
 from ledger.schema.policies import DAY_MS
 from node.operator.directory import read_card
-from node.operator.errors import TransactionRejected
+from node.operator.errors import ConsensusKeyNotLoaded, TransactionRejected
 from tests.cli.member_commands import (
     STAFF,
     MemberCommands,
@@ -416,11 +417,16 @@ async def test_announce_says_when_the_next_key_change_is_possible(cli: Governanc
         node = NodeEntry(key.public, transport_certificate(key), ("127.0.0.1:1",))
         statement = Readiness("hospital-a", key.public, 0, now_ms(), 1)
         builder.add(NodeAnnounce(node, sign_readiness(statement, key, staffed.genesis.hash)))
+    keys = Mock(member="hospital-a", consensus=[B_KEY])
+    directory = Mock(genesis=lambda: staffed.genesis, load_keys=lambda _: keys)
     async with connect(cli.address, (wallet.principal, wallet.signing_key)) as api:
-        await _check_key_change(api, "hospital-a")
+        node_api = Mock(connect=lambda: nullcontext((api, None)))
+        announcer = _Announcer(directory, Mock(), node_api, ("127.0.0.1:1",))
+        with pytest.raises(ConsensusKeyNotLoaded):  # The command checks this after the limit.
+            await announcer.announce(node_api)
         await api.commit(builder)
         with pytest.raises(TransactionRejected, match="too_many_key_changes") as caught:
-            await _check_key_change(api, "hospital-a")
+            await announcer.announce(node_api)
         assert format_time(await api.time_ms() + 30 * 86_400_000) in caught.value.why
 
 
