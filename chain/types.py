@@ -31,7 +31,8 @@ MemberId = Annotated[str, Meta(pattern=r"^[a-z][a-z0-9-]{0,31}\Z")]
 
 ChainId = Annotated[str, Meta(pattern=r"^[a-z][a-z0-9-]{0,47}\Z")]
 Unsigned = Annotated[int, Meta(ge=0, le=2**63 - 1)]
-Milliseconds = Annotated[int, Meta(ge=0, le=253_402_300_799_999)]
+MILLISECONDS_MAX: Final = 253_402_300_799_999
+Milliseconds = Annotated[int, Meta(ge=0, le=MILLISECONDS_MAX)]
 """Milliseconds since 1970-01-01 UTC, up to the end of the year 9999; ISO 8601 and most programming
 languages cannot display later times. Use `Unsigned` for sums of durations, because a stored entry
 that exceeds its type could not be decoded again."""

@@ -55,6 +55,7 @@ from ledger.schema.fields import (
 )
 from ledger.schema.goods import EventContent, ProductRegister, ProductShare
 from ledger.schema.identity import KeyRotate, PatientRegister, PrincipalEnroll
+from ledger.schema.identity_change import IdentityApprove
 from ledger.schema.record import (
     CategoryOpen,
     CategoryRotate,
@@ -65,7 +66,7 @@ from ledger.schema.record import (
     RecordReseal,
     RecordRetract,
 )
-from ledger.schema.recovery import KeyReseal
+from ledger.schema.recovery import KeyReseal, PatientActivate
 from ledger.schema.succession import HandoverOffer, KeyInherited
 
 NONCE_BYTES: Final = 16
@@ -217,29 +218,40 @@ class TransactionBuilder:
         self._actions.append(ProductShare(gtin, member, self._attach_sealed(sealed)))
 
     def register_patient(
-        self, patient: GenesisPrincipal, patient_key: SigningKey, author: Recipient
+        self,
+        patient: GenesisPrincipal,
+        patient_key: SigningKey,
+        author: Recipient,
+        officer: Wallet | None = None,
     ) -> CategoryKey:
-        """Registers a patient, creates their general category, and returns its key.
+        """Registers a patient with their first keys, and returns their general category's key.
 
-        `patient_key` co-signs the transaction. The category key is sealed to the patient and to
-        `author`, the sender's organization.
+        `patient_key` and the privacy `officer` co-sign. Only a service on a test network needs no
+        officer. The category key is sealed to the patient and to `author`, the sender's
+        organization.
         """
-        name = self._new_category(patient.id)
-        key = new_category_key(name, self.random)
+        key = new_category_key(self._new_category(patient.id), self.random)
         seals = self._seal(key, (Recipient(patient.id, patient.encryption_key), author))
-        self._actions.append(
-            PatientRegister(
-                patient.id, patient.signing_key, patient.encryption_key, name.category, seals
-            )
-        )
+        self.add(PatientRegister(patient.id, key.name.category, seals))
+        change, keys = self.new_case(patient.id), (patient.signing_key, patient.encryption_key)
+        self.add(PatientActivate(change, self.sender.principal, *keys))
         self.approve_by(patient.id, patient_key)
+        if officer is not None:
+            self.approve_change(change, officer)
         return key
+
+    def approve_change(self, change: bytes, officer: Wallet) -> None:
+        """Approves an identity change. The privacy `officer` co-signs unless they are the
+        sender."""
+        self.add(IdentityApprove(change, officer.principal))
+        if officer.principal != self.sender.principal:
+            self.approve_by(officer.principal, officer.signing_key)
 
     def register_without_keys(self, patient: bytes, author: Recipient) -> CategoryKey:
         """Registers a patient who has no keys yet, and returns their general category's key."""
         key = new_category_key(self._new_category(patient), self.random)
         seals = self._seal(key, (author,))
-        self._actions.append(PatientRegister(patient, None, None, key.name.category, seals))
+        self._actions.append(PatientRegister(patient, key.name.category, seals))
         return key
 
     def reseal_key(

@@ -71,7 +71,9 @@ EMERGENCIES: Final = Listing(f"{_PATIENT}/emergencies", listed("emergency", Emer
 CARE_PLANS: Final = Listing(f"{_PATIENT}/careplans", listed("plan", CarePlanEntry))
 HOLDS: Final = Listing(f"{_PATIENT}/holds", listed("hold", HoldEntry))
 ERASURES: Final = Listing(f"{_PATIENT}/erasures", patients.ListedErasure)
-RECOVERY: Final = Endpoint(f"{_PATIENT}/recovery", patients.RecoveryStatus)
+IDENTITY: Final = Endpoint(f"{_PATIENT}/identity", patients.IdentityStatus)
+IDENTITY_CHANGES: Final = Listing(f"{_PATIENT}/identity-changes", patients.ListedChange)
+IDENTITY_CHANGE: Final = Endpoint("/v1/identity-changes/{id}", patients.ListedChange)
 PROXIES: Final = Listing(
     f"{_PATIENT}/proxies", listed("appointment", AppointmentEntry, PrincipalId)
 )
@@ -88,6 +90,7 @@ STAFF_ACCESSES: Final = Listing(f"{_MEMBER}/accesses", patients.ListedAccess)
 ACCESS_COUNTS: Final = Endpoint(f"{_MEMBER}/access-counts", patients.AccessCountPage)
 CASES: Final = Listing(f"{_MEMBER}/cases", Case)
 PENDING_ERASURES: Final = Listing(f"{_MEMBER}/erasures", patients.PendingErasure)
+OPEN_CHANGES: Final = Listing(f"{_MEMBER}/open-identity-changes", patients.ListedChange)
 ACTIVE_HOLDS: Final = Listing(f"{_MEMBER}/holds", HOLDS.item)
 
 # The consortium

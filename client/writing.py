@@ -53,7 +53,7 @@ async def category_target(
     Raises `ApiError` (404 `principal.unknown`) if the patient does not exist.
     """
     wallet = reader.wallet
-    patient = Recipient(owner, (await api.principal(owner)).encryption_key)
+    patient = Recipient(owner, (await api.principal(owner)).key_for(wallet.organization))
     readers = [patient]
     if not wallet.organization_keys:
         readers.append(recipient(wallet))

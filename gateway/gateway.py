@@ -26,7 +26,7 @@ from gateway.follower import BlockConsumer, Follower
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.key_grants import KeyGranter, run_standby
 from gateway.keys.keyring import Keyring
-from gateway.keys.resealing import KeyResealer, complete_recoveries
+from gateway.keys.resealing import KeyResealer, complete_changes
 from gateway.keys.rotation import KeyRotator
 from gateway.keys.service_keys import ServiceKeys, UpdateWallet
 from gateway.keys.vault import GATEWAY_FOLDER, Vault, open_vault
@@ -216,7 +216,7 @@ class Gateway:
             tasks.create_task(run_standby(backend, self.database, self._granter, granted_height))
             tasks.create_task(watch(backend, self.database))
             tasks.create_task(self.deferred.run())
-            tasks.create_task(complete_recoveries(self.submitter))
+            tasks.create_task(complete_changes(self.submitter))
             await run_with_retries(backend, self._prepare)
             tasks.create_task(self.index_status.start())
             tasks.create_task(self.event_index_status.start())

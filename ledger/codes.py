@@ -404,10 +404,6 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Only the patient or one of the patient's proxies can send this action.",
             "Send the transaction as the patient or a proxy.",
         ),
-        "patient.other_hospital": Explanation(
-            "Only the hospital that registered both patients can merge or separate them.",
-            "Ask that hospital to merge or separate the patients.",
-        ),
         "patient.same": Explanation(
             "A patient cannot be merged with or separated from themselves.",
             "Specify two different patients.",
@@ -490,11 +486,6 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Only someone who may read a record for treatment can amend or retract it.",
             "Ask a clinician whom the patient has not denied to make the change.",
         ),
-        "record.not_separated": Explanation(
-            "Records can be moved only between two patients whom their hospital has recorded as "
-            "different people.",
-            "Ask the hospital to separate the patients first.",
-        ),
         "record.not_resealable": Explanation(
             "Only a version from before the record was restricted can be resealed, and only once.",
             "Amend the record into the restricted category first. Then name that category and the "
@@ -514,13 +505,6 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "record.version_out_of_order": Explanation(
             "A new version must be the current version plus one.",
             "Fetch the current version, review the changes, and submit again.",
-        ),
-        "recovery.void": Explanation(
-            (
-                "The hospital was suspended after this key recovery was opened, so a thief may "
-                "have opened it."
-            ),
-            "Ask the hospital to check the patient's identity and open a new recovery.",
         ),
         "scope.erased": Explanation(
             (

@@ -32,6 +32,7 @@ class Request:
         "organization",
         "parameters",
         "principal",
+        "registered",
         "sender",
         "state",
         "transaction_id",
@@ -58,6 +59,8 @@ class Request:
         """The action index, owner, category and epoch of the last record whose category key was
         found to be current, so that the check need not be repeated.
         """
+        self.registered: bytes | None = None
+        """The patient that this transaction has registered last, if any."""
         self._approvals = approvals
         self._proven: set[bytes] = set()
         patient = principal.kind == "patient"
@@ -85,6 +88,15 @@ class Request:
         """
         if all(approval.principal != principal for approval in self._approvals):
             raise Rejected("approval.missing", field)
+
+    def is_signed_by(self, principal: bytes) -> bool:
+        """Returns True if `principal` is the sender, or has co-signed with a key that is valid now.
+        A co-signature that only proves possession of a new key does not count."""
+        entry = PRINCIPAL.get(self.state, principal)
+        keys = () if entry is None else valid_keys(self.state, entry, self.block.timestamp_ms)
+        return principal == self.sender or any(
+            each.principal == principal and each.public_key in keys for each in self._approvals
+        )
 
     def check_approvals(self) -> None:
         """Checks that each co-signer used one of their valid keys, or the key being registered.

@@ -27,9 +27,9 @@ from ledger.schema.identity import (
     KeyRotate,
     LeaseDelegate,
     OrganizationRekey,
-    PatientRegister,
     PrincipalEnroll,
 )
+from ledger.schema.person import PatientSeparate
 from ledger.schema.quality import RecallAcknowledge, RecallOpen
 from ledger.schema.record import RecordAmend, RecordPut
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
@@ -46,9 +46,7 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912 - o
     match action:
         case RecordPut() | RecordAmend():
             pass  # By far the most frequent actions, so they are matched first.
-        case (
-            PrincipalEnroll() | PatientRegister() | KeyRotate() | PatientActivate() | RecoveryOpen()
-        ):
+        case PrincipalEnroll() | KeyRotate() | PatientActivate() | RecoveryOpen():
             _check_keys(action, field)
         case ProxyAppoint():
             if action.keys is not None:
@@ -72,6 +70,9 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912 - o
             check_ordered(action.categories, f"{field}.categories")
         case ErasureRequest():
             _check_erasure(action, field)
+        case PatientSeparate():
+            check_ordered(action.records, f"{field}.records")
+            _check_owner(action.records, owner_of(action.change), field)
         case RecallOpen() | RecallAcknowledge():
             _check_quality(action, field)
         case NodeAnnounce():
@@ -91,16 +92,10 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912 - o
 
 
 def _check_keys(
-    action: PrincipalEnroll
-    | PatientRegister
-    | KeyRotate
-    | ProxyKeys
-    | PatientActivate
-    | RecoveryOpen,
+    action: PrincipalEnroll | KeyRotate | ProxyKeys | PatientActivate | RecoveryOpen,
     field: str,
 ) -> None:
-    is_empty = action.signing_key is None and action.encryption_key is None
-    if is_empty and not isinstance(action, PatientRegister):
+    if action.signing_key is None and action.encryption_key is None:
         raise InvalidMessage("key.nothing_new", f"{field}.signing_key", "no new key is given")
     if action.signing_key is not None:
         check_public_key(action.signing_key, f"{field}.signing_key")
@@ -141,16 +136,19 @@ def _check_access(action: AccessLog, field: str) -> None:
             f"{field}.records",
             "specify either records, or a category and its author",
         )
-    patient = owner_of(action.access)
-    if any(owner_of(record) != patient for record in action.records):
-        raise InvalidMessage(
-            "access.foreign_record", f"{field}.records", "the record belongs to another patient"
-        )
+    _check_owner(action.records, owner_of(action.access), field)
     if (action.basis in CITING) != (action.cited is not None):
         raise InvalidMessage(
             "access.unclear_basis",
             f"{field}.cited",
             "an access must cite an id if, and only if, it is based on a consent or an emergency",
+        )
+
+
+def _check_owner(records: Sequence[bytes], patient: bytes, field: str) -> None:
+    if any(owner_of(record) != patient for record in records):
+        raise InvalidMessage(
+            "access.foreign_record", f"{field}.records", "the record belongs to another patient"
         )
 
 

@@ -19,19 +19,15 @@ from cli.options import patient_option
 from cli.output import format_time, json_option, print_document, print_progress
 from cli.session import Session, member_command, personal_command
 from client import endpoints
+from client.models.patients import ListedChange
 from client.wallets.cosigning import Invitation, fingerprint
 from client.wallets.passphrase import read_passphrase
 from client.wallets.recovery_sheet import sheet_code, wallet_from_sheet
 from client.wallets.wallet import save_wallet
 from ledger.actions import Action
 from ledger.identity.proxies import PROXY_KINDS
-from ledger.schema.recovery import (
-    RecoveryCancel,
-    RecoveryComplete,
-    RecoveryEntry,
-    RecoveryOpen,
-    RecoveryOverrule,
-)
+from ledger.schema.identity_change import IdentityCancel, IdentityComplete, IdentityOverrule
+from ledger.schema.recovery import RecoveryOpen
 from node.operator.errors import InvalidArgument
 
 CODE_BYTES_MAX: Final = 8_192
@@ -95,7 +91,12 @@ async def open_command(session: Session, patient: bytes, expected: str | None) -
     made = await submit_cosigned(
         session,
         Invitation("recovery.open", patient),
-        lambda card, _: RecoveryOpen(patient, card.signing_key, card.encryption_key),
+        lambda card, _: RecoveryOpen(
+            session.builder().new_case(patient),
+            session.wallet.principal,
+            card.signing_key,
+            card.encryption_key,
+        ),
         expected,
     )
     entry = await _latest(session, patient)
@@ -117,7 +118,7 @@ async def show(session: Session, patient: bytes | None) -> None:
 @member_command
 async def cancel(session: Session, patient: bytes | None) -> None:
     """Object to a recovery (patient or guardian), or withdraw it (hospital)."""
-    await _decide(session, patient, lambda owner, _: RecoveryCancel(owner), "canceled")
+    await _decide(session, patient, IdentityCancel, "canceled")
 
 
 @recovery.command()
@@ -129,7 +130,7 @@ async def complete(session: Session, patient: bytes | None) -> None:
     The patient's old wallet can do this immediately. A hospital without a gateway does it after the
     waiting period.
     """
-    await _decide(session, patient, RecoveryComplete, "completed")
+    await _decide(session, patient, IdentityComplete, "completed")
 
 
 @recovery.command()
@@ -141,29 +142,33 @@ async def overrule(session: Session, patient: bytes | None) -> None:
     Requires a privacy officer from outside the hospital who has checked the patient's identity
     again. The waiting period restarts.
     """
-    await _decide(session, patient, RecoveryOverrule, "overruled")
+    await _decide(session, patient, IdentityOverrule, "overruled")
 
 
 async def _decide(
-    session: Session, patient: bytes | None, action: Callable[[bytes, bytes], Action], done: str
+    session: Session, patient: bytes | None, action: Callable[[bytes], Action], done: str
 ) -> None:
     owner = session.patient(patient)
     entry = await _latest(session, owner)
     if entry is None:
-        raise rejection_error("recovery.not_waiting", "")
-    made = await session.submit(action(owner, entry.signing_key), patient=owner)
+        raise rejection_error("identity.not_pending", "")
+    made = await session.submit(action(entry.id), patient=owner)
     print_document(made, f"{done} at height {made['height']}")
 
 
-async def _latest(session: Session, patient: bytes) -> RecoveryEntry | None:
-    return (await session.api.get(endpoints.RECOVERY, patient)).recovery
+async def _latest(session: Session, patient: bytes) -> ListedChange | None:
+    found = [each async for each in session.api.items(endpoints.IDENTITY_CHANGES, patient)]
+    return next((each for each in reversed(found) if each.entry.kind == "recovery"), None)
 
 
-def _describe(patient: bytes, entry: RecoveryEntry | None) -> str:
-    if entry is None:
+def _describe(patient: bytes, change: ListedChange | None) -> str:
+    if change is None or change.entry.signing_key is None or change.entry.encryption_key is None:
         return "no recovery"
-    keys = GenesisPrincipal(patient, "patient", entry.signing_key, entry.encryption_key)
-    opened = format_time(entry.opened_ms)
+    entry = change.entry
+    keys = GenesisPrincipal(
+        patient, "patient", change.entry.signing_key, change.entry.encryption_key
+    )
+    opened = format_time(entry.proposer.signed_ms)
     start = f"{entry.organization} requested new keys ({fingerprint(keys)}) at {opened}"
     if entry.status != "waiting":
         return f"{start}\n{entry.status} at {format_time(entry.ended_ms)}"

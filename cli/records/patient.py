@@ -29,7 +29,12 @@ async def activate(session: Session, patient: bytes, expected: str | None) -> No
     made = await submit_cosigned(
         session,
         Invitation("patient.activate", patient),
-        lambda card, _: PatientActivate(patient, card.signing_key, card.encryption_key),
+        lambda card, _: PatientActivate(
+            session.builder().new_case(patient),
+            session.wallet.principal,
+            card.signing_key,
+            card.encryption_key,
+        ),
         expected,
     )
     print_document(made, f"{patient.hex()} has keys as of height {made['height']}")

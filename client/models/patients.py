@@ -1,4 +1,4 @@
-"""Responses about patients: records, keys, consents, accesses, erasures and key recovery."""
+"""Responses about patients: records, keys, consents, accesses, erasures and identity."""
 
 from chain.codec import Record
 from chain.types import (
@@ -16,8 +16,8 @@ from ledger.access.task_queries import AccessCount
 from ledger.schema.care import AttestationEntry, ErasureEntry
 from ledger.schema.consent import AccessEntry, AppointmentEntry, ConsentEntry, DisputeEntry
 from ledger.schema.fields import AccessId, BasisKind, CaseId, Cited, ConsentId, Epoch
+from ledger.schema.identity_change import IdentityChangeEntry
 from ledger.schema.record import CategoryEntry, RecordEntry, ReleaseEntry
-from ledger.schema.recovery import RecoveryEntry
 
 
 class Reader(Record, frozen=True):
@@ -177,10 +177,18 @@ class MergeNotice(Record, frozen=True):
     merged_ms: Milliseconds
 
 
-class RecoveryStatus(Record, frozen=True):
-    """A patient's latest key recovery, the time when their encryption key last changed, and the
-    merge that retired their ID. Each is null if it has never happened."""
+class ListedChange(Record, frozen=True, rename={"entry": "change"}):
+    """An identity change: a patient's first keys, a key recovery, a merge or a separation."""
 
-    recovery: RecoveryEntry | None
+    id: CaseId
+    entry: IdentityChangeEntry
+
+
+class IdentityStatus(Record, frozen=True):
+    """The time when a patient's encryption key last changed, and the merge that retired their ID.
+    Each is null if it has never happened. `same_person` lists the patient's IDs, starting with the
+    one in use."""
+
     keys_changed_ms: Milliseconds | None
     merged: MergeNotice | None
+    same_person: tuple[PrincipalId, ...]

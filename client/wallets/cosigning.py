@@ -21,6 +21,7 @@ from chain.types import Hash, Milliseconds, Nonce, PrincipalId, Signature
 from client.api import Client, decode
 from client.errors import ApiError
 from ledger.actions import ACTION
+from ledger.ids import owner_of
 from ledger.schema.consent import ProxyAppoint, ProxyKeys
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 
@@ -100,7 +101,7 @@ def fits(cosigning: Cosigning, card: GenesisPrincipal, action: CosignedAction) -
     if isinstance(action, ProxyAppoint):
         is_for_card = action.proxy == card.id and action.keys in (None, ProxyKeys(*keys))
         return is_for_card and cosigning.sender == cosigning.patient
-    is_for_patient = action.patient == cosigning.patient == card.id
+    is_for_patient = owner_of(action.change) == cosigning.patient == card.id
     return is_for_patient and (action.signing_key, action.encryption_key) == keys
 
 

@@ -1,5 +1,6 @@
-"""Routes that show privacy officers which records their staff read and which patient keys they
-issued. The gateway adds staff names, and flags unusual reads such as of a colleague's record.
+"""Routes that show privacy officers which records their staff read and which identity changes
+they proposed. The gateway adds staff names, and flags unusual reads such as of a colleague's
+record.
 
 A flag is a reason to investigate, not proof. The data behind a flag is never disclosed.
 """
@@ -12,16 +13,16 @@ from aiohttp import web
 
 from chain.codec import Record
 from client.models.paging import Page
-from client.models.patients import ListedAccess
+from client.models.patients import ListedAccess, ListedChange
 from gateway.fhir.model.search.entry import Entry
 from gateway.fhir.model.search.text import fold
 from gateway.http.app_key import gateway_of
 from gateway.records.record_index import RecordIndex
 from ledger.access import task_queries
 from ledger.identity.persons import same_person
-from ledger.ids import owner_of
+from ledger.ids import organization_owner, owner_of
+from ledger.schema.identity_change import CHANGE_CURSOR_BYTES
 from ledger.schema.policies import DAY_MS
-from ledger.schema.recovery import GIVEN_KEYS_CURSOR_BYTES, GivenKeysEntry
 from ledger.state import StateReader, decoded
 from node.api.auth.access import Scope, scoped
 from node.api.routes.privacy import ACCESS_FILTERS, PERIOD, access_page
@@ -85,12 +86,9 @@ class FlaggedAccess(Record, frozen=True):
     flags: tuple[Flag, ...]
 
 
-class GivenKeys(Record, frozen=True):
-    """A registration of a patient's first keys, or a key recovery, with the signer's `name` if
-    known.
-    """
+class NamedChange(ListedChange, frozen=True):
+    """An identity change, with the `name` of its proposer if known."""
 
-    given: GivenKeysEntry
     name: str | None
 
 
@@ -126,23 +124,24 @@ async def list_flagged_accesses(call: Call) -> web.Response:
 
 
 @ACCESS_ROUTES.route(
-    "GET /v1/gateway/given-keys",
+    "GET /v1/gateway/identity-changes",
     scoped(Scope.LEDGER_AUDIT),
-    responds_with(Page[GivenKeys]),
+    responds_with(Page[NamedChange]),
     *PERIOD,
-    *paginated(GIVEN_KEYS_CURSOR_BYTES),
+    *paginated(CHANGE_CURSOR_BYTES),
 )
-async def list_given_keys(call: Call) -> web.Response:
-    """Lists patient activations and key recoveries signed by this organization's staff."""
-    member = _own_organization(call)
+async def list_named_changes(call: Call) -> web.Response:
+    """Lists the first keys, key recoveries, merges and separations that this organization's staff
+    proposed, oldest first."""
+    owner = organization_owner(_own_organization(call))
     names = await call.backend.in_thread(gateway_of(call).staff_names.current)
     from_ms, until_ms = call.arguments["from"], call.arguments["until"]
     found = await read_page(
         call,
-        lambda state, limit, after: task_queries.given_keys(
-            state, member, limit, after, from_ms=from_ms, until_ms=until_ms
+        lambda state, limit, after: task_queries.identity_changes(
+            state, owner, limit, after, from_ms=from_ms, until_ms=until_ms
         ),
-        lambda _, entry: GivenKeys(entry, names.get(entry.actor)),
+        lambda _, change, entry: NamedChange(change, entry, names.get(entry.proposer.principal)),
     )
     return call.reply(found)
 

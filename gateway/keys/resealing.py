@@ -1,4 +1,4 @@
-"""Completes key recoveries, and restores a patient's access to records after a key change.
+"""Completes identity changes, and restores a patient's access to records after a key change.
 
 The category keys of the records that this organization or a predecessor wrote are sealed to the
 patient's new key. This needs none of the patient's private keys and reveals nothing new (ADR 0040).
@@ -17,7 +17,9 @@ from gateway.follower import FollowedBlock
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import (
+    IDENTITY_ACTIONS,
     all_grants,
+    changes_in,
     current_names,
     epochs_in_use,
     is_category_erased,
@@ -26,35 +28,34 @@ from gateway.keys.rights import (
 from gateway.keys.rotation import KeyRotator
 from gateway.submitter import NoQuorum, Submitter
 from ledger import queries
+from ledger.access.task_queries import identity_changes_open
 from ledger.actions import Action
-from ledger.identity import key_changes, recoveries
+from ledger.identity import key_changes
 from ledger.identity.patients import FIRST_EPOCH
 from ledger.schema.consent import AccessedContent
 from ledger.schema.identity import KeyRotate
+from ledger.schema.identity_change import IdentityCancel, IdentityComplete
 from ledger.schema.record import RELEASE, CategoryOpen
-from ledger.schema.recovery import PatientActivate, RecoveryCancel, RecoveryComplete, WaitingEntry
-from ledger.state import decoded
+from ledger.state import DecodedState, decoded
 from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 TRANSACTION_RESEALS_MAX: Final = 64
-KEY_CHANGES: Final[frozenset[type[Action]]] = frozenset(
-    {KeyRotate, PatientActivate, RecoveryComplete}
-)
-RECOVERY_POLL_S: Final = 2.0
-RECOVERIES_MAX: Final = 16
+KEY_CHANGES: Final[frozenset[type[Action]]] = IDENTITY_ACTIONS | {KeyRotate}
+CHANGES_POLL_S: Final = 2.0
+CHANGES_MAX: Final = 16
 
 
-def principals_with_new_keys(block: FollowedBlock) -> list[bytes]:
-    """Returns the principals whose encryption key changed in `block`."""
-    found: dict[bytes, None] = {}
-    for each in block.actions:
-        action = each.action
-        if isinstance(action, PatientActivate | RecoveryComplete):
-            found[action.patient] = None
-        elif isinstance(action, KeyRotate) and action.encryption_key is not None:
-            found[action.principal] = None
-    return list(found)
+def principals_with_new_keys(state: DecodedState, block: FollowedBlock) -> list[bytes]:
+    """Returns the principals whose encryption key last changed, or was extended to all authors, in
+    `block`."""
+    named = [each.patients[0] for each in changes_in(state, block).values()]
+    named += [each.action.principal for each in block.actions if isinstance(each.action, KeyRotate)]
+    return [
+        each
+        for each in dict.fromkeys(named)
+        if key_changes.changed_ms(state, each) == block.timestamp_ms
+    ]
 
 
 class _PendingReseal(NamedTuple):
@@ -80,13 +81,16 @@ class KeyResealer:
         self._inheritance = Inheritance(submitter)
 
     def wants(self, block: FollowedBlock) -> bool:
-        return bool(principals_with_new_keys(block) or self._first_epochs(block))
+        return any(type(each.action) in self.kinds for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
         """Handles patients whose encryption key changed: rotates their category keys, and seals the
         earlier ones to the new key. A missing key raises an error after the others are sealed."""
         in_thread = self._submitter.backend.in_thread
-        for patient in principals_with_new_keys(block):
+        store = self._submitter.backend.store
+        for patient in await in_thread(
+            lambda: principals_with_new_keys(decoded(store.state), block)
+        ):
             current = await in_thread(partial(self._current, patient))
             ours = [each for each in current if each.author == self._submitter.owner]
             if not current:
@@ -144,19 +148,21 @@ class KeyResealer:
             state = decoded(snapshot)
             entry = queries.principal(state, patient)
             assert entry is not None, "a patient whose keys changed is missing from the state"
+            key = entry.key_for(self._submitter.member)
             names = [
                 CategoryName(patient, category, author, epoch)
                 for category, author in ((each.category, each.author) for each in current)
                 for epoch in sorted(
                     epochs_in_use(state, patient, AccessedContent(category, author))
                 )
-                if not key_changes.is_released(
+                if key is not None
+                and not key_changes.is_released(
                     state, RELEASE.key(patient, category, author, epoch, patient), patient
                 )
             ]
             changed_ms = key_changes.changed_ms(state, patient)
             return _PendingReseal(
-                Recipient(patient, entry.encryption_key),
+                Recipient(patient, key),
                 changed_ms,
                 names,
                 self._inheritance.authors(state),
@@ -199,39 +205,35 @@ class KeyResealer:
         _LOG.info("resealed %d keys at height %d", len(keys), committed.height)
 
 
-async def complete_recoveries(submitter: Submitter) -> None:
-    """Completes due patient key recoveries on a timer, because an idle network produces no
-    blocks.
-    """
+async def complete_changes(submitter: Submitter) -> None:
+    """Completes due identity changes on a timer, because an idle network produces no blocks."""
     while True:
-        await asyncio.sleep(RECOVERY_POLL_S)
-        await complete_due_recoveries(submitter)
+        await asyncio.sleep(CHANGES_POLL_S)
+        await complete_due_changes(submitter)
 
 
-async def complete_due_recoveries(submitter: Submitter) -> None:
-    """Completes the patient key recoveries whose waiting period is over, skipping any that fail."""
+async def complete_due_changes(submitter: Submitter) -> None:
+    """Completes or withdraws the identity changes that are due, skipping any that fail."""
 
-    def find_due() -> tuple[WaitingEntry, ...]:
+    def find_due() -> list[bytes]:
         with submitter.backend.store.snapshot() as state:
-            return recoveries.due(
-                state, submitter.member, submitter.next_block_ms(), RECOVERIES_MAX
-            )
+            found = identity_changes_open(state, submitter.member, CHANGES_MAX)
+        return [change for _, change, entry in found if entry.due_ms <= submitter.next_block_ms()]
 
-    for each in await submitter.backend.in_thread(find_due):
+    for change in await submitter.backend.in_thread(find_due):
         try:
-            await _finish_recovery(submitter, each)
+            await _finish_change(submitter, change)
         except (Rejected, InvalidMessage, NoQuorum, Busy) as unavailable:
-            _LOG.debug("cannot complete a key recovery yet: %s", unavailable.code)
+            _LOG.debug("cannot complete an identity change yet: %s", unavailable.code)
 
 
-async def _finish_recovery(submitter: Submitter, due: WaitingEntry) -> None:
+async def _finish_change(submitter: Submitter, change: bytes) -> None:
     try:
-        committed = await submitter.commit_actions(RecoveryComplete(due.patient, due.signing_key))
+        committed = await submitter.commit_actions(IdentityComplete(change))
     except Rejected as rejection:
-        if rejection.code != "recovery.void":
-            raise
-        # A void recovery would otherwise stay due forever, and hold up the ones behind it.
-        await submitter.commit_actions(RecoveryCancel(due.patient))
-        _LOG.warning("withdrew a key recovery that was opened before its hospital was suspended")
+        # The change would otherwise stay due forever, and hold up the ones behind it. The ledger
+        # lets a service withdraw only a change that has expired or lost its grounds.
+        await submitter.commit_actions(IdentityCancel(change))
+        _LOG.warning("withdrew an identity change that cannot be completed: %s", rejection.code)
     else:
-        _LOG.info("completed a key recovery at height %d", committed.height)
+        _LOG.info("completed an identity change at height %d", committed.height)

@@ -5,10 +5,11 @@ These blocking functions only read the state, using the rules that the ledger ap
 """
 
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, get_args
 
 from chain.errors import Rejected
 from client.crypto.category import CategoryName
+from gateway.follower import FollowedBlock
 from ledger import queries
 from ledger.access.accesses import basis_permits
 from ledger.access.decision import (
@@ -21,15 +22,18 @@ from ledger.access.decision import (
     permits,
     target_of,
 )
+from ledger.actions import Action
 from ledger.identity.key_changes import changed_ms, is_released
 from ledger.identity.patients import FIRST_EPOCH
 from ledger.ids import OWNER_BYTES, grantee_of, organization_owner, owner_of
 from ledger.records.scopes import check_fresh, is_erased, scope_of
 from ledger.schema.consent import ACCESS, CONSENT, AccessedContent, AccessEntry, ConsentEntry
+from ledger.schema.identity_change import IDENTITY_CHANGE, ChangeStep, IdentityChangeEntry
 from ledger.schema.record import CATEGORY, EPOCH, RECORD, RELEASE, RecordEntry, ReleaseEntry
 from ledger.state import DecodedState, decoded
 
 PAGE: Final = 256
+IDENTITY_ACTIONS: Final[frozenset[type[Action]]] = frozenset(get_args(ChangeStep))
 _EPOCH_BYTES: Final = 4
 
 
@@ -41,6 +45,12 @@ class GrantedKey(NamedTuple):
     epoch: int
     reader: bytes
     entry: ReleaseEntry
+
+
+def changes_in(state: DecodedState, block: FollowedBlock) -> dict[bytes, IdentityChangeEntry]:
+    """Returns the identity changes that `block` proposes or advances, as they are in `state`."""
+    ids = (each.action.change for each in block.actions if isinstance(each.action, ChangeStep))
+    return {each: entry for each in ids if (entry := IDENTITY_CHANGE.get(state, each))}
 
 
 def reader_of(access: AccessEntry) -> bytes:

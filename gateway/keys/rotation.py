@@ -35,6 +35,8 @@ from gateway.follower import FollowedAction, FollowedBlock
 from gateway.keys.expiry import ConsentExpiry
 from gateway.keys.keyring import Keyring
 from gateway.keys.rights import (
+    IDENTITY_ACTIONS,
+    changes_in,
     current_name,
     current_names,
     has_epoch_ended,
@@ -51,7 +53,6 @@ from ledger.actions import Action
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.care import EmergencyClose, EmergencyReview
 from ledger.schema.consent import ConsentGrant, ConsentRevoke
-from ledger.schema.person import PatientMerge, PatientSeparate
 from ledger.schema.record import KeyRelease
 from ledger.state import DecodedState, decoded
 
@@ -78,8 +79,7 @@ class KeyRotator:
             EmergencyClose,
             EmergencyReview,
             KeyRelease,
-            PatientMerge,
-            PatientSeparate,
+            *IDENTITY_ACTIONS,
         }
     )
 
@@ -93,17 +93,24 @@ class KeyRotator:
     # Rotations triggered by blocks.
 
     def wants(self, block: FollowedBlock) -> bool:
-        return bool(_patients(block.actions))
+        return any(type(each.action) in self.kinds for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
         """Rotates the keys of readers who lost access in `block`, and tracks consent expiries."""
-        names = [name for each in _patients(block.actions) for name in await self._own_keys(each)]
+        relinked = await self._submitter.backend.in_thread(lambda: self._relinked(block))
+        patients = (*_patients(block.actions), *relinked)
+        names = [name for each in patients for name in await self._own_keys(each)]
         await self.rotate(names)
         await self.expiry.watch(names)
         # Skip key grants: there is one for every access, and they never end an epoch.
         ending = [each for each in block.actions if not isinstance(each.action, KeyRelease)]
-        for patient in _patients(ending):
+        for patient in (*_patients(ending), *relinked):
             await self._seal_to_patient(await self._own_keys(patient))
+
+    def _relinked(self, block: FollowedBlock) -> list[bytes]:
+        """Returns the patients of the merges and separations that `block` advances."""
+        changes = changes_in(decoded(self._submitter.backend.store.state), block).values()
+        return [it for each in changes if each.signing_key is None for it in each.patients]
 
     async def _seal_to_patient(self, names: Sequence[CategoryName]) -> None:
         """Rotates those of a patient's keys that are not sealed to the patient. Raises
@@ -122,7 +129,7 @@ class KeyRotator:
             if sealed_to is None or name.owner in sealed_to:
                 continue
             patient = queries.principal(state, name.owner)
-            key = None if patient is None else patient.encryption_key
+            key = None if patient is None else patient.key_for(self._submitter.member)
             if key is not None and not is_category_erased(state, name.owner, name.category):
                 seal(b"", key, b"")  # Raises if the key is still unusable.
                 found.append(name)
@@ -262,10 +269,6 @@ def _patients(actions: Sequence[FollowedAction]) -> list[bytes]:
                 found[owner_of(action.emergency)] = None
             case KeyRelease():
                 found[owner_of(action.access)] = None
-            case PatientMerge(patient=patient, into=other):
-                found |= {patient: None, other: None}
-            case PatientSeparate(patient=patient, other=other):
-                found |= {patient: None, other: None}
             case _:
                 pass
     return list(found)
@@ -281,7 +284,8 @@ def _recipients(state: DecodedState, name: CategoryName, at_ms: int) -> tuple[Re
     it."""
     patient = queries.principal(state, name.owner)
     assert patient is not None, "only a patient's category keys can be rotated"
-    found = {name.owner: Recipient(name.owner, patient.encryption_key)}
+    key = patient.key_for(queries.organization_of_owner(state, name.author))
+    found = {name.owner: Recipient(name.owner, key)}
     # Sealing to the author lets this gateway recover the key from the chain after a crash.
     for owner in (name.author, *standing_readers(state, name, at_ms)):
         member = queries.organization_of_owner(state, owner)

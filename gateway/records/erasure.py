@@ -15,8 +15,8 @@ from gateway.follower import FollowedBlock
 from gateway.submitter import Submitter
 from ledger.access import patient_queries
 from ledger.actions import Action
-from ledger.identity.persons import ciphertexts
 from ledger.ids import owner_of
+from ledger.records.moves import ciphertexts
 from ledger.schema.care import ErasureApprove, ErasureAttest, ErasureEntry
 from ledger.schema.person import RecordMove
 from ledger.schema.record import RECORD, RecordReseal

@@ -100,7 +100,7 @@ class PatientRepairs:
 
     async def merge(self, patient: bytes, into: bytes, actor: bytes) -> None:
         """Merges `patient` into `into` on the chain. Raises `Rejected`, `NoQuorum` or `Busy`."""
-        await self._submitter.commit_actions(PatientMerge(patient, into, actor))
+        await self._submitter.commit_actions(PatientMerge(self._change(patient), actor, into))
         # After a merge, an identical separation request is a new request and not a retry.
         for request in [each for each in self._results if {patient, into} & set(each[:2])]:
             del self._results[request]
@@ -150,6 +150,9 @@ class PatientRepairs:
         except (Rejected, NoQuorum, Busy, ReadError) as error:
             raise UnfinishedSeparation(other) from error
         return Separation(other, division.moved, division.unclear)
+
+    def _change(self, patient: bytes) -> bytes:
+        return self._submitter.builder().new_case(patient)
 
     def _new_id(self, other: bytes, record: bytes) -> bytes:
         secret = self._vault.derive_for_ids(IDS_KEY)
@@ -201,14 +204,16 @@ class PatientRepairs:
         """Commits the separation if necessary and returns the other patient's pseudonym."""
         if other is None:
             new = self._writer.new_patient()
-            separation = PatientSeparate(patient, new.principal, actor)
+            separation = PatientSeparate(self._change(patient), actor, new.principal, ())
             await self._writer.write(
                 [], lambda draft: draft.builder.add(separation), patients=[new]
             )
             return new.principal
         state = DecodedState(self._submitter.backend.store.state)
         if not are_separated(state, patient, other):
-            await self._submitter.commit_actions(PatientSeparate(patient, other, actor))
+            await self._submitter.commit_actions(
+                PatientSeparate(self._change(patient), actor, other, ())
+            )
         return other
 
     async def _move(
@@ -242,7 +247,9 @@ class PatientRepairs:
                         draft.put(destination, content, new)
                     else:
                         draft.amend(destination, new, entry.version, content)
-                draft.builder.add(RecordMove(record.id, record.versions[-1].version, new))
+                draft.builder.add(
+                    RecordMove(record.id, bytes(40), record.id, record.versions[-1].version, new)
+                )
 
         await self._writer.write(list(dict.fromkeys(destinations.values())), compose)
         await self._record_index.index([ids[each.id] for each in records])

@@ -25,7 +25,7 @@ from ledger.schema.care import ErasureAttest
 from ledger.schema.consent import AccessLog
 from ledger.schema.identity import PrincipalEntry
 from ledger.state import StateReader, decoded
-from node.api.routes.alerts import ALERTING, subject_of
+from node.api.routes.alerts import ALERTING, subjects_of
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 SIGNATURE: Final = "Medlock-Signature"
@@ -75,10 +75,12 @@ class PatientWebhook:
     def _affected_patients(self, block: FollowedBlock) -> Iterator[bytes]:
         with self._submitter.backend.store.snapshot() as state:
             for each in block.actions:
-                patient = owner_of(subject_of(each.action, block.timestamp_ms))
-                entry = self._own_principal(state, patient)
-                if entry and entry.kind == "patient" and not self._is_routine(state, each.action):
-                    yield patient
+                if self._is_routine(state, each.action):
+                    continue
+                for patient in map(owner_of, subjects_of(each.action, block.timestamp_ms, state)):
+                    entry = self._own_principal(state, patient)
+                    if entry and entry.kind == "patient":
+                        yield patient
 
     def _is_routine(self, state: StateReader, action: Action) -> bool:
         """Returns whether an access is the hospital's read of its own record. That triggers no

@@ -199,6 +199,6 @@ def _accesses(state: DecodedState, block: FollowedBlock) -> Iterator[tuple[bytes
     for each in block.actions:
         if isinstance(each.action, AccessLog):
             yield access_id(each.action.access, block.timestamp_ms), each.action.actor
-    for patient in principals_with_new_keys(block):
+    for patient in principals_with_new_keys(state, block):
         for key, raw in state.scan(ACCESS.prefix + patient):
             yield key.removeprefix(ACCESS.prefix), ACCESS.decode(raw).actor

@@ -437,4 +437,4 @@ def _recipients(
     patient = queries.principal(state, owner)
     if patient is None or patient.kind != "patient":
         raise Rejected("owner.unknown", "record")
-    return (Recipient(owner, patient.encryption_key), submitter.recipient)
+    return (Recipient(owner, patient.key_for(submitter.member)), submitter.recipient)

@@ -240,6 +240,8 @@ def _check_reader(request: Request, actor: Actor, target: Target) -> None:
             return
         case "scope.erased":
             raise Rejected("scope.erased", "records")
+        case "identity.provisional":
+            raise Rejected("identity.provisional", "records")
         case "reader.suspended":
             raise Rejected("access.reader_suspended", "actor")
         case _:

@@ -2,6 +2,7 @@
 docs/ledger.md)."""
 
 from collections.abc import Iterator
+from itertools import islice
 from typing import Final
 
 from msgspec.structs import replace
@@ -10,7 +11,7 @@ from chain.errors import Rejected
 from ledger.access.decision import covers_category, specificity
 from ledger.identity.persons import same_person
 from ledger.identity.proxies import check_end, check_registered, check_start, require_patient
-from ledger.ids import grantee_of, organization_owner, owner_of
+from ledger.ids import OWNER_BYTES, grantee_of, organization_owner, owner_of
 from ledger.records.scopes import check_open, end_epochs
 from ledger.request import Request
 from ledger.schema.consent import (
@@ -31,6 +32,8 @@ from ledger.state import DecodedState, EntryReader
 
 ENDED_MAX: Final = 64
 """The most permissions that one denial revokes. By default, a grantee cannot have more."""
+COPIED_CONSENTS_MAX: Final = 80
+"""The most active consents that a patient can have when records move to another patient."""
 
 
 def grant(request: Request, action: ConsentGrant) -> None:
@@ -73,6 +76,36 @@ def grant(request: Request, action: ConsentGrant) -> None:
         for other in same_person(request.state, patient):
             if other != patient:
                 end_epochs(request, other, ())
+
+
+def denials(state: EntryReader, patient: bytes, grantee: bytes, at_ms: int) -> list[ConsentEntry]:
+    """Returns the patient's active denials for a clinician or an organization."""
+    found = _listed(state, patient, grantee).values()
+    return [each for each in found if each.effect == "deny" and each.is_active(at_ms)]
+
+
+def copy_denials(request: Request, patient: bytes, other: bytes) -> None:
+    """Copies the denials that protect `patient` to `other`, who receives some of their records.
+
+    A moved record gets a new category and time, so the copies apply to all categories and times.
+    """
+    listed = (
+        consent
+        for each in same_person(request.state, patient)
+        if each != other
+        for _, entry in request.state.scan(ACTIVE_CONSENTS.prefix_for(each), ACTIVE_CONSENTS)
+        for consent in entry.consents
+    )
+    consents = list(islice(listed, COPIED_CONSENTS_MAX + 1))
+    if len(consents) > COPIED_CONSENTS_MAX:
+        raise Rejected("identity.too_many_consents", "change")
+    for consent in consents:
+        entry, copy = CONSENT.get(request.state, consent), other + consent[OWNER_BYTES:]
+        assert entry is not None, "an indexed consent is missing from the state"
+        known = CONSENT.get(request.state, copy)
+        if entry.effect == "deny" and (known is None or known.revoked_ms is not None):
+            CONSENT.put(request.state, copy, entry=replace(entry, categories=(), data_period=None))
+            _list(request, copy)
 
 
 def _organization_of(state: EntryReader, grantee: bytes) -> bytes:

@@ -46,6 +46,7 @@ Why = Literal[
     "consent.denies",
     "consent.permits",
     "emergency",
+    "identity.provisional",
     "nothing_permits",
     "patient",
     "proxy",
@@ -67,6 +68,10 @@ WHY: Final[Mapping[Why, str]] = MappingProxyType(
         "consent.denies": "Access denied by the most specific active consent.",
         "consent.permits": "Access permitted by the most specific active consent.",
         "emergency": "The reader's organization has an active emergency for this patient.",
+        "identity.provisional": (
+            "Access denied: until their waiting period ends, a patient's first keys cover only "
+            "the records of the hospital that issued them."
+        ),
         "nothing_permits": "Access denied: no active consent covers this record.",
         "patient": "The reader is the patient.",
         "proxy": "The reader is the patient's proxy, and the appointment covers this access.",
@@ -221,7 +226,19 @@ def blocking_reason(state: EntryReader, actor: Actor, target: Target) -> Why | N
         return "scope.erased"
     if target.record is not None and is_record_erased(state, target.record):
         return "scope.erased"
+    if actor.organization is None and not keys_cover(state, target):
+        return "identity.provisional"
     return None
+
+
+def keys_cover(state: EntryReader, target: Target) -> bool:
+    """Returns False if the patient's first keys are still provisional and so do not cover `target`.
+    That limit extends to the permissions and proxies that those keys have signed."""
+    entry = PRINCIPAL.get(state, target.patient)
+    if entry is None or not entry.provisional:
+        return True
+    authors = (organization_owner(entry.organization), target.patient)
+    return bool(entry.signing_keys) and target.author in authors
 
 
 def reader_blocking_reason(state: EntryReader, actor: Actor) -> Why | None:
@@ -277,7 +294,9 @@ def applicable_consents(
         for consent in listed.consents if listed is not None else ():
             entry = CONSENT.get(state, consent)
             assert entry is not None, "an indexed consent is missing from the state"
-            applies = patient == target.patient or entry.effect == "deny"
+            applies = entry.effect == "deny" or (
+                patient == target.patient and keys_cover(state, target)
+            )
             if applies and entry.is_active(at_ms) and _fits(entry, target, purpose):
                 rank = specificity(entry, clinician=clinician)
                 found.append(Considered(consent, entry.effect, rank))

@@ -33,7 +33,12 @@ from ledger.schema.consent import (
     AccessEntry,
 )
 from ledger.schema.fields import BasisKind, Purpose
-from ledger.schema.recovery import GIVEN_KEYS, GivenKeysEntry
+from ledger.schema.identity_change import (
+    CHANGE_HISTORY,
+    CHANGE_OPEN,
+    IDENTITY_CHANGE,
+    IdentityChangeEntry,
+)
 from ledger.schema.table import Table, time_bytes
 from ledger.state import DecodedState, StateReader, decoded
 
@@ -137,16 +142,32 @@ def holds_open(
     return tuple(islice(_indexed(view, cursors, HOLD), limit))
 
 
-def given_keys(
-    state: StateReader, member: str, limit: int, after: bytes, *, from_ms: int, until_ms: int | None
-) -> tuple[tuple[bytes, GivenKeysEntry], ...]:
-    """Lists the times that staff of `member` set a patient's first keys or began a key recovery.
+def identity_changes(
+    state: StateReader,
+    owner: bytes,
+    limit: int,
+    after: bytes = b"",
+    *,
+    from_ms: int = 0,
+    until_ms: int | None = None,
+) -> tuple[tuple[bytes, bytes, IdentityChangeEntry], ...]:
+    """Returns up to `limit` identity changes of the patient or hospital with the id `owner` that
+    were proposed in [`from_ms`, `until_ms`), as (cursor, id, entry) tuples, oldest first."""
+    view = decoded(state)
+    cursors = _cursors(view, CHANGE_HISTORY, [owner], max(after, time_bytes(from_ms)))
+    found = islice(_indexed(view, cursors, IDENTITY_CHANGE), limit)
+    return tuple(takewhile(lambda each: until_ms is None or each[0] < time_bytes(until_ms), found))
 
-    Returns up to `limit` (cursor, entry) pairs in [`from_ms`, `until_ms`), oldest first.
-    """
-    start = max(after, time_bytes(from_ms))
-    found = GIVEN_KEYS.page(state, organization_owner(member), limit, start)
-    return tuple(takewhile(lambda each: until_ms is None or each[1].given_ms < until_ms, found))
+
+def identity_changes_open(
+    state: StateReader, member: str, limit: int, after: bytes = b""
+) -> tuple[tuple[bytes, bytes, IdentityChangeEntry], ...]:
+    """Returns up to `limit` identity changes of `member` and its predecessors that have not ended,
+    as (cursor, id, entry) tuples, in the order they are due."""
+    view = decoded(state)
+    hospitals = [organization_owner(each) for each in (member, *predecessors(view, member))]
+    cursors = _cursors(view, CHANGE_OPEN, hospitals, after)
+    return tuple(islice(_indexed(view, cursors, IDENTITY_CHANGE), limit))
 
 
 def _indexed(

@@ -3,7 +3,9 @@
 from typing import Final
 
 from chain.errors import Rejected
+from ledger.governance.succession import acting_for
 from ledger.identity.principals import check_new
+from ledger.identity.proxies import check_registered
 from ledger.records.scopes import note_opening
 from ledger.request import Request
 from ledger.schema.identity import (
@@ -12,11 +14,13 @@ from ledger.schema.identity import (
     PRINCIPAL,
     PatientRegister,
     PrincipalEntry,
-    ValidKey,
 )
 from ledger.schema.record import CATEGORY, CategoryEntry
+from ledger.state import EntryReader
 
-REGISTRAR_KINDS: Final = ("administrator", "clinician", "service")
+PROPOSER_KINDS: Final = ("administrator", "clinician")
+"""The kinds of staff who can propose an identity change."""
+REGISTRAR_KINDS: Final = (*PROPOSER_KINDS, "service")
 REGISTRAR_ROLES: Final = ("hospital", "clinic")
 FIRST_EPOCH: Final = 0
 
@@ -25,16 +29,8 @@ def register(request: Request, action: PatientRegister) -> None:
     """Adds a patient and their first category, in which the registering organization can write."""
     _check_registrar(request)
     check_new(request.state, action.patient, "patient")
-    if (action.signing_key is None) != (action.encryption_key is None):
-        raise Rejected("patient.incomplete_keys", "signing_key")
-    if action.signing_key is not None:
-        request.require_proof(action.patient, action.signing_key, "signing_key")
-    entry = PrincipalEntry(
-        request.principal.organization,
-        "patient",
-        () if action.signing_key is None else (ValidKey(action.signing_key, None),),
-        action.encryption_key,
-    )
+    entry = PrincipalEntry(request.principal.organization, "patient", (), None)
+    request.registered = action.patient
     PRINCIPAL.put(request.state, action.patient, entry=entry)
     key = CATEGORY.key(action.patient, action.category, request.author)
     request.state.write(key, CATEGORY, CategoryEntry(FIRST_EPOCH, action.seals))
@@ -47,6 +43,13 @@ def _check_registrar(request: Request) -> None:
     assert organization is not None, "a principal's organization is missing from the state"
     if organization.role not in REGISTRAR_ROLES:
         raise Rejected("patient.not_registrar", "patient")
+
+
+def check_hospital(state: EntryReader, sender: PrincipalEntry, patient: bytes) -> None:
+    """Requires `sender` to manage patients for the hospital of `patient`, or for its successor."""
+    home = acting_for(state, check_registered(state, patient, "change").organization)
+    if sender.kind not in REGISTRAR_KINDS or sender.organization != home:
+        raise Rejected("identity.not_hospital", "change")
 
 
 def check_owner(request: Request, owner: bytes, field: str) -> None:

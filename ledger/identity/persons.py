@@ -1,123 +1,99 @@
-"""Rules for merging duplicate patients and separating mixed-up ones (invariant 17 of
-docs/ledger.md).
+"""The effects of merging duplicate patients and separating mixed-up ones (invariant 17 of
+docs/ledger.md). `ledger.identity.changes` decides when they happen.
 
-After a merge, each id keeps its records, consents and proxies, so no one gains access, and denials
-apply to all merged ids. Merges and separations both force new category keys. After a separation,
-the authors move the misfiled records.
+After a merge, each id keeps its records, consents and proxies, and denials apply to all merged ids.
+The patient reaches the records of their other ids as a proxy. Merges and separations both force new
+category keys.
 """
 
-from collections.abc import Iterable
+from typing import get_args
+
+from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.governance.succession import acting_for
-from ledger.identity.patients import REGISTRAR_KINDS
-from ledger.identity.proxies import check_registered
-from ledger.ids import owner_of
-from ledger.records.legal_holds import is_held
-from ledger.records.scopes import check_open, end_epochs, is_record_erased, set_tombstone
+from ledger.identity.proxies import check_registered, store_appointment
+from ledger.records.scopes import check_open, end_epochs
 from ledger.request import Request
-from ledger.schema.care import ERASED_RECORD, TombstoneEntry
-from ledger.schema.identity import PRINCIPAL
-from ledger.schema.person import (
-    LINKS_MAX,
-    MOVED,
-    PATIENT_LINKS,
-    LinkKind,
-    MovedEntry,
-    PatientLink,
-    PatientLinksEntry,
-    PatientMerge,
-    PatientSeparate,
-    RecordMove,
-)
-from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
+from ledger.schema.consent import APPOINTMENT, AppointmentEntry
+from ledger.schema.fields import Permission
+from ledger.schema.identity_change import IDENTITY_CHANGE, IdentityChangeEntry
+from ledger.schema.person import LINKS_MAX, PATIENT_LINKS, LinkKind, PatientLink, PatientLinksEntry
 from ledger.state import EntryReader
 
 
-def merge(request: Request, action: PatientMerge) -> None:
-    """Merges a duplicate patient id, and any ids already merged into it, into `action.into`."""
-    _check_staff(request, action.actor, (action.patient, action.into))
-    if action.patient == action.into:
-        raise Rejected("patient.same", "into")
-    for patient, field in ((action.patient, "patient"), (action.into, "into")):
-        if survivor(request.state, patient) != patient:
+def check_merge(state: EntryReader, patient: bytes, into: bytes) -> None:
+    """Raises `Rejected` unless `patient` can be merged into `into`."""
+    for each, field in ((patient, "change"), (into, "into")):
+        if survivor(state, each) != each:
             raise Rejected("patient.merged_already", field)
-    check_open(request.state, action.into, (), "into")
-    if _has_keys(request.state, action.patient) and not _has_keys(request.state, action.into):
+    check_open(state, into, (), "into")
+    if has_keys(state, patient) and not has_keys(state, into):
         raise Rejected("patient.merge_loses_keys", "into")
-    earlier = same_person(request.state, action.patient)[1:]
-    _check_not_separated(request, action, earlier)
-    for patient in (action.patient, *earlier):
-        _link(request, patient, action.into, "replaced-by", action.actor)
-        _link(request, action.into, patient, "replaces", action.actor)
-    for patient in earlier:
-        _unlink(request, action.patient, patient)
-        _unlink(request, patient, action.patient)
-    for patient in same_person(request.state, action.into):
-        end_epochs(request, patient, ())
-
-
-def _has_keys(state: EntryReader, patient: bytes) -> bool:
-    return check_registered(state, patient, "patient").encryption_key is not None
-
-
-def _check_not_separated(request: Request, action: PatientMerge, earlier: Iterable[bytes]) -> None:
-    """Rejects a merge that would indirectly join two patients recorded as different people. Merging
-    them directly is allowed, because that corrects a mistaken separation."""
-    joined = same_person(request.state, action.into)
-    for patient in (action.patient, *earlier):
-        for link in links_of(request.state, patient):
-            corrected = patient == action.patient and link.other == action.into
+    # A direct merge corrects a mistaken separation. An indirect one would undo it unnoticed.
+    joined = same_person(state, into)
+    for each in same_person(state, patient):
+        for link in links_of(state, each):
+            corrected = each == patient and link.other == into
             if link.kind == "separated" and link.other in joined and not corrected:
                 raise Rejected("patient.separated_already", "into")
 
 
-def separate(request: Request, action: PatientSeparate) -> None:
-    """Records that two patients are different people, whether they were merged or shared an id."""
-    _check_staff(request, action.actor, (action.patient, action.other))
-    if action.patient == action.other:
-        raise Rejected("patient.same", "other")
-    if are_separated(request.state, action.patient, action.other):
+def merge(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
+    """Merges a duplicate patient id, and any ids already merged into it, into the other one."""
+    patient, into = entry.patients[:2]
+    # Earlier merges keep their change, because a privacy officer may still have to confirm it.
+    earlier = [each for each in links_of(request.state, patient) if each.kind == "replaces"]
+    for each, cause in ((patient, change), *((link.other, link.change) for link in earlier)):
+        _link(request, each, into, "replaced-by", cause)
+        _link(request, into, each, "replaces", cause)
+    for link in earlier:
+        _unlink(request, patient, link.other)
+        _unlink(request, link.other, patient)
+    for each in same_person(request.state, into):
+        end_epochs(request, each, ())
+    share_records(request, into)
+
+
+def share_records(request: Request, patient: bytes) -> None:
+    """Makes the id in use and each id merged into it proxies of each other, so that the patient's
+    keys open all their records. An id whose keys are missing or provisional becomes no proxy."""
+    now_ms = request.block.timestamp_ms
+    appointment = AppointmentEntry(get_args(Permission), (), now_ms, None, False, now_ms, None)
+    used, *merged = same_person(request.state, patient)
+    for each in merged:
+        for owner, proxy in ((each, used), (used, each)):
+            entry = check_registered(request.state, proxy, "change")
+            if entry.signing_keys and not entry.provisional:
+                store_appointment(request, owner, proxy, appointment)
+
+
+def has_keys(state: EntryReader, patient: bytes) -> bool:
+    return check_registered(state, patient, "change").encryption_key is not None
+
+
+def has_unconfirmed_merge(state: EntryReader, patient: bytes, at_ms: int) -> bool:
+    """Returns True if an admission feed merged another id into `patient`, and no privacy officer
+    has confirmed that or the waiting period after the confirmation has not ended."""
+    links = (each for each in links_of(state, patient) if each.kind == "replaces")
+    changes = (IDENTITY_CHANGE.get(state, each.change) for each in links)
+    return any(each is not None and at_ms < each.due_ms for each in changes)
+
+
+def check_separation(state: EntryReader, entry: IdentityChangeEntry) -> None:
+    """Raises `Rejected` unless the two patients can be separated."""
+    patient, other = entry.patients[:2]
+    if are_separated(state, patient, other) and not entry.records:
         raise Rejected("patient.separated_already", "other")
-    used = survivor(request.state, action.patient)
-    if used == survivor(request.state, action.other) not in {action.patient, action.other}:
+    if survivor(state, patient) == survivor(state, other) not in {patient, other}:
         raise Rejected("patient.merged_already", "other")
-    for one, other in ((action.patient, action.other), (action.other, action.patient)):
-        _link(request, one, other, "separated", action.actor)
+
+
+def separate(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
+    """Records that two patients are different people, whether they were merged or shared an id."""
+    first, second = entry.patients[:2]
+    for one, other in ((first, second), (second, first)):
+        _link(request, one, other, "separated", change)
         end_epochs(request, one, ())
-
-
-def move(request: Request, action: RecordMove) -> None:
-    """Erases a record after its author has rewritten it for the right patient."""
-    old, new = (_own(request, *each) for each in ((action.record, "record"), (action.to, "to")))
-    patient = owner_of(action.record)
-    if not are_separated(request.state, patient, owner_of(action.to)):
-        raise Rejected("record.not_separated", "to")
-    for record, field in ((action.record, "record"), (action.to, "to")):
-        if is_record_erased(request.state, record):
-            raise Rejected("scope.erased", field)
-    if not old.version == new.version == action.version or old.retracted != new.retracted:
-        raise Rejected("record.not_copied", "version")
-    if MOVED.get(request.state, action.to) is not None:
-        raise Rejected("record.not_copied", "to")
-    if is_held(request.state, patient, None):
-        raise Rejected("erasure.on_hold", "record")
-    tombstone = TombstoneEntry(action.to)
-    ERASED_RECORD.put(request.state, action.record, entry=tombstone)
-    for content in ciphertexts(request.state, action.record, old):
-        set_tombstone(request, content, tombstone)
-    moved = MovedEntry(action.record, request.block.timestamp_ms)
-    MOVED.put(request.state, action.to, entry=moved)
-
-
-def ciphertexts(state: EntryReader, record: bytes, current: RecordEntry) -> Iterable[bytes]:
-    """Yields the ciphertext hashes of all versions of `record`."""
-    for version in range(1, current.version):
-        earlier = RECORD_VERSION.get(state, record, version)
-        if earlier is not None and earlier.content is not None:
-            yield earlier.content.ciphertext
-    if current.content is not None:
-        yield current.content.ciphertext
 
 
 def links_of(state: EntryReader, patient: bytes) -> tuple[PatientLink, ...]:
@@ -143,46 +119,25 @@ def are_separated(state: EntryReader, one: bytes, other: bytes) -> bool:
     return any(each.other == other and each.kind == "separated" for each in links_of(state, one))
 
 
-def _check_staff(request: Request, actor: bytes, patients: Iterable[bytes]) -> None:
-    """Checks that the sender may manage these `patients` for their hospital, on behalf of
-    `actor`."""
-    for patient in patients:
-        home = check_registered(request.state, patient, "patient").organization
-        if request.organization is None or acting_for(request.state, home) != request.organization:
-            raise Rejected("patient.other_hospital", "patient")
-    kind = request.principal.kind
-    if kind not in REGISTRAR_KINDS or not (actor == request.sender or kind == "service"):
-        raise Rejected("patient.not_registrar", "actor")
-    colleague = PRINCIPAL.get(request.state, actor)
-    if colleague is None or colleague.organization != request.organization:
-        raise Rejected("patient.not_registrar", "actor")
-    if colleague.kind not in REGISTRAR_KINDS:
-        raise Rejected("patient.not_registrar", "actor")
-
-
-def _own(request: Request, record: bytes, field: str) -> RecordEntry:
-    """Returns a record's entry. Rejects the action unless the sender's organization wrote it."""
-    entry = request.state.read(RECORD.key(record), RECORD)
-    if entry is None:
-        raise Rejected("record.unknown", field)
-    if request.organization is None or request.organization != entry.organization:
-        raise Rejected("record.not_author", field)
-    return entry
-
-
-def _link(request: Request, patient: bytes, other: bytes, kind: LinkKind, actor: bytes) -> None:
+def _link(request: Request, patient: bytes, other: bytes, kind: LinkKind, change: bytes) -> None:
     """Records that two patients were merged or are different people, replacing any earlier link."""
-    assert request.organization is not None, "the sender must belong to an organization"
-    kept = [each for each in links_of(request.state, patient) if each.other != other]
-    if len(kept) == LINKS_MAX:
-        raise Rejected("patient.too_many_links", "patient")
-    now_ms = request.block.timestamp_ms
-    added = PatientLink(other, kind, request.organization, actor, now_ms)
-    _write(request, patient, [*kept, added])
+    _unlink(request, patient, other)
+    links = links_of(request.state, patient)
+    if len(links) == LINKS_MAX:
+        raise Rejected("patient.too_many_links", "change")
+    hospital = check_registered(request.state, patient, "change").organization
+    added = PatientLink(other, kind, hospital, change, request.block.timestamp_ms)
+    _write(request, patient, [*links, added])
 
 
 def _unlink(request: Request, patient: bytes, other: bytes) -> None:
+    """Removes any link to `other`, and ends the appointment that came with a merge."""
     links = links_of(request.state, patient)
+    appointment = APPOINTMENT.get(request.state, patient, other)
+    was_merged = any(each.other == other and each.kind != "separated" for each in links)
+    if was_merged and appointment is not None and appointment.revoked_ms is None:
+        ended = replace(appointment, revoked_ms=request.block.timestamp_ms)
+        APPOINTMENT.put(request.state, patient, other, entry=ended)
     _write(request, patient, [each for each in links if each.other != other])
 
 

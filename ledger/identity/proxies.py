@@ -43,9 +43,14 @@ def appoint(request: Request, action: ProxyAppoint) -> None:
         now_ms,
         None,
     )
-    APPOINTMENT.put(request.state, request.sender, action.proxy, entry=entry)
-    pointer = ProxyForEntry(request.sender)
-    PROXY_FOR.put(request.state, action.proxy, request.sender, entry=pointer)
+    store_appointment(request, request.sender, action.proxy, entry)
+
+
+def store_appointment(
+    request: Request, patient: bytes, proxy: bytes, entry: AppointmentEntry
+) -> None:
+    APPOINTMENT.put(request.state, patient, proxy, entry=entry)
+    PROXY_FOR.put(request.state, proxy, patient, entry=ProxyForEntry(patient))
 
 
 def check_start(request: Request, valid_from_ms: int | None, field: str) -> int:

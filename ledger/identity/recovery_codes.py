@@ -1,4 +1,4 @@
-"""Explanations for the rejection codes of the rules for patients' keys."""
+"""Explanations for the rejection codes of the rules for identity changes."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -8,6 +8,96 @@ from ledger.explanation import Explanation
 
 RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
+        "identity.denied": Explanation(
+            "A patient concerned has denied access to the person who proposed this identity "
+            "change.",
+            "Ask a colleague or an administrator to propose the change.",
+        ),
+        "identity.exists": Explanation(
+            "An identity change with this id already exists.",
+            "Use a new random id.",
+        ),
+        "identity.expired": Explanation(
+            "No privacy officer approved this identity change within 30 days.",
+            "Verify the patient's identity again, and propose a new change.",
+        ),
+        "identity.needs_person": Explanation(
+            "An admission feed cannot merge patients who have keys.",
+            "Ask a clinician or an administrator to propose the merge.",
+        ),
+        "identity.needs_regulator": Explanation(
+            "A patient concerned has denied access to the hospital, so its privacy officers "
+            "cannot approve this identity change.",
+            "Ask a regulator's privacy officer to approve. If the change was already approved, "
+            "propose it again first.",
+        ),
+        "identity.not_approver": Explanation(
+            "Only a privacy officer (an auditor) with a wallet, of the patient's hospital or of a "
+            "regulator, can approve an identity change.",
+            "Ask such an officer to approve. The proposer cannot approve their own change.",
+        ),
+        "identity.not_due": Explanation(
+            "The identity change is not approved yet, or the waiting period in which the patient "
+            "can object has not ended.",
+            "Wait. The hospital's gateway completes an approved change automatically.",
+        ),
+        "identity.not_hospital": Explanation(
+            "Only an administrator, clinician or service of the hospital that registered the "
+            "patients can change their keys, or merge or separate them.",
+            "Refer the patient to that hospital.",
+        ),
+        "identity.not_judge": Explanation(
+            "Only a privacy officer (an auditor) of a regulator or of another treating "
+            "organization can overrule an objection.",
+            "Ask one of these auditors to review the case.",
+        ),
+        "identity.not_objected": Explanation(
+            "No objection to this identity change stands.",
+            "Check the id and the status of the change.",
+        ),
+        "identity.not_party": Explanation(
+            "Only the patients concerned and their guardians can object to an identity change. "
+            "Only a privacy officer or, until keys are in use, the proposer can withdraw it.",
+            "Ask one of these people to cancel the change.",
+        ),
+        "identity.not_pending": Explanation(
+            "No identity change with this id is waiting for this step.",
+            "Check the id and the status of the change.",
+        ),
+        "identity.not_proposer": Explanation(
+            "A clinician or an administrator of the hospital must propose an identity change. "
+            "Only a service can send it on their behalf.",
+            "Name yourself as the actor or, as a service, the person who asked.",
+        ),
+        "identity.objected": Explanation(
+            "The patient has objected to an identity change of this kind, and the objection "
+            "stands.",
+            "Ask the patient to co-sign, or an outside privacy officer to overrule the objection.",
+        ),
+        "identity.overruled": Explanation(
+            "A privacy officer has overruled an earlier objection to this identity change.",
+            "Take proof of your identity to the hospital, which can still withdraw the change.",
+        ),
+        "identity.provisional": Explanation(
+            "Until their waiting period ends, a patient's first keys cover only the records of "
+            "the hospital that issued them.",
+            "Wait until the period ends. Until then, request erasures one record at a time.",
+        ),
+        "identity.too_many_consents": Explanation(
+            "The patient has more than 80 active consents, which is too many to copy the denials "
+            "along with the moved records.",
+            "Ask the patient to revoke the consents that they no longer need.",
+        ),
+        "identity.unconfirmed": Explanation(
+            "An admission feed merged this patient with another, and the merge is not confirmed "
+            "yet.",
+            "Ask a privacy officer to approve each merge, and then let the waiting period pass.",
+        ),
+        "identity.void": Explanation(
+            "Since this identity change was proposed, its proposer, its approver or their "
+            "organization was suspended or blocked, or a patient was merged.",
+            "Withdraw the change, and propose it again.",
+        ),
         "key.not_present": Explanation(
             "The category key is not sealed to the patient's current encryption key.",
             "Fetch the patient's current key and the time it changed, and seal to that key.",
@@ -20,10 +110,6 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The patient has never had keys, so there is nothing to recover.",
             "Set up their first keys with medlock patient activate.",
         ),
-        "patient.incomplete_keys": Explanation(
-            "A patient must be registered with both keys or with none.",
-            "Provide both the signing key and the encryption key, or neither.",
-        ),
         "patient.merge_loses_keys": Explanation(
             (
                 "The patient id being merged has keys but the one that would remain has none, so "
@@ -31,48 +117,19 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             "Merge the patients in the opposite direction.",
         ),
-        "recovery.not_due": Explanation(
-            "The waiting period, during which the patient can object to the new keys, has not "
-            "ended.",
-            "Wait. The hospital's gateway completes the recovery automatically.",
+        "record.move_not_logged": Explanation(
+            "The cited access is not a read of this record by the person who proposed the "
+            "separation.",
+            "Log that read first, and cite it.",
         ),
-        "recovery.not_hospital": Explanation(
-            (
-                "Only an administrator, clinician or service of the hospital that registered the "
-                "patient can set the patient's keys."
-            ),
-            "Refer the patient to that hospital.",
+        "record.not_readable": Explanation(
+            "The person who proposes a separation must be permitted to read each record that it "
+            "moves.",
+            "Ask a clinician who may read these records to propose the separation.",
         ),
-        "recovery.not_judge": Explanation(
-            (
-                "Only a privacy officer (an auditor) of a regulator or of another treating "
-                "organization can overrule an objection to a key recovery."
-            ),
-            "Ask one of these auditors to review the case.",
-        ),
-        "recovery.not_objected": Explanation(
-            "No one has objected to the patient's latest recovery.",
-            "Check the recovery's status with medlock recovery show.",
-        ),
-        "recovery.not_party": Explanation(
-            "Only the patient, their guardians and their hospital can cancel a recovery.",
-            "Send the transaction as the patient, a guardian or the hospital.",
-        ),
-        "recovery.not_waiting": Explanation(
-            "This patient has no pending recovery.", "Check the status with medlock recovery show."
-        ),
-        "recovery.objection_final": Explanation(
-            "The objection to the key recovery is at least 30 days old and can no longer be "
-            "overruled.",
-            "Ask the hospital to verify the patient's identity again and open a new recovery.",
-        ),
-        "recovery.other_keys": Explanation(
-            "The patient's latest recovery is for different keys.",
-            "Review the latest recovery with medlock recovery show before you sign.",
-        ),
-        "recovery.overruled": Explanation(
-            "A privacy officer has overruled an earlier objection to this recovery.",
-            "Take proof of your identity to the hospital, which can still withdraw the recovery.",
+        "record.not_separated": Explanation(
+            "No completed separation assigns this record to that patient.",
+            "Propose a separation that lists the record, and wait until it is complete.",
         ),
     }
 )

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.access.cases import list_case
-from ledger.access.decision import target_of
+from ledger.access.decision import keys_cover, target_of
 from ledger.authority import is_data_controller, organization_of
 from ledger.identity.proxies import check_registered, require_patient
 from ledger.ids import organization_owner, owner_of
@@ -48,7 +48,7 @@ STEP_ENTRIES_MAX: Final = 256
 def request_erasure(request: Request, action: ErasureRequest) -> None:
     """Records an erasure request, unless a legal hold covers the data."""
     patient = owner_of(action.erasure)
-    category = action.category
+    category, target = action.category, None
     if action.record is not None:
         target = target_of(request.state, action.record)
         if target is None:
@@ -56,7 +56,11 @@ def request_erasure(request: Request, action: ErasureRequest) -> None:
         category = target.category
     named: Categories = () if category is None else (category,)
     require_patient(request, patient, "erasure", named, "erasure")
-    home = check_registered(request.state, patient, "erasure").organization
+    registered = check_registered(request.state, patient, "erasure")
+    home = registered.organization
+    # A category can contain any author's records, so provisional keys erase only single records.
+    if registered.provisional and (target is None or not keys_cover(request.state, target)):
+        raise Rejected("identity.provisional", "erasure")
     check_open(request.state, patient, named, "category")
     if action.record is not None and is_record_erased(request.state, action.record):
         raise Rejected("scope.erased", "record")

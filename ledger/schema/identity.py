@@ -95,18 +95,15 @@ class KeyLease(Record, frozen=True, tag="key.lease"):
 
 
 class PatientRegister(Record, frozen=True, tag="patient.register"):
-    """Registers a patient under a random id, with both keys or with none until `patient.activate`.
+    """Registers a patient under a random id. The patient has no keys until `patient.activate`.
 
     `category` becomes the patient's general category, at epoch 0, with the sender's organization as
     its author. `seals` is the attachment with the sealed category key.
 
-    Sender: an administrator, clinician or service of a hospital or clinic. A patient with keys
-    co-signs.
+    Sender: an administrator, clinician or service of a hospital or clinic.
     """
 
     patient: PrincipalId
-    signing_key: PublicKey | None
-    encryption_key: EncryptionKey | None
     category: CategoryId
     seals: Hash
 
@@ -161,6 +158,8 @@ class PrincipalEntry(Record, frozen=True):
 
     `signing_keys` is ordered oldest first. The last key does not expire unless all are leased.
     A staff member's keys are valid only while `generation` is that of their organization.
+    `provisional` is set from the approval of a patient's first keys until their waiting period is
+    complete. In that time, the keys cover only the records of the patient's hospital.
     """
 
     organization: MemberId
@@ -168,6 +167,13 @@ class PrincipalEntry(Record, frozen=True):
     signing_keys: Annotated[tuple[ValidKey, ...], Meta(max_length=SIGNING_KEYS_MAX)]
     encryption_key: EncryptionKey | None
     generation: Unsigned = 0
+    provisional: bool = False
+
+    def key_for(self, author: str | None) -> EncryptionKey | None:
+        """Returns the key to which the member `author` may seal a patient's records, if any. Pass
+        None for the records that patients write themselves."""
+        is_early = self.provisional and author not in {None, self.organization}
+        return None if is_early else self.encryption_key
 
     @property
     def leased(self) -> bool:

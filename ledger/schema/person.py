@@ -6,45 +6,56 @@ from msgspec import Meta
 
 from chain.codec import Record
 from chain.types import MemberId, Milliseconds, PrincipalId, RecordId
-from ledger.schema.fields import Version
+from ledger.schema.fields import AccessId, CaseId, Version
 from ledger.schema.table import Table, binary
+
+MOVED_RECORDS_MAX: Final = 1_024
+MovedRecords = Annotated[tuple[RecordId, ...], Meta(max_length=MOVED_RECORDS_MAX)]
+"""A sorted list of distinct records that a separation moves."""
 
 
 class PatientMerge(Record, frozen=True, tag="patient.merge"):
-    """Declares that `patient` and `into` are the same person, and retires their category keys.
+    """Proposes that the patient and `into` are the same person. `into` is the id to use afterward.
 
-    `into` is the id to use from now on. `actor` made the decision: either the sender, or a
-    colleague on whose behalf a service signs.
+    `actor` is None if a service sends the merge for the hospital's admission feed. Such a merge
+    takes effect at once, and is possible only if none of the ids has keys.
 
     Sender: an administrator, clinician or service of the hospital that registered both.
     """
 
-    patient: PrincipalId
+    change: CaseId
+    actor: PrincipalId | None
     into: PrincipalId
-    actor: PrincipalId
 
 
 class PatientSeparate(Record, frozen=True, tag="patient.separate"):
-    """Declares that `patient` and `other` are different people, and retires their category keys.
+    """Proposes that the patient and `other` are different people, and that `records` are `other`'s.
 
-    `actor` has the same meaning as in `patient.merge`.
+    The hospital must have written these records, and `actor` must be permitted to read them for
+    treatment. If records move, the patient's denials are copied to `other`. A further separation
+    of the same two patients can move more records.
 
     Sender: an administrator, clinician or service of the hospital that registered both.
     """
 
-    patient: PrincipalId
-    other: PrincipalId
+    change: CaseId
     actor: PrincipalId
+    other: PrincipalId
+    records: MovedRecords
 
 
 class RecordMove(Record, frozen=True, tag="record.move"):
-    """Erases a record that was filed under the wrong one of two separated patients.
+    """Erases a record that the completed separation `change` assigns to the other patient.
 
-    Its author must first have rewritten all versions, up to `version`, under the id `to`.
+    Its author must first have rewritten all versions, up to `version`, under the id `to`. `access`
+    is a logged read of the record by the separation's proposer, who must still be permitted to
+    read it.
 
-    Sender: an administrator, clinician or service of the author's organization.
+    Sender: a service of the author's organization.
     """
 
+    change: CaseId
+    access: AccessId
     record: RecordId
     version: Version
     to: RecordId
@@ -60,12 +71,12 @@ LinkKind = Literal["replaced-by", "replaces", "separated"]
 
 
 class PatientLink(Record, frozen=True):
-    """A merge with or separation from the patient `other`, and who recorded it."""
+    """A merge with or separation from the patient `other`, and the identity change behind it."""
 
     other: PrincipalId
     kind: LinkKind
     organization: MemberId
-    actor: PrincipalId
+    change: CaseId
     linked_ms: Milliseconds
 
 

@@ -16,7 +16,7 @@ from typing import Any, ClassVar
 
 import pytest
 
-from chain.genesis import Genesis, Member, NodeEntry, Parameters
+from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, NodeEntry, Parameters
 from chain.keys import Suite
 from chain.transport import transport_certificate
 from cli.keys import invitations
@@ -82,7 +82,7 @@ class StaffedConsortium(Consortium):
                 staff.append(card(wallet))
             at = node if name == ME else None
             members.append(Member(name, name.title(), role, key.public, tuple(staff), at))
-        parameters = Parameters(state_buckets=256)
+        parameters = Parameters(state_buckets=256, **TESTNET_PARAMETERS)
         now_ms = int(time.time() * 1_000) - 1_000
         return Genesis("test-chain", now_ms, parameters, tuple(members), ME)
 

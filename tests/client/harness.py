@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from chain.block import Header, Result
 from chain.codec import Record
 from chain.document import to_document
-from chain.genesis import Genesis, Member, NodeEntry, Parameters
+from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, NodeEntry, Parameters
 from chain.keys import SigningKey, Suite, verify
 from chain.transaction import signing_payload
 from chain.transport import transport_certificate
@@ -70,7 +70,10 @@ def found_consortium(random: Random) -> Consortium:
         administrator = new_wallet("administrator", name, random)
         wallets[name] = service
         members.append(_member(name, role, key, [service, administrator], bytes([index + 1]) * 32))
-    return Consortium(wallets, Genesis("net", 1_000, Parameters(), tuple(members), "hospital-a"))
+    return Consortium(
+        wallets,
+        Genesis("net", 1_000, Parameters(**TESTNET_PARAMETERS), tuple(members), "hospital-a"),
+    )
 
 
 def _member(name: str, role: str, key: PrivateKey, wallets: list[Wallet], seed: bytes) -> Member:

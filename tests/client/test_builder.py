@@ -21,6 +21,7 @@ from ledger.actions import ACTION
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.identity import PatientRegister
 from ledger.schema.record import CategoryOpen, RecordPut
+from ledger.schema.recovery import PatientActivate
 from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger
 from tests.support.samples import bundles
 
@@ -57,7 +58,7 @@ def test_registers_and_writes_a_new_patient_in_one_transaction(
     consortium: Consortium, ledger: Ledger, rng: Random
 ) -> None:
     submission = prepare(PATIENT, consortium.wallets["hospital-a"], consortium, rng)
-    assert kinds(submission) == [PatientRegister, RecordPut]
+    assert kinds(submission) == [PatientRegister, PatientActivate, RecordPut]
     assert commit(submission, ledger) == "ok"
     (put,) = submission.records
     patient = submission.patient_wallet

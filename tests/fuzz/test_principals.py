@@ -11,10 +11,12 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from ledger import queries
 from ledger.schema.identity import KeyRotate, PrincipalEnroll, StaffKind
+from ledger.schema.identity_change import IdentityApprove
 from tests.ledger.harness import (
     BLOCK_MS,
     ENCRYPTION,
     Harness,
+    first_keys,
     key,
     members,
     person,
@@ -85,8 +87,14 @@ class Principals(RuleBasedStateMachine):
             and name not in self.model
             and proven
         )
-        approvals = [(name, key(name))] if proven else []
-        result = self.harness.submit(sender, registration(name), approvals=approvals)
+        keys = first_keys(
+            name, sender if acting.kind != "service" else f"doctor-{acting.organization[-1]}"
+        )
+        approval = IdentityApprove(keys.change, person("auditor-r"))
+        approvals = [(each, key(each)) for each in ("auditor-r", name)[: 1 + proven]]
+        result = self.harness.submit(
+            sender, registration(name), keys, approval, approvals=approvals
+        )
         assert result.ok == allowed
         if allowed:
             self.model[name] = Model(acting.organization, "patient", [(name, None)])

@@ -12,8 +12,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar
 
+from msgspec.structs import replace
+
 from chain.block import Result
-from chain.genesis import Genesis, Member, NodeEntry, Parameters, Role
+from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, NodeEntry, Parameters, Role
 from chain.keys import SigningKey, Suite
 from chain.transport import transport_certificate
 from client.builder import BuiltTransaction, Network, Provision, TransactionBuilder
@@ -67,7 +69,7 @@ class Hospitals:
             )
             for name, staff in self.staff.items()
         )
-        chosen = parameters or Parameters(state_buckets=256)
+        chosen = replace(parameters or Parameters(state_buckets=256), **TESTNET_PARAMETERS)
         self.genesis = Genesis("test-chain", 1_699_999_999_000, chosen, members, VALIDATOR)
         self.network = Network(self.genesis.chain_id, self.genesis.hash)
 

@@ -28,18 +28,18 @@ from ledger.schema.identity import (
     KeyRotate,
     LeaseDelegate,
     OrganizationRekey,
-    PatientRegister,
     PrincipalEnroll,
 )
-from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
+from ledger.schema.identity_change import (
+    IdentityApprove,
+    IdentityCancel,
+    IdentityComplete,
+    IdentityOverrule,
+)
+from ledger.schema.person import RecordMove
 from ledger.schema.record import RecordAmend, RecordReseal, RecordRetract
 from ledger.schema.recovery import (
     KeyReseal,
-    PatientActivate,
-    RecoveryCancel,
-    RecoveryComplete,
-    RecoveryOpen,
-    RecoveryOverrule,
 )
 from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited
 from tests.ledger.consent_harness import (
@@ -75,13 +75,17 @@ from tests.ledger.harness import (
     START_MS,
     Harness,
     digest,
+    first_keys,
     key,
+    merger,
     opening,
     person,
     put,
     record_by,
     record_of,
+    recovery,
     registration,
+    separation,
 )
 
 ANNA_SIGNS = [("anna", key("anna"))]
@@ -98,9 +102,9 @@ def care_scenario(harness: Harness) -> list[list[Prepared]]:
     amend = RecordAmend(RECORD, 2, GENERAL, 0, digest("new"), digest("k"))
     enroll = PrincipalEnroll(person("doctor-new"), "clinician", key("x").public, ENCRYPTION)
     rotate = KeyRotate(person("nurse-a"), key("new").public, None, 5_000)
-    return [
+    blocks = [
         [
-            harness.prepared("doctor-a", registration("anna"), put(RECORD), approvals=ANNA_SIGNS),
+            harness.registering("anna", "doctor-a", put(RECORD)),
             harness.prepared("admin-a", enroll),
             harness.prepared("doctor-b", put(RECORD)),
         ],
@@ -115,9 +119,8 @@ def care_scenario(harness: Harness) -> list[list[Prepared]]:
         *_consents_and_accesses(harness),
         *_lost_phone(harness),
         *_care_and_erasure(harness),
-        *_merges_and_moves(harness),
-        _restriction(harness),
     ]
+    return [*blocks, *_merges_and_moves(harness, len(blocks)), _restriction(harness)]
 
 
 def _restriction(harness: Harness) -> list[Prepared]:
@@ -132,46 +135,49 @@ def _restriction(harness: Harness) -> list[Prepared]:
     ]
 
 
-def _merges_and_moves(harness: Harness) -> list[list[Prepared]]:
-    bert, carl, doctor = person("bert"), person("carl"), person("doctor-a")
+def _merges_and_moves(harness: Harness, blocks_before: int) -> list[list[Prepared]]:
     old, new = record_of("bert", "x-ray"), record_of("carl", "x-ray")
+    read = access("move", old, actor="doctor-a", patient="bert", basis="author")
+    read_at = access_id(read.access, START_MS + (blocks_before + 2) * BLOCK_MS)
+    changes = (merger("bert", "carl"), separation("bert", "carl", old))
+    move = RecordMove(changes[1].change, read_at, old, 1, new)
+    signers = [(each, key(each)) for each in ("auditor-a", "bert", "carl")]
+    merge, separate = (
+        harness.prepared(
+            "gateway-a", each, IdentityApprove(each.change, person("auditor-a")), approvals=signers
+        )
+        for each in changes
+    )
     return [
+        [harness.registering(name, "gateway-a") for name in ("bert", "carl")],
         [
-            harness.prepared("doctor-a", registration(name), approvals=[(name, key(name))])
-            for name in ("bert", "carl")
-        ],
-        [
-            harness.prepared("doctor-a", put(old, "bert's"), put(new, "carl's")),
-            harness.prepared("gateway-a", PatientMerge(bert, carl, doctor)),
-            harness.prepared("doctor-a", RecordMove(old, 1, new)),
-            harness.prepared("gateway-a", PatientSeparate(bert, carl, doctor)),
-            harness.prepared("doctor-a", RecordMove(old, 1, new)),
+            harness.prepared("gateway-a", put(old, "bert's"), put(new, "carl's")),
+            merge,
+            harness.prepared("gateway-a", read, move),
+            separate,
+            harness.prepared("gateway-a", read, move),
         ],
     ]
 
 
 def _lost_phone(harness: Harness) -> list[list[Prepared]]:
-    dora, old, new = person("dora"), key("dora"), key("dora's new phone")
+    dora, first, lost = person("dora"), first_keys("dora"), recovery("dora", "new phone")
     return [
         [
-            harness.prepared(
-                "doctor-a", PatientRegister(dora, None, None, GENERAL, digest("dora"))
-            ),
-            harness.prepared(
-                "doctor-a", PatientActivate(dora, old.public, ENCRYPTION), approvals=[("dora", old)]
-            ),
-            harness.prepared(
-                "doctor-a", RecoveryOpen(dora, new.public, ENCRYPTION), approvals=[("dora", new)]
-            ),
+            harness.prepared("gateway-a", registration("dora")),
+            harness.prepared("doctor-a", first, approvals=[("dora", key("dora"))]),
+            harness.prepared("auditor-a", IdentityApprove(first.change, person("auditor-a"))),
+            harness.prepared("doctor-a", lost, approvals=[("dora", key("new phone"))]),
+            harness.prepared("auditor-a", IdentityApprove(lost.change, person("auditor-a"))),
         ],
         [
             harness.prepared(
                 "gateway-a", KeyReseal(dora, START_MS + 8 * BLOCK_MS, GENERAL, 0, digest("again"))
             ),
-            harness.prepared("dora", RecoveryCancel(dora)),
-            harness.prepared("auditor-r", RecoveryOverrule(dora, new.public)),
-            harness.prepared("gateway-a", RecoveryComplete(dora, new.public)),
-            harness.prepared("dora", RecoveryComplete(dora, new.public)),
+            harness.prepared("dora", IdentityCancel(lost.change)),
+            harness.prepared("auditor-r", IdentityOverrule(lost.change)),
+            harness.prepared("gateway-a", IdentityComplete(lost.change)),
+            harness.prepared("dora", IdentityComplete(lost.change)),
         ],
     ]
 

@@ -4,6 +4,8 @@ from collections.abc import Iterator, Sequence
 from hashlib import sha256
 from itertools import count
 
+from msgspec.structs import replace
+
 from chain.block import Result
 from chain.genesis import Genesis, GenesisPrincipal, Member, NodeEntry, Parameters
 from chain.keys import EncryptionKey, SigningKey
@@ -21,12 +23,15 @@ from ledger import queries
 from ledger.actions import ACTION, Action
 from ledger.execute import BlockContext, Execution, execute
 from ledger.genesis import genesis_writes
-from ledger.ids import new_record_id, organization_owner, restored_principal
+from ledger.ids import new_record_id, organization_owner, owner_of, restored_principal
 from ledger.prepare import Prepared, prepare
 from ledger.rules import attachments_of
 from ledger.schema.identity import PARAMETERS, SUSPENSION, PatientRegister, SuspensionEntry
+from ledger.schema.identity_change import ChangeStep, IdentityApprove
+from ledger.schema.person import PatientMerge, PatientSeparate
 from ledger.schema.policies import POLICIES, Policies
 from ledger.schema.record import CategoryOpen, RecordPut
+from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from ledger.versions import RULE_SETS
 
 START_MS = 1_700_000_000_000
@@ -219,8 +224,46 @@ class Harness:
         self.timestamp_ms += ms
 
     def register(self, patient: str, registrar: str = "doctor-a") -> Result:
-        """Registers a patient whose general category has the id `GENERAL`."""
-        return self.submit(registrar, registration(patient), approvals=[(patient, key(patient))])
+        """Registers a patient with keys, whose general category has the id `GENERAL`."""
+        (result,) = self.commit(self.registering(patient, registrar)).results
+        return result
+
+    def registering(self, patient: str, registrar: str = "doctor-a", *more: Action) -> Prepared:
+        """Returns a transaction that registers a patient, gives them keys and then does `more`."""
+        keys = first_keys(
+            patient, registrar.replace("gateway", "doctor").replace("service", "nurse")
+        )
+        officer = self.officer_of(registrar)
+        actions = (registration(patient), keys, IdentityApprove(keys.change, person(officer)))
+        signers = [(each, key(each)) for each in (patient, officer)]
+        return self.prepared(registrar, *actions, *more, approvals=signers)
+
+    def officer_of(self, staff: str) -> str:
+        """Returns the privacy officer of the organization of `staff`, or else the regulator's."""
+        entry = queries.principal(self.state, person(staff))
+        member = "regulator" if entry is None else entry.organization
+        names = (f"auditor-{member[-1]}", f"{member}-auditor")
+        found = (name for name in names if queries.principal(self.state, person(name)))
+        return next(found, "auditor-r")
+
+    def change(self, sender: str, proposal: ChangeStep, *signers: str) -> Result:
+        """Proposes an identity change, co-signed by the hospital's officer and by `signers`. The
+        patients who co-sign agree to it, so that it needs no waiting period."""
+        officer = self.officer_of(sender)
+        approvals = [(each, key(each)) for each in (officer, *signers)]
+        approval = IdentityApprove(proposal.change, person(officer))
+        return self.submit(sender, proposal, approval, approvals=approvals)
+
+    def give_keys(
+        self, sender: str, proposal: PatientActivate | RecoveryOpen, phone: str
+    ) -> Result:
+        """Proposes and approves the keys of `phone`, and so starts the waiting period."""
+        officer = self.officer_of(sender)
+        approval = IdentityApprove(proposal.change, person(officer))
+        bare = self.transaction(sender, proposal, approval, approvals=[(officer, key(officer))])
+        proof = Approval(owner_of(proposal.change), key(phone).public, bytes(64))
+        signed = encoded(replace(bare, approvals=(*bare.approvals, proof)))
+        return self.commit(prepare(signed, self.parameters)).results[0]
 
 
 def encoded(transaction: Transaction) -> bytes:
@@ -229,9 +272,33 @@ def encoded(transaction: Transaction) -> bytes:
 
 
 def registration(patient: str) -> PatientRegister:
-    return PatientRegister(
-        person(patient), key(patient).public, ENCRYPTION, GENERAL, digest(f"seals {patient}")
-    )
+    return PatientRegister(person(patient), GENERAL, digest(f"seals {patient}"))
+
+
+def first_keys(patient: str, actor: str = "doctor-a") -> PatientActivate:
+    return PatientActivate(new_change(patient), person(actor), key(patient).public, ENCRYPTION)
+
+
+def recovery(patient: str, phone: str, actor: str = "doctor-a") -> RecoveryOpen:
+    change = new_change(patient, phone, actor)
+    return RecoveryOpen(change, person(actor), key(phone).public, EncryptionKey(1, b"n" * 32))
+
+
+def merger(patient: str, into: str, actor: str | None = "doctor-a", name: str = "") -> PatientMerge:
+    change = new_change(patient, "merge", into, name)
+    return PatientMerge(change, None if actor is None else person(actor), person(into))
+
+
+def separation(
+    patient: str, other: str, *records: bytes, actor: str = "doctor-a", name: str = ""
+) -> PatientSeparate:
+    change = new_change(patient, "separation", other, name)
+    return PatientSeparate(change, person(actor), person(other), tuple(sorted(records)))
+
+
+def new_change(patient: str, *names: str) -> bytes:
+    """Derives the id of a patient's identity change from `names`."""
+    return record_of(patient, " ".join(("change", *names)))
 
 
 def record_of(patient: str, name: str) -> bytes:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from chain.card import CARD_PRINCIPALS_MAX, Card
 from chain.keys import Suite
+from chain.transaction import APPROVALS_MAX
 from client import endpoints
 from client.wallets.wallet import new_wallet
 from ledger.actions import Action
@@ -17,10 +18,10 @@ from ledger.schema import care, consent
 from ledger.schema.consortium import OrganizationRelease, ProposalOpen
 from ledger.schema.fields import ACCESSED_RECORDS_MAX, CATEGORIES_MAX, Period, Purpose
 from ledger.schema.identity import PrincipalEnroll
-from ledger.schema.person import LINKS_MAX, PatientMerge, PatientSeparate
+from ledger.schema.identity_change import IdentityComplete
+from ledger.schema.person import LINKS_MAX
 from ledger.schema.policies import Policies
 from ledger.schema.record import RecordAmend, RecordRetract
-from ledger.schema.recovery import RecoveryOpen
 from ledger.schema.succession import HANDOVER_KEYS_MAX, LOSS_MAX, KeyRange
 from tests.ledger import consent_harness as build
 from tests.ledger import governance_harness as governance
@@ -31,11 +32,14 @@ from tests.ledger.harness import (
     Harness,
     digest,
     key,
+    merger,
     opening,
     person,
     principal,
     put,
     record_of,
+    recovery,
+    separation,
 )
 from tests.ledger.supply.harness import ROLES
 from tests.support.randomness import rng
@@ -126,12 +130,12 @@ class LargeCare:
         for name in ("anna", *DUPLICATES):
             proxy = build.appointment("proxy", categories=SCOPE, new=name == "anna")
             assert chain.submit(name, proxy, approvals=[("proxy", key("proxy"))]).ok
-        recovery = RecoveryOpen(ANNA, key("phone").public, ENCRYPTION)
-        assert chain.submit(f"{HOME}-nurse", recovery, approvals=[("anna", key("phone"))]).ok
+        lost = recovery("anna", "phone", f"{HOME}-nurse")
+        assert chain.give_keys(f"{HOME}-nurse", lost, "phone").ok
 
     def _fill_consents(self) -> None:
         """Gives each merged id the most denials, all of which one access decision considers."""
-        actor, grantees = person(f"{HOME}-nurse"), (organization_owner(CLINIC), person(READER))
+        nurse, grantees = f"{HOME}-nurse", (organization_owner(CLINIC), person(READER))
         numbers, ever = range(1, POLICIES.active_consents_max), Period(0, 2**47)
         for name in ("anna", *DUPLICATES):
             ids = [
@@ -140,7 +144,11 @@ class LargeCare:
             ]
             scope: dict[str, Any] = {"purposes": get_args(Purpose), "categories": SCOPE}
             self.submit(name, [build.grant(it, "deny", data_period=ever, **scope) for it in ids])
-        self.submit(f"{HOME}-nurse", [PatientMerge(person(it), ANNA, actor) for it in DUPLICATES])
+        for number, name in enumerate(DUPLICATES):
+            merge, agreeing = merger(name, "anna", nurse), ["anna", *DUPLICATES[: number + 1]]
+            assert self.chain.change(nurse, merge, *agreeing[1:APPROVALS_MAX]).ok
+            for each in (agreeing[0], *agreeing[APPROVALS_MAX:]):
+                self.submit(each, [IdentityComplete(merge.change)])
 
     def read(self, name: str) -> consent.AccessLog:
         """Returns an access to the most records, each in another category."""
@@ -150,7 +158,7 @@ class LargeCare:
         """Returns senders with actions that read the large entries. Some of them are rejected."""
         name, nurse, admin = f"move {next(self._numbers)}", f"{HOME}-nurse", f"{HOME}-admin"
         own = build.access(name, *RECORDS, actor=nurse, basis="author")
-        duplicate, reviewed = person(rng.choice(DUPLICATES)), case_of(OTHERS[0], "crash")
+        duplicate, reviewed = rng.choice(DUPLICATES), case_of(OTHERS[0], "crash")
         new_record, record = record_of(OTHERS[0], name), rng.choice(RECORDS)
         return [
             (READER, self.read(name)),
@@ -159,9 +167,9 @@ class LargeCare:
             (nurse, RecordAmend(RECORDS[0], 2, GENERAL, 1, digest(name), digest(name))),
             (nurse, RecordRetract(record, 2)),
             (nurse, build.rotation(2)),
-            (nurse, PatientSeparate(duplicate, ANNA, person(nurse))),
-            (nurse, PatientMerge(ANNA, person(OTHERS[1]), person(nurse))),
-            (nurse, PatientMerge(person(OTHERS[2]), person(OTHERS[3]), person(nurse))),
+            (nurse, separation(duplicate, "anna", actor=nurse, name=name)),
+            (nurse, merger("anna", OTHERS[1], nurse, name)),
+            (nurse, merger(OTHERS[2], OTHERS[3], nurse, name)),
             (nurse, build.emergency(name)),
             (READER, build.emergency(name, OTHERS[0])),
             (READER, care.EmergencyClose(CRASH)),

@@ -21,7 +21,6 @@ from ledger.schema.quality import QualityAction
 from ledger.schema.record import RecordAmend, RecordRetract
 from ledger.state import DecodedState
 from tests.ledger.care_scenario import (
-    ANNA_SIGNS,
     RECORD,
     care_scenario,
     scenario_digest,
@@ -37,10 +36,9 @@ from tests.ledger.harness import (
     person,
     put,
     record_of,
-    registration,
 )
 
-FIRST_STATE = "490329b7978997fec5cffd1d735ee9d71ca98e148d0f84ce13e92412096c4691"
+FIRST_STATE = "33e332e2a7ac4b4dbca6b3d2233842238119f19e49265e3d8ef90caebc188d33"
 
 
 def test_scenario_covers_all_care_actions_and_both_outcomes() -> None:
@@ -55,8 +53,8 @@ def test_scenario_covers_all_care_actions_and_both_outcomes() -> None:
         ["ok", "ok", "ok", "ok", "proxy.not_appointed"],
         ["ok"],
         ["ok", "ok", "ok", "ok"],
-        ["ok", "ok", "ok"],
-        ["ok", "ok", "ok", "recovery.not_due", "ok"],
+        ["ok", "ok", "ok", "ok", "ok"],
+        ["ok", "ok", "ok", "identity.not_due", "ok"],
         ["ok", "ok", "ok", "ok", "ok"],
         ["ok", "erasure.on_hold", "ok", "ok", "ok", "ok"],
         ["ok", "proposal.concerned", "ok", "ok", "organization.suspended"],
@@ -108,7 +106,7 @@ def test_block_equals_its_transactions_in_sequence(harness: Harness) -> None:
     together, apart = DictState(harness.state.entries), DictState(harness.state.entries)
     block = harness.next_block
     transactions = [
-        harness.prepared("doctor-a", registration("anna"), approvals=ANNA_SIGNS),
+        harness.registering("anna", "doctor-a"),
         harness.prepared("doctor-a", put(RECORD, "one")),
         harness.prepared("doctor-a", put(RECORD, "two")),
         harness.prepared("nurse-a", RecordAmend(RECORD, 2, GENERAL, 0, digest("c"), digest("k"))),
@@ -185,7 +183,7 @@ def test_no_transaction_writes_more_than_its_weight(harness: Harness) -> None:
 def test_execution_has_no_side_effects(harness: Harness) -> None:
     before = dict(harness.state.entries)
     shared = DecodedState(harness.state)
-    transaction = harness.prepared("doctor-a", registration("anna"), approvals=ANNA_SIGNS)
+    transaction = harness.registering("anna", "doctor-a")
     first = execute(shared, harness.next_block, [transaction])
     assert harness.state.entries == before
     assert execute(shared, harness.next_block, [transaction]) == first

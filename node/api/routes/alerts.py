@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias, get_args
 
 from chain.block import Result
 from chain.codec import Record
@@ -39,7 +39,8 @@ from ledger.schema.consent import (
     ConsentRevoke,
 )
 from ledger.schema.goods import SupplyCapture
-from ledger.schema.person import PatientMerge
+from ledger.schema.identity_change import IDENTITY_CHANGE, ChangeStep
+from ledger.schema.person import RecordMove
 from ledger.schema.quality import (
     QuarantinePlace,
     QuarantineRelease,
@@ -49,14 +50,7 @@ from ledger.schema.quality import (
     VerificationRequest,
     VerificationRespond,
 )
-from ledger.schema.recovery import (
-    PatientActivate,
-    RecoveryCancel,
-    RecoveryComplete,
-    RecoveryOpen,
-    RecoveryOverrule,
-)
-from ledger.state import StateReader
+from ledger.state import StateReader, decoded
 from ledger.supply.naming import is_class
 from ledger.supply.queries.evidence import evidence_in
 from ledger.supply.queries.quality import excursions_of_event, verification
@@ -66,14 +60,6 @@ from node.containment import in_short, is_local
 _LOG: Final = logging.getLogger("medlock.api")
 SURGE: Final = "emergency.surge"
 """The kind of alert for an organization with unusually many recent break-glass accesses."""
-_ABOUT_KEYS: Final = (
-    PatientActivate,
-    PatientMerge,  # New records are sealed to the keys of the other ID.
-    RecoveryOpen,
-    RecoveryCancel,
-    RecoveryOverrule,
-    RecoveryComplete,
-)
 ALERTING: Final[tuple[type[Action], ...]] = (
     AccessLog,
     AccessRequest,
@@ -89,7 +75,8 @@ ALERTING: Final[tuple[type[Action], ...]] = (
     ErasureAttest,
     HoldPlace,
     HoldRelease,
-    *_ABOUT_KEYS,
+    RecordMove,
+    *get_args(ChangeStep),
 )
 GOODS: Final[tuple[type[Record], ...]] = (
     QuarantinePlace,
@@ -183,14 +170,14 @@ def _patient_alerts(
     body: Transaction, index: int, timestamp_ms: int, state: StateReader
 ) -> Iterator[Alert]:
     action = decode_action(body.actions[index], f"actions[{index}]")
-    subject = subject_of(action, timestamp_ms)
-    patient = owner_of(subject)
-    yield PatientAlert(str(action.__struct_config__.tag), patient, subject)
-    if isinstance(action, EmergencyOpen):
-        opened = emergency(state, subject)
-        assert opened is not None, "a committed emergency is missing from the state"
-        if in_surge(state, opened):
-            yield PatientAlert(SURGE, patient, subject)
+    for subject in subjects_of(action, timestamp_ms, state):
+        patient = owner_of(subject)
+        yield PatientAlert(str(action.__struct_config__.tag), patient, subject)
+        if isinstance(action, EmergencyOpen):
+            opened = emergency(state, subject)
+            assert opened is not None, "a committed emergency is missing from the state"
+            if in_surge(state, opened):
+                yield PatientAlert(SURGE, patient, subject)
 
 
 def _goods_alerts(
@@ -210,11 +197,19 @@ def _attempted(actions: Mapping[int, Action], result: Result) -> Iterator[_Detai
         yield _Details(attempt.kind, None, attempt.subjects)
 
 
-def subject_of(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - one visible match
-    """Returns the ID of the consent, access or other entry that an action affects. The ID begins
-    with the patient's ID."""
-    if isinstance(action, _ABOUT_KEYS):
-        return action.patient
+def subjects_of(action: Action, timestamp_ms: int, state: StateReader) -> tuple[bytes, ...]:
+    """Returns the ID of the consent, access or other entry that an action affects, or the IDs of
+    all patients concerned by an identity change. Each begins with a patient's ID."""
+    if not isinstance(action, ChangeStep | RecordMove):
+        return (_subject_of(action, timestamp_ms),)
+    change = IDENTITY_CHANGE.get(decoded(state), action.change)
+    assert change is not None, "a committed identity change is missing from the state"
+    # Keys that came with the registration replace nothing, so there is no one to warn.
+    is_registration = change.kind == "first_keys" and change.due_ms == change.proposer.signed_ms
+    return () if is_registration else change.patients
+
+
+def _subject_of(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - one visible match
     match action:
         case AccessLog(access=access):
             return access_id(access, timestamp_ms)

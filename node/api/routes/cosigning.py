@@ -30,9 +30,9 @@ from client.wallets.cosigning import (
 from ledger import queries
 from ledger.authority import organization_of
 from ledger.identity import key_changes, recoveries
-from ledger.identity.patients import REGISTRAR_KINDS
-from ledger.schema.consent import APPOINTMENT
-from ledger.schema.recovery import RECOVERY
+from ledger.identity.patients import REGISTRAR_KINDS, check_hospital
+from ledger.schema.consent import APPOINTMENT, ProxyAppoint
+from ledger.schema.identity_change import IDENTITY_CHANGE
 from ledger.state import StateReader, decoded
 from node.api.auth.access import PUBLIC, SUBMITTERS, Access
 from node.api.server.bodies import read_document
@@ -77,10 +77,11 @@ async def open_cosigning(call: Call) -> web.Response:
             if sender.kind != "patient" or invitation.patient != caller.principal:
                 raise Rejected("sender.wrong_kind", "patient")
         elif sender.kind not in REGISTRAR_KINDS:
-            raise Rejected("recovery.not_hospital", "patient")  # Hides whether the patient exists.
+            raise Rejected("identity.not_hospital", "patient")  # Hides whether the patient exists.
         else:
             first = invitation.purpose == "patient.activate"
-            recoveries.check_may_give_keys(view, sender, invitation.patient, first=first)
+            check_hospital(view, sender, invitation.patient)
+            recoveries.check_keys(view, invitation.patient, _now_ms(call), first=first)
         return organization_of(view, sender.organization).name
 
     organization = await read_state(call, check)
@@ -202,15 +203,17 @@ def _take(call: Call, step: str, value: object, **more: bool) -> web.Response:
 
 def _effective_ms(state: StateReader, cosigning: Cosigning) -> int | None:
     view, card, patient = decoded(state), cosigning.card, cosigning.patient
+    draft = cosigning.draft
     assert card is not None, "a co-signing session must have a card before a signature"
-    if cosigning.purpose == "proxy.appoint":
+    assert draft is not None, "a co-signing session must have a draft before a signature"
+    if isinstance(draft.action, ProxyAppoint):
         entry = APPOINTMENT.get(view, patient, card.id)
         return entry.valid_from_ms if entry and entry.appointed_ms > cosigning.opened_ms else None
     principal = queries.principal(view, patient)
     if principal is not None and principal.encryption_key == card.encryption_key:
         return key_changes.changed_ms(view, patient)
-    recovery = RECOVERY.get(view, patient)
-    return recovery.due_ms if recovery and recovery.signing_key == card.signing_key else None
+    change = IDENTITY_CHANGE.get(view, draft.action.change)
+    return change.due_ms if change and change.status == "waiting" else None
 
 
 def _now_ms(call: Call) -> int:

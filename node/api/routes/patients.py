@@ -1,36 +1,44 @@
 """Routes for a patient's access requests, proxies, emergencies, care plans, erasures, legal holds
-and key recovery."""
+and identity changes."""
 
 from collections.abc import Callable
 from itertools import starmap
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, get_args
 
 from client import endpoints
 from client.models.paging import Page
 from client.models.patients import (
     Appointment,
+    IdentityStatus,
+    ListedChange,
     ListedErasure,
     MemberAttestation,
     MergeNotice,
-    RecoveryStatus,
 )
 from ledger.access import patient_queries
 from ledger.access.patient_queries import attestations
+from ledger.access.task_queries import identity_changes
 from ledger.authority import PRIVACY_OFFICER_KINDS, treats_patients
-from ledger.identity import key_changes, recoveries
-from ledger.identity.persons import links_of
+from ledger.identity import key_changes
+from ledger.identity.changes import may_object
+from ledger.identity.persons import links_of, same_person
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.care import CARE_PLAN, EMERGENCY, ERASURE, GOAL_REPORT, HOLD, CarePlanEntry
 from ledger.schema.consent import ACCESS_REQUEST, APPOINTMENT
 from ledger.schema.fields import Permission
-from ledger.schema.recovery import RECOVERY
+from ledger.schema.identity_change import (
+    CHANGE_CURSOR_BYTES,
+    IDENTITY_CHANGE,
+    OBJECTION,
+    ChangeKind,
+)
 from ledger.schema.table import Table
 from ledger.state import StateReader, decoded
 from node.api.auth.access import PATIENT_DATA, Scope
 from node.api.auth.visibility import check_owner, may_see, only_author
 from node.api.server.calls import Call
 from node.api.server.limits import RECORDS_SCAN_MAX
-from node.api.server.paging import read_page, read_state, to_page
+from node.api.server.paging import or_404, read_page, read_state, to_page
 from node.api.server.parameters import AFTER_VERSION, LIMIT, PATIENT, identifier, paginated
 from node.api.server.problems import not_found
 from node.api.server.routing import Router
@@ -144,33 +152,64 @@ async def list_erasures(call: Call) -> Page[ListedErasure]:
     return await read_page(call, rows, ListedErasure)
 
 
-@ROUTES.get(endpoints.RECOVERY, PATIENT_DATA, PATIENT)
-async def get_recovery(call: Call) -> RecoveryStatus:
-    """Returns a patient's latest key recovery, with the deadline for objections.
+@ROUTES.get(endpoints.IDENTITY, PATIENT_DATA, PATIENT)
+async def get_identity(call: Call) -> IdentityStatus:
+    """Returns the IDs that belong to a patient, and the time when their keys last changed."""
+    owner = call.arguments["owner"]
+    await check_owner(call, owner, "consent")
 
-    Also available to guardians regardless of their permissions, and to privacy officers who may
-    overrule an objection.
-    """
-    owner, caller = call.arguments["owner"], call.authenticated
-
-    def read(state: StateSnapshot) -> tuple[RecoveryStatus, bool]:
-        view, at_ms = decoded(state), call.next_block_ms(state)
-        entry = RECOVERY.get(view, owner)
-        is_involved = recoveries.may_object(view, owner, caller.principal, at_ms) or (
-            entry is not None
-            and entry.status == "objected"
-            and caller.kind in PRIVACY_OFFICER_KINDS
-            and treats_patients(view, caller.member)
-        )
+    def read(state: StateSnapshot) -> IdentityStatus:
+        view = decoded(state)
         merges = (
             MergeNotice(link.organization, link.linked_ms)
             for link in links_of(view, owner)
             if link.kind == "replaced-by"
         )
         changed_ms = key_changes.changed_ms(view, owner) or None
-        return RecoveryStatus(entry, changed_ms, next(merges, None)), is_involved
+        return IdentityStatus(changed_ms, next(merges, None), same_person(view, owner))
 
-    found, is_involved = await read_state(call, read)
-    if not is_involved:
-        await check_owner(call, owner, "consent")
-    return found
+    return await read_state(call, read)
+
+
+@ROUTES.get(endpoints.IDENTITY_CHANGES, PATIENT_DATA, PATIENT, *paginated(CHANGE_CURSOR_BYTES))
+async def list_identity_changes(call: Call) -> Page[ListedChange]:
+    """Lists the first keys, key recoveries, merges and separations of a patient, oldest first.
+
+    Also available to guardians regardless of their permissions, and to privacy officers who may
+    overrule an objection.
+    """
+    owner = call.arguments["owner"]
+    if not await _may_see_changes(call, owner):
+        raise not_found("owner", "path.owner")
+    return await read_page(
+        call,
+        lambda state, *page: identity_changes(state, owner, *page),
+        lambda _, *row: ListedChange(*row),
+    )
+
+
+@ROUTES.get(endpoints.IDENTITY_CHANGE, PATIENT_DATA, identifier("id", 32, "the change's ID"))
+async def get_identity_change(call: Call) -> ListedChange:
+    """Returns an identity change to its proposer, and to those who may list it for a patient."""
+    change = call.arguments["id"]
+    found = await read_state(call, lambda state: IDENTITY_CHANGE.get(decoded(state), change))
+    entry = or_404(found, "change", "path.id")
+    for patient in entry.patients:
+        is_proposer = entry.proposer.principal == call.authenticated.principal
+        if is_proposer or await _may_see_changes(call, patient):
+            return ListedChange(change, entry)
+    raise not_found("change", "path.id")
+
+
+async def _may_see_changes(call: Call, patient: bytes) -> bool:
+    caller = call.authenticated
+
+    def is_involved(state: StateSnapshot) -> bool:
+        view = decoded(state)
+        return may_object(view, patient, caller.principal, call.next_block_ms(state)) or (
+            caller.kind in PRIVACY_OFFICER_KINDS
+            and treats_patients(view, caller.member)
+            and any(OBJECTION.get(view, patient, kind) for kind in get_args(ChangeKind))
+        )
+
+    return await read_state(call, is_involved) or await may_see(call, patient, "consent")

@@ -6,11 +6,12 @@ from typing import Any, Final, TypeVar
 
 from client import endpoints
 from client.models.paging import Page
-from client.models.patients import AccessCountPage, ListedAccess, PendingErasure
+from client.models.patients import AccessCountPage, ListedAccess, ListedChange, PendingErasure
 from ledger import queries
 from ledger.access import task_queries
 from ledger.access.cases import CURSOR_BYTES, Case, cases_of
 from ledger.records.erasures import is_on_hold
+from ledger.schema.identity_change import CHANGE_CURSOR_BYTES
 from ledger.state import StateReader, decoded
 from node.api.auth.access import Scope, scoped
 from node.api.routes.consents import listed_access
@@ -100,6 +101,12 @@ async def list_pending_erasures(call: Call) -> Page[PendingErasure]:
         return [(*row, is_on_hold(view, row[1], row[2])) for row in found]
 
     return await _task_page(call, rows, PendingErasure)
+
+
+@ROUTES.get(endpoints.OPEN_CHANGES, _DATA_CONTROLLER, MEMBER, *paginated(CHANGE_CURSOR_BYTES))
+async def list_open_identity_changes(call: Call) -> Page[ListedChange]:
+    """Lists a hospital's identity changes that have not ended, in the order they are due."""
+    return await _task_page(call, task_queries.identity_changes_open, ListedChange)
 
 
 @ROUTES.get(endpoints.ACTIVE_HOLDS, _DATA_CONTROLLER, MEMBER, *paginated(40))

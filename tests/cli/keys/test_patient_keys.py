@@ -111,7 +111,12 @@ def test_recovery_sheet_tolerates_case_and_lookalikes_but_detects_typos() -> Non
 
 async def test_draft_with_another_encryption_key_is_not_signed() -> None:
     wallet, spy = (new_wallet("patient", None, random_bytes) for _ in range(2))
-    action = PatientActivate(wallet.principal, wallet.signing_key.public, card(spy).encryption_key)
+    action = PatientActivate(
+        wallet.principal + bytes(16),
+        spy.principal,
+        wallet.signing_key.public,
+        card(spy).encryption_key,
+    )
     remote = AsyncMock()
     remote.wait_for.return_value = Draft(bytes(16), action)
     opened = Mock(purpose="patient.activate", patient=wallet.principal)

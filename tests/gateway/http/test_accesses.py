@@ -13,7 +13,7 @@ from tests.gateway.http.harness import Harness, Hospital, patient, transaction
 from tests.support.randomness import random_bytes
 
 PATH = "/v1/gateway/accesses"
-GIVEN_KEYS = "/v1/gateway/given-keys"
+CHANGES = "/v1/gateway/identity-changes"
 
 
 async def test_flags_unusual_accesses(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -50,23 +50,25 @@ async def test_lists_activations_and_recoveries_with_their_signer(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     submitter, phone = harness.a.gateway.submitter, new_wallet("patient", None, random_bytes)
-    signer, keys = submitter.wallet.principal, card(phone)
+    signer, keys = harness.a.staff["clinician"].principal, card(phone)
     monkeypatch.setattr(harness.a.gateway.staff_names, "current", lambda: {signer: "Front desk"})
     builder = submitter.builder()
     builder.register_without_keys(keys.id, submitter.recipient)
-    for kind in (PatientActivate, RecoveryOpen):
-        builder.add(kind(keys.id, keys.signing_key, keys.encryption_key))
+    first, second = sorted(builder.new_case(keys.id) for _ in range(2))
+    builder.add(PatientActivate(first, signer, keys.signing_key, keys.encryption_key))
+    builder.approve_change(first, harness.a.staff["auditor"])
+    builder.add(RecoveryOpen(second, signer, keys.signing_key, keys.encryption_key))
     builder.approve_by(keys.id, phone.signing_key)
     await submitter.commit(builder)
 
     async def listed(query: str, at: Hospital = harness.a) -> Any:
-        return (await at.get(f"{at.runner.url}{GIVEN_KEYS}?{query}", who="auditor")).document
+        return (await at.get(f"{at.runner.url}{CHANGES}?{query}", who="auditor")).document
 
     found = (await listed(""))["items"]
-    at_ms = found[0]["given"]["given_ms"]
-    common = {"patient": keys.id.hex(), "actor": signer.hex(), "given_ms": at_ms}
-    assert found == [
-        {"given": {**common, "is_recovery": each}, "name": "Front desk"} for each in (False, True)
+    at_ms = found[0]["change"]["proposer"]["signed_ms"]
+    assert [(it["id"], it["change"]["kind"], it["name"]) for it in found] == [
+        (first.hex(), "first_keys", "Front desk"),
+        (second.hex(), "recovery", "Front desk"),
     ]
     assert (await listed(f"after={(await listed('limit=1'))['next']}"))["items"] == found[1:]
     assert (await listed(f"from={at_ms}&until={at_ms + 1}"))["items"] == found
@@ -75,7 +77,7 @@ async def test_lists_activations_and_recoveries_with_their_signer(
     assert (await listed("", harness.b))["items"] == []
 
 
-@pytest.mark.parametrize("path", [PATH, GIVEN_KEYS])
+@pytest.mark.parametrize("path", [PATH, CHANGES])
 async def test_only_the_organizations_own_privacy_officers_have_access(
     harness: Harness, path: str
 ) -> None:

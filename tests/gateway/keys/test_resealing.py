@@ -11,12 +11,13 @@ from client.builder import ProxyScope
 from client.crypto.category import open_category_key
 from client.errors import NotARecipient, Tampered
 from client.wallets.wallet import Wallet, card, new_wallet
-from gateway.keys.resealing import KeyResealer, complete_due_recoveries
+from gateway.keys.resealing import KeyResealer, complete_due_changes
 from gateway.records.staff_names import ReaderIntroducer
 from gateway.records.writing import Destination, NewPatient
 from ledger.access import patient_queries
-from ledger.identity import recoveries
-from ledger.schema.recovery import RECOVERY, PatientActivate, RecoveryOpen
+from ledger.identity import changes
+from ledger.schema.identity_change import IDENTITY_CHANGE
+from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from ledger.state import decoded
 from tests.gateway.following import Consumers, log, name_for, names_in
 from tests.gateway.harness import Harness, Hospital
@@ -56,11 +57,14 @@ async def follow(harness: Harness) -> None:
 
 async def register_device(
     harness: Harness, kind: type[PatientActivate | RecoveryOpen], phone: Wallet
-) -> None:
+) -> bytes:
     builder, keys = harness.builder(harness.a.clinician), card(phone)
-    builder.add(kind(keys.id, keys.signing_key, keys.encryption_key))
+    change = builder.new_case(keys.id)
+    builder.add(kind(change, harness.a.clinician.principal, keys.signing_key, keys.encryption_key))
     builder.approve_by(keys.id, phone.signing_key)
+    builder.approve_change(change, harness.hospitals.staff["hospital-a"]["auditor"])
     assert (await harness.finish(builder)).ok
+    return change
 
 
 async def replaced(harness: Harness, old: Wallet) -> Wallet:
@@ -70,7 +74,7 @@ async def replaced(harness: Harness, old: Wallet) -> Wallet:
     return new
 
 
-async def test_first_device_gets_earlier_records_and_reader_names(
+async def test_first_keys_open_other_authors_records_only_after_the_wait(
     harness: Harness,
 ) -> None:
     anna, doctor = harness.anna, harness.a.clinician
@@ -86,6 +90,12 @@ async def test_first_device_gets_earlier_records_and_reader_names(
     assert not any(can_open(harness, anna, each) for each in records)
     assert not can_open(harness, harness.a.submitter.wallet, records[1])
     await register_device(harness, PatientActivate, anna)
+    records += [await write(harness, harness.a), await write(harness, harness.b)]
+    await complete_due_changes(harness.a.submitter)
+    await follow(harness)
+    assert [can_open(harness, anna, each) for each in records] == [True, False, True, False]
+    harness.clock.now_s += harness.hospitals.genesis.parameters.recovery_wait_ms / 1_000 + 1
+    await complete_due_changes(harness.a.submitter)
     await follow(harness)
     assert all(
         can_open(harness, anna, each) for each in (*records, await write(harness, harness.b))
@@ -104,11 +114,11 @@ async def test_recovered_device_decrypts_all_epochs_of_all_authors(
     ]
     phone = new_phone(harness, harness.anna)
     await register_device(harness, RecoveryOpen, phone)
-    await complete_due_recoveries(harness.a.submitter)
+    await complete_due_changes(harness.a.submitter)
     await follow(harness)
     assert not any(can_open(harness, phone, each) for each in earlier)
     harness.clock.now_s += harness.hospitals.genesis.parameters.recovery_wait_ms / 1_000 + 1
-    await complete_due_recoveries(harness.a.submitter)
+    await complete_due_changes(harness.a.submitter)
     later = [await write(harness, harness.a), await write(harness, harness.b)]
     await follow(harness)
     assert all(can_open(harness, phone, each) for each in (*earlier, *later))
@@ -181,11 +191,11 @@ async def test_gateway_withdraws_the_recoveries_that_a_suspension_has_voided(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await harness.register(b"{}")
-    await register_device(harness, RecoveryOpen, new_phone(harness, harness.anna))
+    change = await register_device(harness, RecoveryOpen, new_phone(harness, harness.anna))
     # Only the recovery rules see this suspension, so that the same gateway can still sign.
-    monkeypatch.setattr(recoveries, "was_suspended_since", lambda *_: True)
+    monkeypatch.setattr(changes, "was_suspended_since", lambda *_: True)
     harness.clock.now_s += harness.hospitals.genesis.parameters.recovery_wait_ms / 1_000 + 1
-    await complete_due_recoveries(harness.a.submitter)
-    entry = RECOVERY.get(decoded(harness.solo.store.state), harness.anna.principal)
+    await complete_due_changes(harness.a.submitter)
+    entry = IDENTITY_CHANGE.get(decoded(harness.solo.store.state), change)
     assert entry is not None
     assert entry.status == "withdrawn"

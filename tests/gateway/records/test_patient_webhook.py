@@ -65,14 +65,18 @@ async def test_patients_hospital_gets_a_signed_notification_without_content(
 async def test_merged_patient_is_notified(harness: Harness, receiver: Receiver) -> None:
     await harness.register(b"{}")
     anna, other = harness.anna.principal, new_wallet("patient", None, harness.hospitals.random)
-    builder = harness.builder(harness.a.clinician)
+    builder = harness.a.submitter.builder()
     builder.register_patient(card(other), other.signing_key, harness.a.submitter.recipient)
-    builder.add(PatientMerge(anna, other.principal, harness.a.clinician.principal))
+    builder.add(
+        PatientMerge(builder.new_case(anna), harness.a.clinician.principal, other.principal)
+    )
     assert (await harness.finish(builder)).ok
     consumers = Consumers(harness, harness.a)
     async with consumers.following(PatientWebhook(harness.a.submitter, receiver.url)):
         await consumers.settled()
-    assert [json.loads(body)["patients"] for _, body, _ in receiver.received] == [[anna.hex()]]
+    assert json.loads(receiver.received[-1][1])["patients"] == sorted(
+        (anna.hex(), other.principal.hex())
+    )
 
 
 @pytest.mark.parametrize("status", [307, 500])

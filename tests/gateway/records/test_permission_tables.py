@@ -21,7 +21,7 @@ from ledger.prepare import Prepared
 from ledger.schema.care import EMERGENCY, EmergencyClose, ErasureApprove
 from ledger.schema.fields import Period, Purpose
 from ledger.schema.identity import ORGANIZATION
-from ledger.schema.person import PatientMerge, PatientSeparate
+from ledger.schema.identity_change import IdentityApprove
 from ledger.schema.record import SCOPE
 from ledger.state import DecodedState
 from tests.ledger.consent_harness import (
@@ -42,10 +42,13 @@ from tests.ledger.harness import (
     START_MS,
     DictState,
     Harness,
+    key,
+    merger,
     opening,
     person,
     put,
     record_of,
+    separation,
 )
 
 PATIENTS = ("anna", "ben")
@@ -197,9 +200,14 @@ class History:
         self.undoing.append(("doctor-a", EmergencyClose(action.emergency)))
 
     def merge(self, *_: str) -> None:
-        who = (ANNA, person("ben"), person("doctor-a"))
-        if not self.hospital.submit("doctor-a", PatientMerge(*who)).ok:
-            assert self.hospital.submit("doctor-a", PatientSeparate(*who)).ok
+        name = str(self.hospital.height)
+        changes = (
+            merger("anna", "ben", "admin-a", name),
+            separation("anna", "ben", actor="admin-a", name=name),
+        )
+        signers = [(each, key(each)) for each in ("anna", "ben", "auditor-r")]
+        approved = ((it, IdentityApprove(it.change, person("auditor-r"))) for it in changes)
+        assert any(self.hospital.submit("admin-a", *it, approvals=signers).ok for it in approved)
 
     def erase(self, patient: str, name: str) -> None:
         own = [each for each in self.hospital.records if owner_of(each) == person(patient)]
@@ -342,10 +350,10 @@ READ_AS_THEY_ARE = (
 def grounds(state: DictState) -> set[object]:
     """Returns the state that the tables depend on, excluding readers and records."""
     found: set[object] = set()
-    for key, value in state.entries.items():
-        if key.startswith(READ_AS_THEY_ARE):
-            found.add((key, value))
-        elif key.startswith(b"emergency/"):
+    for name, value in state.entries.items():
+        if name.startswith(READ_AS_THEY_ARE):
+            found.add((name, value))
+        elif name.startswith(b"emergency/"):
             entry = EMERGENCY.decode(value)
             found.add((key, entry.opened_ms, entry.ends_ms, entry.categories))
         elif key.startswith(b"scope/"):

@@ -30,6 +30,7 @@ from ledger.access.local_log import next_head
 from ledger.actions import Action
 from ledger.execute import check
 from ledger.genesis import genesis_writes
+from ledger.ids import owner_of
 from ledger.prepare import check_embedded_signatures, prepare
 from ledger.schema.consent import AccessLog
 from ledger.schema.consortium import (
@@ -82,7 +83,8 @@ HOUR_MS: Final = 3_600_000
 
 
 class Step(NamedTuple):
-    """A transaction to send. `cosigners` maps a principal field of the last action to a key."""
+    """A transaction to send. `cosigners` maps a field of the last action, which begins with a
+    principal's id, to a key."""
 
     sender: str
     actions: tuple[Action, ...]
@@ -127,7 +129,9 @@ class EdgeCaseHarness(SupplyHarness):
         )
         payload = approval_payload(self.genesis_hash, bare.sender, bare.nonce, bare.actions)
         approvals = tuple(
-            Approval(getattr(step.actions[-1], field), each.public, each.sign_raw(payload))
+            Approval(
+                owner_of(getattr(step.actions[-1], field)), each.public, each.sign_raw(payload)
+            )
             for field, each in step.cosigners.items()
         )
         whole = Transaction(

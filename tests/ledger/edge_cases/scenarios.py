@@ -52,15 +52,18 @@ from ledger.schema.identity import (
     OrganizationRekey,
     PrincipalEnroll,
 )
-from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
+from ledger.schema.identity_change import (
+    ChangeStep,
+    IdentityApprove,
+    IdentityCancel,
+    IdentityComplete,
+    IdentityOverrule,
+)
+from ledger.schema.person import RecordMove
 from ledger.schema.record import RecordAmend, RecordReseal, RecordRetract
 from ledger.schema.recovery import (
     KeyReseal,
-    PatientActivate,
-    RecoveryCancel,
-    RecoveryComplete,
     RecoveryOpen,
-    RecoveryOverrule,
 )
 from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited, KeyRange
 from ledger.schema.supply_fields import LotFacts
@@ -120,12 +123,16 @@ from tests.ledger.harness import (
     ENCRYPTION,
     GENERAL,
     digest,
+    first_keys,
     key,
+    merger,
     opening,
     person,
     put,
     record_of,
+    recovery,
     registration,
+    separation,
 )
 from tests.ledger.supply.harness import groups, lot, pack, quantities, reading
 from tests.ledger.supply.quality_harness import (
@@ -141,6 +148,7 @@ from tests.ledger.supply.quality_harness import (
 )
 
 VALIDATORS: Final = ("hospital-a", "hospital-b", "manufacturer", "wholesaler")
+NURSE, OFFICER = "hospital-a-nurse", "hospital-a-auditor"
 KEYS: Final = digest("keys of a clinic")
 
 
@@ -173,7 +181,7 @@ def succession(harness: EdgeCaseHarness) -> Scenario:
         yield by("hospital-a-admin", joining(name, card))
         yield from votes_for(joining(name, card))
     patient, consent = "orphan", consent_of("orphan", "hospital-a")
-    yield by(f"{FORMER} admin", registration(patient), patient=key(patient))
+    yield with_keys(patient, f"{FORMER} admin", f"{FORMER} admin", "regulator-auditor")
     changed_ms = yield by(patient, KeyRotate(person(patient), None, ENCRYPTION, 0))
     yield by(patient, grant(consent))
     author, reader = organization_owner(FORMER), "hospital-a-nurse"
@@ -226,13 +234,29 @@ def lease_key(_: EdgeCaseHarness, run: str) -> Scenario:
 
 def register(_: EdgeCaseHarness, run: str) -> Scenario:
     patient = f"anna {run}"
-    yield example("hospital-a-nurse", registration(patient), patient=key(patient))
+    yield example("hospital-a-nurse", registration(patient))
+
+
+def with_keys(
+    patient: str,
+    sender: str = "hospital-a-service",
+    actor: str = NURSE,
+    officer: str = OFFICER,
+) -> Step:
+    """Returns a step that registers a patient and gives them their first keys."""
+    keys = first_keys(patient, actor)
+    actions = (registration(patient), keys, IdentityApprove(keys.change, person(officer)))
+    return by(sender, *actions, change=key(patient), officer=key(officer))
+
+
+def officer_approves(proposal: ChangeStep) -> Step:
+    return by(OFFICER, IdentityApprove(proposal.change, person(OFFICER)))
 
 
 def registered(run: str) -> tuple[str, Step]:
     """Returns a patient and the step in which hospital A registers them."""
     patient = f"anna {run}"
-    return patient, by("hospital-a-nurse", registration(patient), patient=key(patient))
+    return patient, with_keys(patient)
 
 
 def rotate_encryption_key(_: EdgeCaseHarness, run: str) -> Scenario:
@@ -250,45 +274,45 @@ def rotate_keys(_: EdgeCaseHarness, run: str) -> Scenario:
 
 def activate_patient(_: EdgeCaseHarness, run: str) -> Scenario:
     patient = f"anna {run}"
-    yield by(
-        "hospital-a-nurse", replace(registration(patient), signing_key=None, encryption_key=None)
-    )
-    first = PatientActivate(person(patient), key(patient).public, ENCRYPTION)
-    yield example("hospital-a-nurse", first, patient=key(patient))
-
-
-def recovery(patient: str) -> Step:
-    """Returns the step in which hospital A opens a recovery for a patient's new phone."""
-    announced = RecoveryOpen(person(patient), key("new phone").public, ENCRYPTION)
-    return by("hospital-a-nurse", announced, patient=key("new phone"))
+    yield by("hospital-a-service", registration(patient))
+    yield example(NURSE, first_keys(patient, NURSE), change=key(patient))
 
 
 def open_recovery(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
-    yield recovery(patient)._replace(is_example=True)
+    yield example(NURSE, recovery(patient, "new phone", NURSE), change=key("new phone"))
+
+
+def proposed_recovery(run: str) -> Generator[Step, int, tuple[str, RecoveryOpen]]:
+    """Registers a patient at hospital A, which then proposes keys for their new phone."""
+    patient, step = registered(run)
+    proposal = recovery(patient, "new phone", NURSE)
+    yield step
+    yield by(NURSE, proposal, change=key("new phone"))
+    return patient, proposal
+
+
+def approve_recovery(_: EdgeCaseHarness, run: str) -> Scenario:
+    __, proposal = yield from proposed_recovery(run)
+    yield officer_approves(proposal)._replace(is_example=True)
 
 
 def cancel_recovery(_: EdgeCaseHarness, run: str) -> Scenario:
-    patient, step = registered(run)
-    yield step
-    yield recovery(patient)
-    yield example(patient, RecoveryCancel(person(patient)))
+    patient, proposal = yield from proposed_recovery(run)
+    yield example(patient, IdentityCancel(proposal.change))
 
 
 def overrule_objection(_: EdgeCaseHarness, run: str) -> Scenario:
-    patient, step = registered(run)
-    yield step
-    yield recovery(patient)
-    yield by(patient, RecoveryCancel(person(patient)))
-    yield example("regulator-auditor", RecoveryOverrule(person(patient), key("new phone").public))
+    patient, proposal = yield from proposed_recovery(run)
+    yield by(patient, IdentityCancel(proposal.change))
+    yield example("regulator-auditor", IdentityOverrule(proposal.change))
 
 
 def complete_recovery(_: EdgeCaseHarness, run: str) -> Scenario:
-    patient, step = registered(run)
-    yield step
-    yield recovery(patient)
-    yield example(patient, RecoveryComplete(person(patient), key("new phone").public))
+    patient, proposal = yield from proposed_recovery(run)
+    yield officer_approves(proposal)
+    yield example(patient, IdentityComplete(proposal.change))
 
 
 def reseal_key(_: EdgeCaseHarness, run: str) -> Scenario:
@@ -344,30 +368,35 @@ def two_registered(run: str) -> Generator[Step, int, tuple[str, str]]:
     patient, step = registered(run)
     other = f"bert {run}"
     yield step
-    yield by("hospital-a-nurse", registration(other), patient=key(other))
+    yield with_keys(other)
     return patient, other
 
 
 def merge_patients(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, other = yield from two_registered(run)
-    actor = person("hospital-a-nurse")
-    yield example("hospital-a-service", PatientMerge(person(patient), person(other), actor))
+    yield example("hospital-a-service", merger(patient, other, NURSE))
 
 
 def separate_patients(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, other = yield from two_registered(run)
-    actor = person("hospital-a-nurse")
-    yield example("hospital-a-service", PatientSeparate(person(patient), person(other), actor))
+    record = record_of(patient, "x-ray")
+    yield by("hospital-a-service", put(record, f"old {run}"))
+    yield example("hospital-a-service", separation(patient, other, record, actor=NURSE))
 
 
 def move_record(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, other = yield from two_registered(run)
-    nurse = "hospital-a-nurse"
     record, to = record_of(patient, "x-ray"), record_of(other, "x-ray")
-    yield by(nurse, put(record, f"old {run}"))
-    yield by(nurse, put(to, f"new {run}"))
-    yield by(nurse, PatientSeparate(person(patient), person(other), person(nurse)))
-    yield example(nurse, RecordMove(record, 1, to))
+    yield by("hospital-a-service", put(record, f"old {run}"), put(to, f"new {run}"))
+    proposal = separation(patient, other, record, actor=NURSE)
+    yield by(NURSE, proposal)
+    yield officer_approves(proposal)
+    for each in (patient, other):
+        yield by(each, IdentityComplete(proposal.change))
+    read = access("move", record, actor=NURSE, patient=patient, basis="author")
+    read_ms = yield by(NURSE, read)
+    move = RecordMove(proposal.change, access_id(read.access, read_ms), record, 1, to)
+    yield example("hospital-a-service", move)
 
 
 def rotate_category(_: EdgeCaseHarness, run: str) -> Scenario:
@@ -944,6 +973,7 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     rotate_keys,
     activate_patient,
     open_recovery,
+    approve_recovery,
     cancel_recovery,
     overrule_objection,
     complete_recovery,

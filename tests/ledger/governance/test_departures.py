@@ -10,7 +10,6 @@ from ledger import queries
 from ledger.access import patient_queries, task_queries
 from ledger.access.care_relationships import may_know_of
 from ledger.governance import queries as governance_queries
-from ledger.identity import recoveries
 from ledger.ids import organization_owner
 from ledger.schema.care import (
     EmergencyClose,
@@ -23,9 +22,11 @@ from ledger.schema.consent import AccessDispute, AccessResolve
 from ledger.schema.consortium import OrganizationRelease, ProposalOpen
 from ledger.schema.goods import EventContent, ProductShare
 from ledger.schema.identity import PrincipalEnroll
-from ledger.schema.person import PatientMerge
+from ledger.schema.identity_change import (
+    IdentityCancel,
+    IdentityComplete,
+)
 from ledger.schema.record import CategoryRotate, RecordPut
-from ledger.schema.recovery import RecoveryComplete, RecoveryOpen
 from ledger.schema.succession import KeyInherited, KeyRange
 from ledger.supply.queries.items import lots_in_stock
 from ledger.supply.queries.quality import verifications_open
@@ -65,9 +66,11 @@ from tests.ledger.harness import (
     Harness,
     digest,
     key,
+    merger,
     person,
     put,
     record_of,
+    recovery,
 )
 from tests.ledger.supply.harness import RIVALS, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import (
@@ -377,26 +380,24 @@ def test_open_cases_pass_to_an_independent_reviewer(
 def test_successor_handles_recoveries_and_merges(
     cared_for: Harness,
 ) -> None:
-    harness, signs = cared_for, [("anna", NEW_PHONE)]
-    opening = RecoveryOpen(ANNA, NEW_PHONE.public, OTHER_KEY)
+    harness, earlier = cared_for, recovery("anna", "phone")
 
-    def due() -> int:
+    def pending() -> int:
         harness.pass_time(harness.parameters.recovery_wait_ms)
-        return len(recoveries.due(harness.state, "hospital-b", harness.next_block.timestamp_ms, 9))
+        return len(task_queries.identity_changes_open(harness.state, "hospital-b", 9))
 
-    assert harness.submit("doctor-a", opening, approvals=signs) == OK
+    assert harness.give_keys("doctor-a", earlier, "phone") == OK
     leave(harness, "hospital-a", "hospital-b")
-    assert due() == 1
-    assert (
-        harness.submit("clinic-c admin", opening, approvals=signs).code == "recovery.not_hospital"
-    )
-    assert harness.submit("doctor-b", opening, approvals=signs) == OK
-    assert due() == 1, "the new recovery replaces the earlier one"
-    assert harness.submit("gateway-b", RecoveryComplete(ANNA, NEW_PHONE.public)) == OK
-    assert due() == 0
+    assert pending() == 1
+    assert harness.submit("gateway-b", IdentityCancel(earlier.change)) == OK
+    foreign, own = (recovery("anna", "phone", each) for each in ("clinic-c admin", "doctor-b"))
+    assert harness.give_keys("clinic-c admin", foreign, "phone").code == "identity.not_hospital"
+    assert harness.give_keys("doctor-b", own, "phone") == OK
+    assert pending() == 1
+    assert harness.submit("gateway-b", IdentityComplete(own.change)) == OK
+    assert pending() == 0
     harness.register("anna again", "doctor-b")
-    merge = PatientMerge(ANNA, person("anna again"), person("doctor-b"))
-    assert harness.submit("doctor-b", merge) == OK
+    assert harness.change("doctor-b", merger("anna", "anna again", "doctor-b")) == OK
 
 
 def test_erasure_needs_no_attestation_from_former_or_later_members(

@@ -21,7 +21,11 @@ from ledger.schema.identity import (
     OrganizationRekey,
     PrincipalEnroll,
 )
-from ledger.schema.recovery import RecoveryCancel, RecoveryComplete, RecoveryOpen
+from ledger.schema.identity_change import (
+    IdentityApprove,
+    IdentityCancel,
+    IdentityComplete,
+)
 from tests.ledger.consent_harness import HOSPITAL_B, access, consent_of, grant, logged, release
 from tests.ledger.governance_harness import (
     agree,
@@ -48,6 +52,7 @@ from tests.ledger.harness import (
     person,
     put,
     record_of,
+    recovery,
     registration,
 )
 
@@ -156,22 +161,19 @@ def test_blocked_staff_return_only_with_new_signing_keys(harness: Harness) -> No
 
 
 def test_thiefs_key_recoveries_and_votes_are_void(harness: Harness) -> None:
-    def recover(sender: str) -> None:
-        opening = RecoveryOpen(person("anna"), key("phone").public, THIEFS_KEY)
-        assert harness.submit(sender, opening, approvals=[("anna", key("phone"))]) == OK
-
-    completion = RecoveryComplete(person("anna"), key("phone").public)
+    stolen, genuine = recovery("anna", "phone", "admin-a"), recovery("anna", "phone", ADMIN)
     harness.register("anna")
-    recover("admin-a")
+    assert harness.give_keys("admin-a", stolen, "phone") == OK
     assert decide(harness, change("terms", term_blocks=5), ["admin-a"]) == OK
     restore(harness)
     assert harness.submit(ADMIN, vote("terms", "against")) == OK
     harness.pass_time(harness.parameters.recovery_wait_ms)
     for sender in (SERVICE, "anna"):
-        assert harness.submit(sender, completion).code == "recovery.void"
-    assert harness.submit(SERVICE, RecoveryCancel(person("anna"))) == OK
-    recover(ADMIN)
-    assert harness.submit("anna", completion) == OK
+        assert harness.submit(sender, IdentityComplete(stolen.change)).code == "identity.void"
+    assert harness.submit(SERVICE, IdentityCancel(stolen.change)) == OK
+    assert harness.submit(ADMIN, genuine, approvals=[("anna", key("phone"))]) == OK
+    assert harness.submit("auditor-r", IdentityApprove(genuine.change, person("auditor-r"))) == OK
+    assert harness.submit("anna", IdentityComplete(genuine.change)) == OK
 
 
 def test_thief_cannot_use_up_the_restored_members_limits(harness: Harness) -> None:
@@ -311,11 +313,10 @@ def test_keys_that_were_granted_to_the_thief_can_be_granted_again(harness: Harne
 
 def test_successor_does_not_complete_a_suspended_members_key_recoveries(harness: Harness) -> None:
     harness.register("anna")
-    opening = RecoveryOpen(person("anna"), key("thief").public, THIEFS_KEY)
-    assert harness.submit("admin-a", opening, approvals=[("anna", key("thief"))]) == OK
+    stolen = recovery("anna", "thief", "admin-a")
+    assert harness.give_keys("admin-a", stolen, "thief") == OK
     suspend(harness)
     leave(harness, A, "hospital-b")
     harness.pass_time(harness.parameters.recovery_wait_ms)
-    completion = RecoveryComplete(person("anna"), key("thief").public)
-    assert harness.submit("gateway-b", completion).code == "recovery.void"
-    assert harness.submit("gateway-b", RecoveryCancel(person("anna"))) == OK
+    assert harness.submit("gateway-b", IdentityComplete(stolen.change)).code == "identity.void"
+    assert harness.submit("gateway-b", IdentityCancel(stolen.change)) == OK

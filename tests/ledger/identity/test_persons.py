@@ -1,22 +1,36 @@
 """Merging duplicate patients and separating mixed-up ones (invariant 17 of docs/ledger.md)."""
 
 import pytest
+from msgspec.structs import replace
 
+from ledger import queries
+from ledger.access.consents import COPIED_CONSENTS_MAX
 from ledger.access.decision import Actor, Target, decide
 from ledger.identity import persons
-from ledger.ids import organization_owner
+from ledger.ids import organization_owner, restricted_category
 from ledger.records.scopes import is_record_erased
-from ledger.schema.person import LINKS_MAX, PatientMerge, PatientSeparate, RecordMove
+from ledger.schema.identity_change import (
+    IdentityApprove,
+    IdentityCancel,
+    IdentityComplete,
+)
+from ledger.schema.person import LINKS_MAX, RecordMove
 from ledger.schema.record import RecordAmend, RecordRetract
 from ledger.state import DecodedState
-from tests.ledger.consent_harness import consent_of, grant, hold, rotation
+from tests.ledger.consent_harness import IMAGING, access, consent_of, grant, hold, logged, rotation
 from tests.ledger.harness import (
+    BLOCK_MS,
     GENERAL,
     Harness,
     digest,
+    first_keys,
+    merger,
+    opening,
     person,
     put,
     record_of,
+    registration,
+    separation,
 )
 
 OK = "ok"
@@ -31,12 +45,21 @@ def harness() -> Harness:
     return made
 
 
-def merge(patient: str, into: str, actor: str = "doctor-a") -> PatientMerge:
-    return PatientMerge(person(patient), person(into), person(actor))
+def merge(harness: Harness, patient: str, into: str) -> str:
+    """Merges two patients with everyone's agreement, and returns the result code."""
+    proposal = merger(patient, into, name=str(harness.height))
+    return harness.change("doctor-a", proposal, *_patients(harness)).code
 
 
-def separate(patient: str, other: str, actor: str = "doctor-a") -> PatientSeparate:
-    return PatientSeparate(person(patient), person(other), person(actor))
+def separate(harness: Harness, patient: str, other: str) -> str:
+    proposal = separation(patient, other, name=str(harness.height))
+    return harness.change("doctor-a", proposal, *_patients(harness)).code
+
+
+def _patients(harness: Harness) -> list[str]:
+    return [
+        it for it in ("anna", "bert", "carl") if queries.sender_keys(harness.state, person(it), 0)
+    ]
 
 
 def ids(harness: Harness, patient: str) -> tuple[bytes, ...]:
@@ -45,76 +68,58 @@ def ids(harness: Harness, patient: str) -> tuple[bytes, ...]:
 
 def test_merge_sets_the_surviving_id(harness: Harness) -> None:
     assert ids(harness, "anna") == (ANNA,)
-    assert harness.submit("doctor-a", merge("anna", "bert")).code == OK
+    assert merge(harness, "anna", "bert") == OK
     assert ids(harness, "anna") == ids(harness, "bert") == (BERT, ANNA)
     (link,) = persons.links_of(DecodedState(harness.state), ANNA)
-    assert (link.kind, link.organization, link.actor) == (
-        "replaced-by",
-        "hospital-a",
-        person("doctor-a"),
-    )
-    assert harness.submit("doctor-a", merge("anna", "bert")).code == "patient.merged_already"
-    assert harness.submit("doctor-a", merge("bert", "anna")).code == "patient.merged_already"
-    assert harness.submit("doctor-a", merge("bert", "bert")).code == "patient.same"
-    assert harness.submit("doctor-a", separate("bert", "bert")).code == "patient.same"
+    assert (link.kind, link.organization) == ("replaced-by", "hospital-a")
+    assert merge(harness, "anna", "bert") == "patient.merged_already"
+    assert merge(harness, "bert", "anna") == "patient.merged_already"
+    assert merge(harness, "bert", "bert") == "patient.same"
+    assert separate(harness, "bert", "bert") == "patient.same"
 
 
 def test_merge_includes_previously_merged_ids(harness: Harness) -> None:
     harness.register("carl")
-    assert harness.submit("doctor-a", merge("anna", "bert")).code == OK
-    assert harness.submit("doctor-a", merge("bert", "carl")).code == OK
+    assert merge(harness, "anna", "bert") == OK
+    assert merge(harness, "bert", "carl") == OK
     everybody = {ANNA, BERT, person("carl")}
     for patient in ("anna", "bert", "carl"):
         assert ids(harness, patient)[0] == person("carl")
         assert set(ids(harness, patient)) == everybody
-    assert harness.submit("doctor-a", separate("anna", "bert")).code == "patient.merged_already"
-    assert harness.submit("doctor-a", separate("anna", "carl")).code == OK
+    assert separate(harness, "anna", "bert") == "patient.merged_already"
+    assert separate(harness, "anna", "carl") == OK
     assert ids(harness, "anna") == (ANNA,)
     assert ids(harness, "bert") == (person("carl"), BERT)
 
 
 def test_separated_patients_cannot_be_merged_indirectly(harness: Harness) -> None:
     harness.register("carl")
-    assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
-    assert harness.submit("doctor-a", separate("anna", "bert")).code == "patient.separated_already"
-    assert harness.submit("doctor-a", merge("carl", "bert")).code == OK
-    assert harness.submit("doctor-a", merge("carl", "anna")).code == "patient.merged_already"
-    assert harness.submit("doctor-a", separate("carl", "bert")).code == OK
-    assert harness.submit("doctor-a", merge("carl", "anna")).code == OK
-    assert harness.submit("doctor-a", merge("bert", "carl")).code == "patient.merged_already"
-    assert harness.submit("doctor-a", merge("bert", "anna")).code == "patient.separated_already"
+    assert separate(harness, "anna", "bert") == OK
+    assert separate(harness, "anna", "bert") == "patient.separated_already"
+    assert merge(harness, "carl", "bert") == OK
+    assert merge(harness, "carl", "anna") == "patient.merged_already"
+    assert separate(harness, "carl", "bert") == OK
+    assert merge(harness, "carl", "anna") == OK
+    assert merge(harness, "bert", "carl") == "patient.merged_already"
+    assert merge(harness, "bert", "anna") == "patient.separated_already"
 
 
 def test_direct_merge_corrects_a_separation(harness: Harness) -> None:
-    assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
-    assert harness.submit("doctor-a", merge("anna", "bert")).code == OK
+    assert separate(harness, "anna", "bert") == OK
+    assert merge(harness, "anna", "bert") == OK
     assert ids(harness, "anna") == (BERT, ANNA)
-
-
-@pytest.mark.parametrize("made", [merge, separate])
-def test_actor_must_be_hospital_staff_and_is_recorded(harness: Harness, made: type) -> None:
-    def code(sender: str, actor: str) -> str:
-        return str(harness.submit(sender, made("anna", "bert", actor)).code)
-
-    assert code("doctor-b", "doctor-b") == "patient.other_hospital"
-    assert code("auditor-a", "auditor-a") == "sender.wrong_kind"
-    assert code("doctor-a", "nurse-a") == "patient.not_registrar"
-    assert code("gateway-a", "doctor-b") == "patient.not_registrar"
-    assert code("gateway-a", "nobody") == "patient.not_registrar"
-    assert code("anna", "anna") == "sender.wrong_kind"
-    assert code("gateway-a", "doctor-a") == OK
 
 
 def test_rejects_merging_another_hospitals_patient(harness: Harness) -> None:
     harness.register("carl", "doctor-b")
-    assert harness.submit("doctor-a", merge("anna", "carl")).code == "patient.other_hospital"
-    assert harness.submit("doctor-a", merge("anna", "nobody")).code == "patient.unknown"
+    assert merge(harness, "anna", "carl") == "identity.not_hospital"
+    assert merge(harness, "anna", "nobody") == "patient.unknown"
 
 
 def test_links_are_limited(harness: Harness) -> None:
     for number in range(LINKS_MAX + 1):
-        harness.register(f"patient {number}")
-        outcome = harness.submit("doctor-a", merge(f"patient {number}", "anna"))
+        assert harness.submit("gateway-a", registration(f"patient {number}")).ok
+        outcome = harness.change("doctor-a", merger(f"patient {number}", "anna"), "anna")
         expected = OK if number < LINKS_MAX else "patient.too_many_links"
         assert outcome.code == expected
 
@@ -131,7 +136,7 @@ def test_after_a_merge_permissions_keep_their_scope_and_denials_spread(
     harness: Harness,
 ) -> None:
     assert harness.submit("anna", grant(consent_of("anna", "hospital-b"))).code == OK
-    assert harness.submit("doctor-a", merge("anna", "bert")).code == OK
+    assert merge(harness, "anna", "bert") == OK
     assert may_read(harness, "anna") == "consent.permits"
     assert may_read(harness, "bert") == "nothing_permits"
     assert harness.submit("nurse-a", rotation(1)).code == OK
@@ -142,61 +147,166 @@ def test_after_a_merge_permissions_keep_their_scope_and_denials_spread(
         == "category.epoch_not_current"
     )
     assert may_read(harness, "anna") == "consent.denies"
-    assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
+    assert separate(harness, "anna", "bert") == OK
     assert may_read(harness, "anna") == "consent.permits"
 
 
 def test_separation_ends_the_epochs_of_both(harness: Harness) -> None:
-    assert harness.submit("doctor-a", merge("anna", "bert")).code == OK
-    assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
+    assert merge(harness, "anna", "bert") == OK
+    assert separate(harness, "anna", "bert") == OK
     for patient in ("anna", "bert"):
         record = record_of(patient, "later")
         assert harness.submit("nurse-a", put(record)).code == "category.epoch_not_current"
         assert harness.submit("nurse-a", rotation(1, person(patient))).code == OK
 
 
+def test_patient_reads_under_both_ids_until_they_are_separated(harness: Harness) -> None:
+    def reads() -> list[bool]:
+        claims = (
+            (reader, access(str(harness.height), actor=reader, patient=owner, basis="proxy"))
+            for reader, owner in (("anna", "bert"), ("bert", "anna"))
+        )
+        return [harness.submit(*each).ok for each in claims]
+
+    assert reads() == [False, False]
+    assert merge(harness, "anna", "bert") == OK
+    assert reads() == [True, True]
+    assert separate(harness, "anna", "bert") == OK
+    assert reads() == [False, False]
+
+
+def test_admission_feed_merges_only_ids_without_keys_and_an_officer_confirms_each(
+    harness: Harness,
+) -> None:
+    def activate() -> str:
+        harness.pass_time(harness.parameters.recovery_wait_ms - 2 * BLOCK_MS)
+        return harness.give_keys("doctor-a", first_keys("eve"), "eve").code
+
+    assert harness.submit("gateway-a", *map(registration, ("carl", "dora", "eve"))).ok
+    assert harness.submit("gateway-a", merger("carl", "anna", None)).code == "identity.needs_person"
+    merges = (merger("carl", "dora", None), merger("dora", "eve", None))
+    assert harness.submit("doctor-a", merges[0]).code == "identity.not_proposer"
+    assert harness.submit("gateway-a", *merges).ok
+    assert len(ids(harness, "eve")) == 3
+    assert (
+        harness.give_keys("doctor-a", first_keys("carl"), "carl").code == "patient.merged_already"
+    )
+    for each in reversed(merges):
+        assert activate() == activate() == "identity.unconfirmed"
+        assert harness.submit("auditor-a", IdentityApprove(each.change, person("auditor-a"))).ok
+    assert (activate(), activate()) == ("identity.unconfirmed", OK)
+    read = access("read", actor="eve", patient="carl", basis="proxy")
+    assert not harness.submit("eve", read).ok
+    harness.pass_time(harness.parameters.recovery_wait_ms)
+    assert harness.submit("gateway-a", IdentityComplete(first_keys("eve").change)).ok
+    assert harness.submit("eve", read).ok
+
+
+OLD, NEW, OTHER = record_of("anna", "x-ray"), record_of("bert", "x-ray"), record_of("anna", "other")
+SEPARATION = separation("anna", "bert", OLD)
+
+
 def moving(harness: Harness) -> RecordMove:
-    """Sets up a two-version record of Anna's that was also written for Bert."""
-    old, new = record_of("anna", "x-ray"), record_of("bert", "x-ray")
-    for record, name in ((old, "old"), (new, "new")):
-        assert harness.submit("nurse-a", put(record, name)).code == OK
-        again = RecordAmend(record, 2, GENERAL, 0, digest(f"{name} 2"), digest("commitment"))
-        assert harness.submit("nurse-a", again).code == OK
-    return RecordMove(old, 2, new)
+    """Sets up two-version records of Anna's, a copy for Bert, and a logged read of the first."""
+    for record in (OLD, NEW, OTHER):
+        again = RecordAmend(
+            record, 2, GENERAL, 0, digest(f"{record.hex()} 2"), digest("commitment")
+        )
+        assert harness.submit("gateway-a", put(record, record.hex()), again).code == OK
+    return RecordMove(SEPARATION.change, read(harness, OLD), OLD, 2, NEW)
+
+
+def read(harness: Harness, record: bytes, actor: str = "doctor-a") -> bytes:
+    claim = access("move", record, actor=actor, basis="author")
+    assert harness.submit(actor, claim).code == OK
+    return logged(harness, claim)
 
 
 def test_move_copies_all_versions_and_erases_the_original(harness: Harness) -> None:
     move = moving(harness)
-    assert harness.submit("nurse-a", move).code == "record.not_separated"
-    assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
-    assert harness.submit("nurse-b", move).code == "record.not_author"
-    assert harness.submit("auditor-a", move).code == "sender.wrong_kind"
-    assert (
-        harness.submit("nurse-a", RecordMove(move.record, 1, move.to)).code == "record.not_copied"
-    )
-    assert harness.submit("nurse-a", move).code == OK
+    assert harness.change("doctor-a", SEPARATION, "anna", "bert").code == OK
+    assert harness.bars(move, "doctor-a", "admin-a", "auditor-a")
+    assert harness.submit("gateway-b", move).code == "record.not_author"
+    assert harness.submit("gateway-a", replace(move, version=1)).code == "record.not_copied"
+    assert harness.submit("gateway-a", move).code == OK
     state = DecodedState(harness.state)
     assert is_record_erased(state, move.record)
     assert not is_record_erased(state, move.to)
-    assert harness.submit("nurse-a", move).code == "scope.erased"
-    assert harness.submit("nurse-a", RecordRetract(move.record, 3)).code == "scope.erased"
-    back = RecordMove(move.to, 2, move.record)
-    assert harness.submit("nurse-a", back).code == "scope.erased"
+    assert harness.submit("gateway-a", move).code == "scope.erased"
+    assert harness.submit("gateway-a", RecordRetract(move.record, 3)).code == "scope.erased"
+
+
+def test_move_needs_a_completed_separation_that_lists_the_record(harness: Harness) -> None:
+    move, for_carl = moving(harness), record_of("carl", "x-ray")
+    harness.register("carl")
+    assert harness.submit("gateway-a", put(for_carl)).ok
+    assert separate(harness, "anna", "bert") == separate(harness, "anna", "carl") == OK
+    assert harness.submit("gateway-a", move).code == "record.not_separated"
+    assert harness.change("doctor-a", SEPARATION).code == OK
+    assert harness.submit("gateway-a", move).code == "record.not_separated"
+    harness.pass_time(harness.parameters.recovery_wait_ms)
+    assert harness.submit("gateway-a", IdentityComplete(SEPARATION.change)).ok
+    for wrong in (
+        replace(move, record=OTHER, access=read(harness, OTHER)),
+        replace(move, to=for_carl),
+    ):
+        assert harness.submit("gateway-a", wrong).code == "record.not_separated"
+
+
+def test_move_is_a_logged_read_by_the_proposer(harness: Harness) -> None:
+    move = moving(harness)
+    by_admin = separation("anna", "bert", OLD, actor="admin-a")
+    assert harness.submit("admin-a", by_admin).code == "record.not_readable"
+    assert harness.change("doctor-a", SEPARATION, "anna", "bert").code == OK
+    for cited in (bytes(40), read(harness, OTHER), read(harness, OLD, "nurse-a")):
+        unlogged = harness.submit("gateway-a", replace(move, access=cited))
+        assert unlogged.code == "record.move_not_logged"
+    assert harness.submit("anna", grant(consent_of("anna", "doctor-a"), "deny")).code == OK
+    assert harness.submit("gateway-a", move).code == "record.not_readable"
+
+
+def test_denials_follow_moved_records_and_permissions_do_not(harness: Harness) -> None:
+    move = moving(harness)
+    denial = grant(consent_of("anna", "nurse-a"), "deny", categories=[IMAGING])
+    assert harness.submit("anna", denial, grant(consent_of("anna", "hospital-b"))).code == OK
+    assert harness.change("doctor-a", SEPARATION, "anna", "bert").code == OK
+    assert harness.submit("gateway-a", move).code == OK
+    claim = access("read", NEW, actor="nurse-a", patient="bert", basis="author")
+    assert harness.submit("nurse-a", claim).code == "access.basis_not_in_force"
+    assert may_read(harness, "bert") == "nothing_permits"
+
+
+def test_separation_is_withdrawn_if_its_denials_cannot_be_copied(harness: Harness) -> None:
+    moving(harness)
+    for number in range(COPIED_CONSENTS_MAX + 1):
+        grantee = ("doctor-b", "nurse-b")[number % 2]
+        assert harness.submit("anna", grant(consent_of("anna", grantee, str(number)), "deny")).ok
+    assert harness.change("doctor-a", SEPARATION).code == OK
+    harness.pass_time(harness.parameters.recovery_wait_ms)
+    refused = harness.submit("gateway-a", IdentityComplete(SEPARATION.change))
+    assert refused.code == "identity.too_many_consents"
+    assert harness.submit("gateway-a", IdentityCancel(SEPARATION.change)).ok
 
 
 def test_one_copy_replaces_one_record(harness: Harness) -> None:
     move = moving(harness)
-    other = record_of("anna", "another")
-    assert harness.submit("nurse-a", put(other, "another")).code == OK
-    again = RecordAmend(other, 2, GENERAL, 0, digest("another 2"), digest("commitment"))
-    assert harness.submit("nurse-a", again).code == OK
-    assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
-    assert harness.submit("nurse-a", move).code == OK
-    assert harness.submit("nurse-a", RecordMove(other, 2, move.to)).code == "record.not_copied"
+    assert harness.change("doctor-a", separation("anna", "bert", OLD, OTHER), "anna", "bert").ok
+    assert harness.submit("gateway-a", move).code == OK
+    again = replace(move, record=OTHER, access=read(harness, OTHER))
+    assert harness.submit("gateway-a", again).code == "record.not_copied"
+
+
+def test_move_does_not_lift_a_restriction(harness: Harness) -> None:
+    restricted = restricted_category(ANNA)
+    written = (opening(ANNA, restricted), put(OLD, "old", restricted), put(NEW, "new"))
+    assert harness.submit("gateway-a", *written).code == OK
+    assert harness.change("doctor-a", SEPARATION, "anna", "bert").code == OK
+    move = RecordMove(SEPARATION.change, read(harness, OLD), OLD, 1, NEW)
+    assert harness.submit("gateway-a", move).code == "record.restricted"
 
 
 def test_legal_hold_blocks_a_move(harness: Harness) -> None:
     move = moving(harness)
     assert harness.submit("admin-a", hold()).code == OK
-    assert harness.submit("doctor-a", separate("anna", "bert")).code == OK
-    assert harness.submit("nurse-a", move).code == "erasure.on_hold"
+    assert harness.change("doctor-a", SEPARATION, "anna", "bert").code == OK
+    assert harness.submit("gateway-a", move).code == "erasure.on_hold"

@@ -16,6 +16,7 @@ from tests.ledger.harness import (
     GENERAL,
     Harness,
     digest,
+    first_keys,
     key,
     opening,
     person,
@@ -91,14 +92,11 @@ def test_hospital_registers_a_cosigning_patient(harness: Harness) -> None:
     assert queries.category(harness.state, person("anna"), GENERAL, hospital) == opened
 
 
-def test_registration_requires_the_patients_cosignature(harness: Harness) -> None:
-    missing = Result("approval.missing", "actions[0].signing_key")
-    assert harness.submit("doctor-a", registration("anna")) == missing
-    another = [("anna", key("another key"))]
-    assert harness.submit("doctor-a", registration("anna"), approvals=another) == missing
-    somebody = [("ben", key("anna"))]
-    assert harness.submit("doctor-a", registration("anna"), approvals=somebody) == missing
-    assert queries.principal(harness.state, person("anna")) is None
+def test_first_keys_require_the_patients_cosignature(harness: Harness) -> None:
+    assert harness.submit("gateway-a", registration("anna")) == OK
+    for approvals in ([], [("anna", key("another key"))], [("ben", key("anna"))]):
+        result = harness.submit("doctor-a", first_keys("anna"), approvals=approvals)
+        assert result == Result("approval.missing", "actions[0].signing_key")
 
 
 def test_only_hospital_registrars_register_patients(harness: Harness) -> None:

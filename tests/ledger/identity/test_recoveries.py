@@ -1,50 +1,66 @@
-"""A patient's first keys, recoveries, and the effects of a new encryption key."""
+"""First keys and recoveries (invariant 17 of docs/ledger.md), and the effects of a new key."""
 
 import pytest
 from msgspec.structs import replace
 
+from chain.genesis import TESTNET_PARAMETERS, Parameters
 from chain.keys import EncryptionKey
 from ledger import queries
 from ledger.access import patient_queries
-from ledger.identity import recoveries
+from ledger.access.decision import Actor, Target, decide
+from ledger.ids import organization_owner
 from ledger.schema.care import ErasureApprove
-from ledger.schema.consent import ProxyRevoke
 from ledger.schema.identity import KeyRotate
-from ledger.schema.person import PatientMerge
-from ledger.schema.recovery import (
-    HELD_PATIENTS_MAX,
-    KeyReseal,
-    PatientActivate,
-    RecoveryCancel,
-    RecoveryComplete,
-    RecoveryOpen,
-    RecoveryOverrule,
+from ledger.schema.identity_change import IdentityApprove, IdentityCancel, IdentityComplete
+from ledger.schema.recovery import HELD_PATIENTS_MAX, KeyReseal
+from ledger.state import decoded
+from tests.ledger.consent_harness import (
+    ANNA,
+    HOSPITAL_A,
+    HOSPITAL_B,
+    access,
+    appointment,
+    consent_of,
+    erasure,
+    grant,
+    logged,
+    release,
 )
-from tests.ledger.consent_harness import ANNA, access, appointment, erasure, logged, release
 from tests.ledger.harness import (
-    BLOCK_MS,
     GENERAL,
     Harness,
     digest,
+    first_keys,
     key,
+    merger,
+    new_change,
+    opening,
     person,
     put,
     record_of,
+    recovery,
     registration,
 )
 
-NEW, NEXT = key("new phone"), EncryptionKey(1, b"n" * 32)
-SIGNS = [("anna", NEW)]
-ACTIVATE, OPEN = PatientActivate(ANNA, NEW.public, NEXT), RecoveryOpen(ANNA, NEW.public, NEXT)
-CANCEL, COMPLETE = RecoveryCancel(ANNA), RecoveryComplete(ANNA, NEW.public)
-OVERRULE = RecoveryOverrule(ANNA, NEW.public)
-KEYLESS = replace(registration("anna"), signing_key=None, encryption_key=None)
+NEXT = EncryptionKey(1, b"n" * 32)
+FIRST, LOST = first_keys("anna"), recovery("anna", "phone")
+COMPLETE, SIGNS = IdentityComplete(LOST.change), [("anna", key("anna"))]
+OF_A, OF_B = record_of("anna", "a"), record_of("anna", "b")
 
 
 @pytest.fixture
 def waiting(harness: Harness) -> Harness:
     harness.register("anna")
-    assert harness.submit("doctor-a", OPEN, approvals=SIGNS).ok
+    assert harness.give_keys("doctor-a", LOST, "phone").ok
+    return harness
+
+
+@pytest.fixture
+def provisional(harness: Harness) -> Harness:
+    """Anna has records at both hospitals, and has just got her first keys from hospital A."""
+    assert harness.submit("gateway-a", registration("anna"), put(OF_A, "a")).ok
+    assert harness.submit("gateway-b", opening(ANNA), put(OF_B, "b")).ok
+    assert harness.give_keys("doctor-a", FIRST, "anna").ok
     return harness
 
 
@@ -52,113 +68,117 @@ def keys(harness: Harness) -> tuple[bytes, ...]:
     return queries.sender_keys(harness.state, ANNA, harness.next_block.timestamp_ms)
 
 
-def due(harness: Harness) -> int:
-    return len(recoveries.due(harness.state, "hospital-a", harness.next_block.timestamp_ms, 10))
-
-
 def epoch_ended(harness: Harness, patient: str = "anna") -> bool:
-    code = harness.submit("doctor-a", put(record_of(patient, str(harness.height)))).code
+    code = harness.submit("gateway-a", put(record_of(patient, str(harness.height)))).code
     assert code in {"ok", "category.epoch_not_current"}
     return code != "ok"
 
 
-def test_keyless_patient_has_records_and_is_activated_once(harness: Harness) -> None:
-    half = replace(KEYLESS, encryption_key=NEXT)
-    assert harness.submit("doctor-a", half).code == "patient.incomplete_keys"
-    assert harness.submit("doctor-a", KEYLESS).ok
+def readable(harness: Harness, reader: str, member: str | None = None) -> list[bytes]:
+    """Returns the authors whose records about Anna `reader` may read."""
+    state, actor = decoded(harness.state), Actor(person(reader), member)
+    targets = (Target(ANNA, GENERAL, each, None, None) for each in (HOSPITAL_A, HOSPITAL_B))
+    return [
+        it.author
+        for it in targets
+        if decide(state, actor, it, "TREAT", harness.timestamp_ms).permit
+    ]
+
+
+def share(harness: Harness) -> None:
+    """Anna appoints Carol and permits the wholesaler."""
+    assert harness.submit(
+        "anna", appointment("carol", new=True), approvals=[("carol", key("carol"))]
+    ).ok
+    assert harness.submit("anna", grant(ANNA + organization_owner("wholesaler") + bytes(16))).ok
+
+
+READERS = (("anna", None), ("carol", None), ("gateway-w", "wholesaler"))
+
+
+def test_first_keys_need_an_officer_and_are_given_once(harness: Harness) -> None:
+    assert harness.submit("gateway-a", registration("anna")).ok
+    assert harness.give_keys("doctor-a", LOST, "phone").code == "patient.has_no_keys"
+    rival = replace(FIRST, change=new_change("anna", "rival"))
+    assert harness.submit("doctor-a", FIRST, rival, approvals=SIGNS).ok
     assert (keys(harness), epoch_ended(harness)) == ((), False)
-    assert harness.submit("doctor-a", OPEN, approvals=SIGNS).code == "patient.has_no_keys"
-    assert harness.submit("doctor-a", ACTIVATE).code == "approval.missing"
-    assert harness.submit("doctor-a", ACTIVATE, approvals=SIGNS).ok
-    assert (keys(harness), epoch_ended(harness)) == ((NEW.public,), True)
-    assert harness.submit("doctor-a", ACTIVATE, approvals=SIGNS).code == "patient.has_keys"
+    officer = person("auditor-a")
+    assert harness.submit("auditor-a", IdentityApprove(FIRST.change, officer)).ok
+    assert (keys(harness), epoch_ended(harness)) == ((key("anna").public,), True)
+    late = harness.submit("auditor-a", IdentityApprove(rival.change, officer))
+    assert late.code == "patient.has_keys"
+
+
+def test_first_keys_cover_only_the_hospitals_records_until_the_wait_ends(
+    provisional: Harness,
+) -> None:
+    harness, complete = provisional, IdentityComplete(FIRST.change)
+    share(harness)
+    assert harness.submit("anna", KeyRotate(ANNA, None, NEXT, 0)).ok
+    reseal = KeyReseal(ANNA, harness.timestamp_ms, GENERAL, 0, digest("resealed"))
+    assert [readable(harness, *each) for each in READERS] == [[HOSPITAL_A]] * 3
+    read = access("read", OF_B, actor="anna", basis="patient")
+    for action in (read, erasure(), erasure(category=GENERAL), erasure(record=OF_B)):
+        assert harness.submit("anna", action).code == "identity.provisional"
+    assert harness.submit("anna", erasure("one", record=OF_A)).ok
+    assert harness.submit("gateway-b", reseal).code == "identity.provisional"
+    assert harness.submit("gateway-a", reseal).ok
+    assert harness.submit("anna", complete).code == "identity.not_hospital"
+    assert harness.submit("gateway-a", complete, approvals=SIGNS).code == "identity.not_due"
+    assert harness.submit("anna", grant(consent_of("anna", "doctor-a"), "deny")).ok
+    harness.pass_time(harness.parameters.recovery_wait_ms)
+    assert harness.submit("gateway-a", complete).ok
+    assert harness.submit("gateway-b", replace(reseal, changed_ms=harness.timestamp_ms)).ok
+    assert [readable(harness, *each) for each in READERS] == [[HOSPITAL_A, HOSPITAL_B]] * 3
+    assert harness.submit("anna", erasure()).ok
+
+
+def test_recovery_does_not_shorten_the_wait_of_first_keys(provisional: Harness) -> None:
+    assert provisional.give_keys("doctor-a", LOST, "phone").ok
+    assert provisional.submit("anna", COMPLETE).ok
+    assert (keys(provisional), readable(provisional, "anna")) == (
+        (key("phone").public,),
+        [HOSPITAL_A],
+    )
+
+
+def test_only_an_officer_takes_back_provisional_keys(provisional: Harness) -> None:
+    share(provisional)
+    provisional.pass_time(provisional.parameters.recovery_wait_ms)
+    for sender in ("doctor-a", "gateway-a", "anna"):
+        assert provisional.submit(sender, IdentityCancel(FIRST.change)).code == "identity.not_party"
+    assert provisional.submit("auditor-a", IdentityCancel(FIRST.change)).ok
+    assert keys(provisional) == ()
+    assert not any(readable(provisional, *each) for each in READERS)
+
+
+def test_only_a_test_networks_service_gives_demo_keys_and_only_to_a_new_patient() -> None:
+    demo, real = Harness(Parameters(**TESTNET_PARAMETERS)), Harness()
+    own = first_keys("anna", "gateway-a")
+    refused = real.submit("gateway-a", registration("anna"), own, approvals=SIGNS)
+    assert refused.code == "identity.not_proposer"
+    assert demo.submit("gateway-a", registration("bert")).ok
+    late = demo.submit(
+        "gateway-a", first_keys("bert", "gateway-a"), approvals=[("bert", key("bert"))]
+    )
+    assert late.code == "identity.not_proposer"
+    assert demo.submit("gateway-a", registration("anna"), own, approvals=SIGNS).ok
+    assert (readable(demo, "anna"), epoch_ended(demo)) == ([HOSPITAL_A, HOSPITAL_B], False)
 
 
 def test_rejects_merging_a_patient_with_keys_into_one_without(harness: Harness) -> None:
     harness.register("bert")
-    bert, carl, doctor = person("bert"), person("carl"), person("doctor-a")
-    assert harness.submit("doctor-a", KEYLESS, replace(KEYLESS, patient=carl)).ok
-    refused = harness.submit("doctor-a", PatientMerge(bert, ANNA, doctor))
-    assert refused.code == "patient.merge_loses_keys"
-    assert harness.submit("doctor-a", PatientMerge(carl, ANNA, doctor)).ok
-    assert harness.submit("doctor-a", PatientMerge(ANNA, bert, doctor)).ok
+    assert harness.submit("gateway-a", registration("anna")).ok
+    assert harness.change("doctor-a", merger("bert", "anna")).code == "patient.merge_loses_keys"
+    assert harness.change("doctor-a", merger("anna", "bert"), "bert").ok
+    assert readable(harness, "bert") == [HOSPITAL_A, HOSPITAL_B]
 
 
-@pytest.mark.parametrize("sender", ["doctor-b", "admin-r"])
-def test_only_the_patients_hospital_sets_keys(waiting: Harness, sender: str) -> None:
-    waiting.register("bert")
-    assert all(
-        waiting.bars(each, "auditor-a", "sensor-a") for each in (ACTIVATE, OPEN, COMPLETE, CANCEL)
-    )
-    assert all(waiting.bars(each, "bert") for each in (ACTIVATE, OPEN))
-    assert waiting.submit("bert", COMPLETE).code == "recovery.not_hospital"
-    assert waiting.submit("bert", CANCEL).code == "recovery.not_party"
-    waiting.pass_time(waiting.parameters.recovery_wait_ms)
-    for action in (ACTIVATE, OPEN, COMPLETE):
-        assert waiting.submit(sender, action, approvals=SIGNS).code == "recovery.not_hospital"
-    assert waiting.submit(sender, CANCEL).code == "recovery.not_party"
-
-
-def test_new_keys_take_effect_only_after_the_waiting_period(waiting: Harness) -> None:
-    waiting.pass_time(waiting.parameters.recovery_wait_ms - 2 * BLOCK_MS)
-    assert due(waiting) == 0
-    assert waiting.submit("gateway-a", COMPLETE).code == "recovery.not_due"
-    assert (keys(waiting), due(waiting)) == ((key("anna").public,), 1)
-    assert waiting.submit("gateway-a", COMPLETE).ok
-    assert (keys(waiting), due(waiting), epoch_ended(waiting)) == ((NEW.public,), 0, True)
-
-
-def test_different_keys_need_new_proof_and_a_new_waiting_period(waiting: Harness) -> None:
-    waiting.pass_time(waiting.parameters.recovery_wait_ms)
-    other = replace(OPEN, signing_key=key("other").public)
-    assert waiting.submit("doctor-a", other, approvals=SIGNS).code == "approval.missing"
-    assert waiting.submit("doctor-a", other, approvals=[("anna", key("other"))]).ok
-    assert due(waiting) == 0
-    assert waiting.submit("anna", COMPLETE).code == "recovery.other_keys"
-
-
-@pytest.mark.parametrize("sender", ["anna", "nurse-a"])
-def test_canceled_recovery_never_completes(waiting: Harness, sender: str) -> None:
-    assert waiting.submit(sender, CANCEL).ok
-    waiting.pass_time(waiting.parameters.recovery_wait_ms)
-    assert due(waiting) == 0
-    assert waiting.submit("gateway-a", COMPLETE).code == "recovery.not_waiting"
-
-
-def test_only_an_active_guardian_proxy_can_object(waiting: Harness) -> None:
-    signs, guardian = [("carol", key("carol"))], replace(appointment("carol"), guardian=True)
-    assert waiting.submit("anna", appointment("carol", new=True), approvals=signs).ok
-    assert waiting.submit("carol", CANCEL).code == "recovery.not_party"
-    assert waiting.submit("anna", guardian, ProxyRevoke(ANNA, person("carol")), approvals=signs).ok
-    assert waiting.submit("carol", CANCEL).code == "recovery.not_party"
-    assert waiting.submit("anna", guardian, approvals=signs).ok
-    assert waiting.submit("carol", CANCEL).ok
-
-
-def test_outside_auditor_overrules_a_thiefs_objection(waiting: Harness) -> None:
-    assert waiting.submit("auditor-b", OVERRULE).code == "recovery.not_objected"
-    assert waiting.submit("anna", CANCEL).ok
-    waiting.pass_time(waiting.parameters.recovery_wait_ms)
-    assert waiting.bars(OVERRULE, "doctor-b")
-    assert waiting.submit("auditor-a", OVERRULE).code == "recovery.not_judge"
-    assert waiting.submit("auditor-b", OVERRULE).ok
-    assert waiting.submit("anna", CANCEL).code == "recovery.overruled"
-    assert waiting.submit("gateway-a", COMPLETE).code == "recovery.not_due"
+def test_recovery_replaces_the_keys_and_ends_all_epochs(waiting: Harness) -> None:
+    assert (keys(waiting), epoch_ended(waiting)) == ((key("anna").public,), False)
     waiting.pass_time(waiting.parameters.recovery_wait_ms)
     assert waiting.submit("gateway-a", COMPLETE).ok
-
-
-def test_hospital_withdraws_an_impostors_keys_after_an_objection(waiting: Harness) -> None:
-    assert waiting.submit("anna", CANCEL).ok
-    assert waiting.submit("anna", CANCEL).code == "recovery.not_waiting"
-    assert waiting.submit("nurse-a", CANCEL).ok
-    assert waiting.submit("auditor-b", OVERRULE).code == "recovery.not_objected"
-
-
-def test_objection_is_final_after_thirty_days(waiting: Harness) -> None:
-    assert waiting.submit("anna", CANCEL).ok
-    waiting.pass_time(30 * 24 * 3_600_000)
-    assert waiting.submit("auditor-b", OVERRULE).code == "recovery.objection_final"
+    assert (keys(waiting), epoch_ended(waiting)) == ((key("phone").public,), True)
 
 
 def test_stolen_key_cannot_undo_a_recovery_in_the_same_block(waiting: Harness) -> None:

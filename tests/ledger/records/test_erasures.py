@@ -20,7 +20,6 @@ from ledger.schema.care import (
 )
 from ledger.schema.consent import AccessDispute
 from ledger.schema.fields import StandingKey
-from ledger.schema.identity import PatientRegister
 from ledger.schema.policies import DAY_MS, Policies
 from ledger.schema.record import (
     SCOPE,
@@ -56,7 +55,6 @@ from tests.ledger.consent_harness import (
     rotation,
 )
 from tests.ledger.harness import (
-    ENCRYPTION,
     GENERAL,
     Harness,
     digest,
@@ -412,11 +410,10 @@ def test_erasing_a_record_keeps_an_attachment_with_the_same_hash(
 ) -> None:
     victim = digest("somebody else's")
     patient, case = victim[:16], victim[:16] + bytes(16)
-    chosen = PatientRegister(patient, key("x").public, ENCRYPTION, GENERAL, digest("seals"))
     with patch.object(
         harness_module, "person", lambda name: patient if name == "x" else person(name)
     ):
-        assert harness.submit("doctor-b", chosen, put(victim), approvals=[("x", key("x"))]) == OK
+        assert harness.commit(harness.registering("x", "doctor-b", put(victim))).results == (OK,)
         assert harness.submit("x", ErasureRequest(case, None, victim)) == OK
     assert harness.submit("admin-b", ErasureApprove(case)) == OK
     assert is_record_erased(decoded(harness.state), victim)

@@ -18,7 +18,6 @@ from tests.ledger.harness import (
     record_of,
     registration,
 )
-from tests.ledger.harness import key as signing_key
 
 X_RAY = record_of("anna", "x-ray")
 
@@ -213,7 +212,6 @@ def test_registers_a_patient_and_writes_a_bundle_atomically(harness: Harness) ->
         "doctor-a",
         registration("anna"),
         *records,
-        approvals=[("anna", signing_key("anna"))],
     )
     assert result == OK
     assert len(RECORD.page(harness.state, person("anna"), limit=1_000)) == 300

@@ -15,7 +15,7 @@ from prometheus_client import CollectorRegistry
 from chain.block import Result
 from chain.certificate import COMMIT, Certificate, Commit, Seal
 from chain.errors import InvalidMessage, Rejected
-from chain.genesis import Genesis, Member, NodeEntry, Parameters
+from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, NodeEntry, Parameters
 from chain.keys import Domain, SigningKey, Suite
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import transport_certificate
@@ -134,7 +134,9 @@ class Consortium:
             self._member("hospital-b", (cast.other_administrator,), None),
             self._member("wholesaler", (cast.wholesaler,), None),
         )
-        parameters = Parameters(state_buckets=256, attachment_bytes_max=1 << 19)
+        parameters = Parameters(
+            state_buckets=256, attachment_bytes_max=1 << 19, **TESTNET_PARAMETERS
+        )
         return Genesis("test-chain", START_MS - 1_000, parameters, members, ME)
 
     def _member(self, name: str, staff: Sequence[Wallet], node: NodeEntry | None) -> Member:
@@ -357,8 +359,11 @@ class TransactionFactory:
     def register(self, patient: Wallet, *contents: bytes) -> tuple[BuiltTransaction, list[bytes]]:
         """Registers `patient` and puts a record for each of `contents`; returns the records'
         ids."""
-        builder = self.builder(self.consortium.cast.clinician)
-        key = builder.register_patient(card(patient), patient.signing_key, self.author())
+        cast = self.consortium.cast
+        builder = self.builder(cast.clinician)
+        key = builder.register_patient(
+            card(patient), patient.signing_key, self.author(), cast.auditor
+        )
         records = [builder.put(content, key) for content in contents]
         return self.finish(builder), records
 

@@ -79,10 +79,14 @@ async def test_another_hospital_finds_the_records_of_a_merged_patient(harness: H
     old, wallet = await harness.liz()
     (new,) = await write(harness, patient("Liz", "2"))
     await harness.grant(wallet)
-    await harness.submit(
-        harness.a.staff["service"],
-        PatientMerge(old, bytes.fromhex(owner(new)), harness.a.staff["service"].principal),
-    )
+    submitter, staff = harness.a.gateway.submitter, harness.a.staff
+    builder = submitter.builder()
+    change, into = builder.new_case(old), bytes.fromhex(owner(new))
+    builder.add(PatientMerge(change, staff["clinician"].principal, into))
+    builder.approve_change(change, staff["auditor"])
+    for each in (wallet, harness.wallet(into)):
+        builder.approve_by(each.principal, each.signing_key)
+    await submitter.commit(builder)
     assert len(await listed(harness.b, f"/Observation?patient={new}")) == 1
 
 

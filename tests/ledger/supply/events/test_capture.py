@@ -12,8 +12,7 @@ from ledger.state import DecodedState
 from ledger.supply.custody import custody_of
 from ledger.supply.queries import items
 from ledger.supply.queries.evidence import evidence_in
-from tests.ledger.harness import BLOCK_MS, GENERAL, digest, registration
-from tests.ledger.harness import key as signing_key
+from tests.ledger.harness import BLOCK_MS, GENERAL, digest
 from tests.ledger.supply.harness import SupplyHarness, groups, pack
 
 ONE = pack("1")
@@ -50,8 +49,7 @@ def test_administrators_clinicians_services_and_devices_capture(chain: SupplyHar
     assert chain.submit("manufacturer-auditor", event) == Result(
         "sender.wrong_kind", "actions[0].type"
     )
-    approvals = [("anna", signing_key("anna"))]
-    assert chain.submit("hospital-nurse", registration("anna"), approvals=approvals) == OK
+    assert chain.register("anna", "hospital-nurse") == OK
     assert chain.submit("anna", event).code == "sender.wrong_kind"
 
 

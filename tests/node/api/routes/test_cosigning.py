@@ -36,16 +36,18 @@ async def post(node: Node, at: Cosigning, step: str, what: Any, by: Wallet | Non
     return "ok" if reply.status == 200 else reply.code
 
 
-def draft_for(wallet: Wallet, kind: Any = PatientActivate) -> Draft:
+def draft_for(wallet: Wallet, actor: Wallet, kind: Any = PatientActivate) -> Draft:
     keys = card(wallet)
-    return Draft(b"n" * 16, kind(keys.id, keys.signing_key, keys.encryption_key))
+    return Draft(
+        b"n" * 16, kind(keys.id + bytes(16), actor.principal, keys.signing_key, keys.encryption_key)
+    )
 
 
 async def test_a_device_without_a_token_co_signs_and_then_signs_in(
     node: Node, opened: Cosigning
 ) -> None:
     phone, desk, path = node.cast.patient, node.cast.clinician, f"{PATH}/{opened.code.hex()}"
-    draft = draft_for(phone)
+    draft = draft_for(phone, desk)
     signature = phone.signing_key.sign_raw(signed_bytes(opened, draft))
     for _ in range(2):
         assert await post(node, opened, "card", card(phone)) == "ok"
@@ -59,13 +61,20 @@ async def test_a_device_without_a_token_co_signs_and_then_signs_in(
         Approval(phone.principal, phone.signing_key.public, signature), draft.nonce
     )
     await committed(node, builder)
-    own = await node.get(f"/v1/patients/{phone.principal.hex()}/recovery", phone)
+    assert (await node.get(path)).document["effective_ms"] is None
+    builder = node.transactions.builder(node.cast.auditor)
+    builder.approve_change(draft.action.change, node.cast.auditor)
+    await committed(node, builder)
+    own = await node.get(f"/v1/patients/{phone.principal.hex()}/identity", phone)
     assert own.document["keys_changed_ms"] == (await node.get(path)).document["effective_ms"] > 0
 
 
 async def test_steps_cannot_be_replaced_or_taken_by_others(node: Node, opened: Cosigning) -> None:
     phone, desk = node.cast.patient, node.cast.clinician
-    bystander, draft = replace(node.cast.other_patient, principal=phone.principal), draft_for(phone)
+    bystander, draft = (
+        replace(node.cast.other_patient, principal=phone.principal),
+        draft_for(phone, desk),
+    )
     forged = Cosignature(bystander.signing_key.sign_raw(signed_bytes(opened, draft)))
     assert await post(node, opened, "draft", draft, desk) == "cosigning.other_action"
     assert await post(node, opened, "signature", forged) == "cosigning.wrong_signature"
@@ -74,7 +83,7 @@ async def test_steps_cannot_be_replaced_or_taken_by_others(node: Node, opened: C
     assert await post(node, opened, "card", card(phone)) == "ok"
     assert await post(node, opened, "card", card(bystander)) == "cosigning.taken"
     assert await post(node, opened, "draft", draft, node.cast.service) == "cosigning.unknown"
-    for other in (draft_for(bystander), draft_for(phone, RecoveryOpen)):
+    for other in (draft_for(bystander, desk), draft_for(phone, desk, RecoveryOpen)):
         assert await post(node, opened, "draft", other, desk) == "cosigning.other_action"
     assert await post(node, opened, "draft", draft, desk) == "ok"
     assert await post(node, opened, "signature", forged) == "cosigning.wrong_signature"
@@ -83,7 +92,7 @@ async def test_steps_cannot_be_replaced_or_taken_by_others(node: Node, opened: C
 @pytest.mark.usefixtures("opened")
 async def test_only_an_authorized_signer_can_invite(node: Node) -> None:
     for sender in (node.cast.other_administrator, node.cast.device):
-        assert (await invite(node, sender)).code == "recovery.not_hospital"
+        assert (await invite(node, sender)).code == "identity.not_hospital"
     assert (await invite(node, node.cast.clinician, "recovery.open")).code == "patient.has_no_keys"
     assert (await invite(node, node.cast.clinician, "proxy.appoint")).code == "sender.wrong_kind"
 

@@ -8,8 +8,11 @@ from chain.keys import SigningKey
 from client.builder import AccessClaim
 from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.schema.care import EmergencyClose, EmergencyOpen
+from ledger.schema.identity_change import (
+    IdentityComplete,
+)
 from ledger.schema.policies import Policies
-from ledger.schema.recovery import RecoveryComplete, RecoveryOpen
+from ledger.schema.recovery import RecoveryOpen
 from node.api.routes import events
 from node.api.server.limits import EVENT_STREAMS_CALLER_MAX
 from tests.node.api.conftest import Node
@@ -145,20 +148,26 @@ async def test_patient_is_alerted_to_reads_and_key_changes(node: Node) -> None:
         AccessClaim(patient.principal, clinician.principal, "TREAT", "author", records=(record,))
     )
     keys = card(phone)
-    builder.add(RecoveryOpen(patient.principal, keys.signing_key, keys.encryption_key))
+    change = builder.new_case(patient.principal)
+    builder.add(RecoveryOpen(change, clinician.principal, keys.signing_key, keys.encryption_key))
     builder.approve_by(patient.principal, phone.signing_key)
+    builder.approve_change(change, node.cast.auditor)
     async with listening(node, wallet=patient) as stream:
         assert (await node.solo.committed_now(node.transactions.finish(builder))).ok
-        heard = await stream.take(2)
-    assert [each.document.get("kind") for each in heard] == ["access.log", "recovery.open"]
+        heard = await stream.take(3)
+    assert [each.document.get("kind") for each in heard] == [
+        "access.log",
+        "recovery.open",
+        "identity.approve",
+    ]
 
     # This ends the old key's streams. The hospital's service gets the alert and passes it on.
     builder = node.transactions.builder(patient)
-    builder.add(RecoveryComplete(patient.principal, keys.signing_key))
+    builder.add(IdentityComplete(change))
     async with listening(node, wallet=node.cast.service) as stream:
         assert (await node.solo.committed_now(node.transactions.finish(builder))).ok
         (alert,) = await stream.take(1)
-    assert alert.document.get("kind") == "recovery.complete"
+    assert alert.document.get("kind") == "identity.complete"
 
 
 async def test_an_alert_is_repeated_if_its_transaction_event_was_not_received(node: Node) -> None:

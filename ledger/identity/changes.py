@@ -1,0 +1,356 @@
+"""The one procedure for changing who a patient is (invariant 17 of docs/ledger.md, ADR 0040).
+
+One person proposes first keys, a key recovery, a merge or a separation, and a privacy officer
+approves. Those who hold the keys of the ids concerned then agree, or get time to object. Every step
+checks the grounds of the change again.
+"""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from chain.errors import Rejected
+from chain.genesis import TESTNET_PARAMETERS
+from chain.types import MILLISECONDS_MAX
+from ledger.access.consents import copy_denials, denials
+from ledger.access.decision import Actor, is_suspended
+from ledger.authority import PRIVACY_OFFICER_KINDS, may_review, organization_of
+from ledger.governance.decisions import was_suspended_since
+from ledger.governance.succession import acting_for
+from ledger.identity import persons, recoveries
+from ledger.identity.patients import PROPOSER_KINDS, REGISTRAR_KINDS, check_hospital
+from ledger.identity.proxies import check_registered, is_active
+from ledger.ids import organization_owner, owner_of
+from ledger.records.moves import check_movable
+from ledger.request import Request, is_blocked, valid_keys
+from ledger.schema.care import CaseEntry
+from ledger.schema.consent import APPOINTMENT
+from ledger.schema.identity import PRINCIPAL, PrincipalEntry
+from ledger.schema.identity_change import (
+    CHANGE_HISTORY,
+    CHANGE_OPEN,
+    IDENTITY_CHANGE,
+    OBJECTION,
+    ChangeKind,
+    IdentityApprove,
+    IdentityCancel,
+    IdentityChangeEntry,
+    IdentityComplete,
+    IdentityOverrule,
+    Signer,
+)
+from ledger.schema.person import PatientMerge, PatientSeparate
+from ledger.schema.policies import DAY_MS
+from ledger.schema.recovery import PatientActivate, RecoveryOpen
+from ledger.state import EntryReader
+
+DECISION_MS_MAX: Final = 30 * DAY_MS
+"""How long a privacy officer has to approve a change, or to resume it after an objection. New keys
+may belong to an impostor, so it must not remain possible to activate them indefinitely."""
+WEIGHT: Final = 192
+"""The most state writes that an identity change can cause when it takes effect."""
+
+
+def propose_keys(request: Request, action: PatientActivate | RecoveryOpen) -> None:
+    """Proposes a patient's first keys or a key recovery."""
+    kind: ChangeKind = "first_keys" if isinstance(action, PatientActivate) else "recovery"
+    # A test network's gateway creates demo wallets for the patients that it registers.
+    is_demo = (
+        request.parameters.recovery_wait_ms == TESTNET_PARAMETERS["recovery_wait_ms"]
+        and request.registered == owner_of(action.change)
+        and request.principal.kind == "service"
+        and action.actor == request.sender
+    )
+    entry = _new(request, action.change, kind, None if is_demo else action.actor)
+    entry = replace(entry, signing_key=action.signing_key, encryption_key=action.encryption_key)
+    _check_grounds(request, entry)
+    request.require_proof(entry.patients[0], action.signing_key, "signing_key")
+    _write(request, action.change, _start(request, action.change, entry) if is_demo else entry)
+
+
+def propose_merge(request: Request, action: PatientMerge) -> None:
+    """Proposes a merge. An admission feed's merge of patients without keys takes effect at once."""
+    entry = _new(request, action.change, "merge", action.actor, action.into)
+    _check_grounds(request, entry)
+    if action.actor is None:
+        if _holders(request.state, entry):
+            raise Rejected("identity.needs_person", "actor")
+        persons.merge(request, action.change, entry)
+        entry = replace(entry, status="unconfirmed", due_ms=MILLISECONDS_MAX)
+    _write(request, action.change, entry)
+
+
+def propose_separation(request: Request, action: PatientSeparate) -> None:
+    """Proposes a separation, with the records that it moves."""
+    entry = _new(request, action.change, "separation", action.actor, action.other)
+    entry = replace(entry, records=action.records)
+    _check_grounds(request, entry)
+    check_movable(request, entry, entry.records, "records")
+    _write(request, action.change, entry)
+
+
+def _new(
+    request: Request, change: bytes, kind: ChangeKind, actor: bytes | None, *other: bytes
+) -> IdentityChangeEntry:
+    """Returns a new proposal by the person `actor`, or by the sending service if that is None."""
+    state, named, member = request.state, (owner_of(change), *other), request.member
+    for patient in named:
+        check_hospital(state, request.principal, patient)
+    if named[0] in other:
+        raise Rejected("patient.same", "change")
+    if actor != request.sender and request.principal.kind != "service":
+        raise Rejected("identity.not_proposer", "actor")
+    staff = PRINCIPAL.get(state, actor or request.sender)
+    if staff is None or (
+        actor and (staff.organization != member or staff.kind not in PROPOSER_KINDS)
+    ):
+        raise Rejected("identity.not_proposer", "actor")
+    if IDENTITY_CHANGE.get(state, change) is not None:
+        raise Rejected("identity.exists", "change")
+    merged = (each for patient in named for each in persons.same_person(state, patient))
+    patients, now_ms = tuple(dict.fromkeys((*named, *merged))), request.block.timestamp_ms
+    for owner in (*patients, organization_owner(member)):
+        CHANGE_HISTORY.put(state, owner, now_ms, change, entry=CaseEntry(change))
+    proposer = _signer(request, actor or request.sender, staff)
+    entry = IdentityChangeEntry(
+        kind, patients, member, proposer, "proposed", now_ms + DECISION_MS_MAX
+    )
+    return _with_agreement(request, entry)
+
+
+def approve(request: Request, action: IdentityApprove) -> None:
+    """Records a privacy officer's approval, and starts the waiting period if one is needed."""
+    entry = _entry(request, action.change, "proposed", "unconfirmed")
+    officer = PRINCIPAL.get(request.state, action.officer)
+    if officer is None or not _is_officer(request.state, officer, entry):
+        raise Rejected("identity.not_approver", "officer")
+    if not request.is_signed_by(action.officer):
+        raise Rejected("approval.missing", "officer")
+    approver = _signer(request, action.officer, officer)
+    entry = _with_agreement(request, replace(entry, approver=approver))
+    if entry.status == "unconfirmed":
+        _check_signer(request, entry, approver)
+        entry = replace(
+            entry, status="completed", due_ms=_due_ms(request), ended_ms=approver.signed_ms
+        )
+    else:
+        _check_grounds(request, entry)
+        entry = _start(request, action.change, entry)
+    _write(request, action.change, entry)
+
+
+def _is_officer(state: EntryReader, staff: PrincipalEntry, entry: IdentityChangeEntry) -> bool:
+    """Returns True for a privacy officer with a wallet, of the hospital or of a regulator."""
+    is_own = staff.organization == acting_for(state, entry.organization)
+    is_responsible = is_own or organization_of(state, staff.organization).role == "regulator"
+    return staff.kind in PRIVACY_OFFICER_KINDS and not staff.leased and is_responsible
+
+
+def _start(request: Request, change: bytes, entry: IdentityChangeEntry) -> IdentityChangeEntry:
+    """Starts the waiting period of an approved change, or completes it if it needs none."""
+    if entry.kind != "first_keys":
+        needs_wait = not _all_agree(request.state, entry)
+    elif needs_wait := request.registered != entry.patients[0]:
+        recoveries.set_keys(request, entry, provisional=True)
+    if needs_wait:
+        return replace(entry, status="waiting", due_ms=_due_ms(request))
+    return _finish(request, change, entry)
+
+
+def complete(request: Request, action: IdentityComplete) -> None:
+    """Completes a change that is due, or records that the holder of a patient's keys agrees."""
+    entry = _with_agreement(request, _entry(request, action.change, "proposed", "waiting"))
+    is_holder = request.sender in _holders(request.state, entry)
+    if not is_holder:
+        check_hospital(request.state, request.principal, entry.patients[0])
+    _check_grounds(request, entry)
+    is_due = entry.due_ms <= request.block.timestamp_ms
+    if entry.status == "waiting" and (is_due or _all_agree(request.state, entry)):
+        entry = _finish(request, action.change, entry)
+    elif not is_holder:
+        raise Rejected("identity.not_due", "change")
+    _write(request, action.change, entry)
+
+
+def _finish(request: Request, change: bytes, entry: IdentityChangeEntry) -> IdentityChangeEntry:
+    patient, now_ms = entry.patients[0], request.block.timestamp_ms
+    match entry.kind:
+        case "merge":
+            persons.merge(request, change, entry)
+        case "separation":
+            if entry.records:
+                copy_denials(request, patient, entry.patients[1])
+            persons.separate(request, change, entry)
+        case "recovery":
+            provisional = check_registered(request.state, patient, "change").provisional
+            recoveries.set_keys(request, entry, provisional=provisional)
+        case "first_keys":
+            recoveries.confirm_keys(request, entry)
+            persons.share_records(request, patient)
+    return replace(entry, status="completed", due_ms=now_ms, ended_ms=now_ms)
+
+
+def cancel(request: Request, action: IdentityCancel) -> None:
+    """Records an objection to a change, or withdraws the change."""
+    entry = _entry(request, action.change, "proposed", "waiting", "objected")
+    state, now_ms = request.state, request.block.timestamp_ms
+    objecting = [
+        each for each in _holders(state, entry) if may_object(state, each, request.sender, now_ms)
+    ]
+    if objecting and entry.overruled_by is not None:
+        raise Rejected("identity.overruled", "change")
+    if objecting:
+        if entry.status == "objected" and entry.objected_by in objecting:
+            raise Rejected("identity.not_pending", "change")
+        OBJECTION.put(state, objecting[0], entry.kind, entry=CaseEntry(action.change))
+        due_ms = now_ms + DECISION_MS_MAX
+        entry = replace(entry, status="objected", objected_by=objecting[0], due_ms=due_ms)
+    elif _may_withdraw(request, entry):
+        if _has_set_keys(entry):
+            recoveries.remove_keys(request, entry.patients[0])
+        entry = replace(entry, status="withdrawn", ended_ms=now_ms)
+    else:
+        raise Rejected("identity.not_party", "change")
+    _write(request, action.change, entry)
+
+
+def may_object(state: EntryReader, patient: bytes, person: bytes, at_ms: int) -> bool:
+    """Returns True if `person` may object to a change, as the patient or their guardian."""
+    entry = APPOINTMENT.get(state, patient, person)
+    return person == patient or (entry is not None and entry.guardian and is_active(entry, at_ms))
+
+
+def _may_withdraw(request: Request, entry: IdentityChangeEntry) -> bool:
+    """Returns True for a privacy officer, for the proposer unless that would take a patient's keys
+    away, and for the hospital's other staff if the change has lapsed."""
+    sender = request.principal
+    if _is_officer(request.state, sender, entry):
+        return True
+    hospital = acting_for(request.state, entry.organization)
+    if sender.kind not in REGISTRAR_KINDS or sender.organization != hospital:
+        return False
+    is_due = entry.due_ms <= request.block.timestamp_ms
+    if (is_due or request.sender == entry.proposer.principal) and not _has_set_keys(entry):
+        return True
+    try:
+        _check_grounds(request, entry)
+    except Rejected:
+        return entry.status != "objected"
+    return False
+
+
+def overrule(request: Request, action: IdentityOverrule) -> None:
+    """Lifts an objection, and resumes the change with no further objections allowed, unless it has
+    ended. Otherwise a thief with the old keys could lock the patient out permanently."""
+    entry = IDENTITY_CHANGE.get(request.state, action.change)
+    if entry is None or entry.objected_by is None or entry.overruled_by is not None:
+        raise Rejected("identity.not_objected", "change")
+    if not may_review(request, None, entry.organization):
+        raise Rejected("identity.not_judge", "change")
+    for each in entry.patients:
+        if OBJECTION.get(request.state, each, entry.kind) == CaseEntry(action.change):
+            OBJECTION.put(request.state, each, entry.kind, entry=None)
+    entry = replace(entry, overruled_by=request.organization)
+    if entry.status == "objected" and request.block.timestamp_ms < entry.due_ms:
+        entry = replace(entry, status="proposed")
+        if entry.approver is not None:
+            entry = replace(entry, status="waiting", due_ms=_due_ms(request))
+    _write(request, action.change, entry)
+
+
+def _check_grounds(request: Request, entry: IdentityChangeEntry) -> None:
+    """Rejects a change that could not be proposed and approved by the same people now."""
+    state = request.state
+    if was_suspended_since(state, entry.organization, entry.proposer.signed_ms):
+        raise Rejected("identity.void", "change")
+    if entry.status != "waiting" and entry.due_ms <= request.block.timestamp_ms:
+        raise Rejected("identity.expired", "change")
+    for signer in filter(None, (entry.proposer, entry.approver)):
+        _check_signer(request, entry, signer)
+    if _has_set_keys(entry):
+        return
+    for each in _holders(state, entry):
+        is_settled = each in entry.agreed or entry.overruled_by is not None
+        if not is_settled and OBJECTION.get(state, each, entry.kind) is not None:
+            raise Rejected("identity.objected", "change")
+    match entry.kind:
+        case "merge":
+            persons.check_merge(state, *entry.patients[:2])
+        case "separation":
+            persons.check_separation(state, entry)
+        case _:
+            first = entry.kind == "first_keys"
+            recoveries.check_keys(state, entry.patients[0], request.block.timestamp_ms, first=first)
+    # An id that was merged in since then has had no notice of this change.
+    if any(set(persons.same_person(state, each)) - set(entry.patients) for each in entry.patients):
+        raise Rejected("identity.void", "change")
+
+
+def _check_signer(request: Request, entry: IdentityChangeEntry, signer: Signer) -> None:
+    """Rejects a proposer or approver who is suspended or blocked, or whom a patient denies."""
+    state, now_ms = request.state, request.block.timestamp_ms
+    staff = PRINCIPAL.get(state, signer.principal)
+    assert staff is not None, "the signer of an identity change is missing from the state"
+    is_replaced = signer.signing_key not in (None, *valid_keys(state, staff, now_ms))
+    actor = Actor(signer.principal, staff.organization)
+    if is_replaced or is_blocked(state, staff) or is_suspended(state, actor):
+        raise Rejected("identity.void", "change")
+    if _has_set_keys(entry):
+        return  # These denials come from the new keys, whose holder must not lose them as a result.
+    # Denying the hospital denies all its officers. Its staff can still propose to a regulator.
+    needs_regulator = signer is entry.approver and staff.organization == entry.organization
+    hospital = organization_owner(entry.organization)
+    for patient in entry.patients:
+        if denials(state, patient, signer.principal, now_ms):
+            raise Rejected("identity.denied", "change")
+        if needs_regulator and any(
+            not each.purposes or "TREAT" in each.purposes
+            for each in denials(state, patient, hospital, now_ms)
+        ):
+            raise Rejected("identity.needs_regulator", "change")
+
+
+def _has_set_keys(entry: IdentityChangeEntry) -> bool:
+    return entry.kind == "first_keys" and entry.status == "waiting"
+
+
+def _holders(state: EntryReader, entry: IdentityChangeEntry) -> list[bytes]:
+    """Returns the ids whose keys can agree or object. First keys cannot vouch for themselves."""
+    ids = () if entry.kind == "first_keys" else entry.patients
+    return [each for each in ids if persons.has_keys(state, each)]
+
+
+def _with_agreement(request: Request, entry: IdentityChangeEntry) -> IdentityChangeEntry:
+    signing = filter(request.is_signed_by, _holders(request.state, entry))
+    return replace(entry, agreed=tuple(sorted({*entry.agreed, *signing})))
+
+
+def _all_agree(state: EntryReader, entry: IdentityChangeEntry) -> bool:
+    return entry.kind != "first_keys" and set(_holders(state, entry)) <= set(entry.agreed)
+
+
+def _signer(request: Request, principal: bytes, staff: PrincipalEntry) -> Signer:
+    key = None if staff.leased else staff.signing_keys[-1].public_key
+    return Signer(principal, key, request.block.timestamp_ms)
+
+
+def _due_ms(request: Request) -> int:
+    return request.block.timestamp_ms + request.parameters.recovery_wait_ms
+
+
+def _entry(request: Request, change: bytes, *statuses: str) -> IdentityChangeEntry:
+    entry = IDENTITY_CHANGE.get(request.state, change)
+    if entry is None or entry.status not in statuses:
+        raise Rejected("identity.not_pending", "change")
+    return entry
+
+
+def _write(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
+    """Stores an identity change, and updates the index of those that have not ended."""
+    state, hospital = request.state, organization_owner(entry.organization)
+    before = IDENTITY_CHANGE.get(state, change)
+    if before is not None and before.ended_ms is None:
+        CHANGE_OPEN.put(state, hospital, before.due_ms, change, entry=None)
+    if entry.ended_ms is None:
+        CHANGE_OPEN.put(state, hospital, entry.due_ms, change, entry=CaseEntry(change))
+    IDENTITY_CHANGE.put(state, change, entry=entry)

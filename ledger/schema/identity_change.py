@@ -1,0 +1,135 @@
+"""Identity changes: first keys, key recoveries, merges and separations (ADR 0040).
+
+`patient.activate`, `recovery.open`, `patient.merge` and `patient.separate` only propose a change.
+In each of them, `change` is a new id that begins with the id of the patient, and `actor` is the
+clinician or administrator who proposes: the sender, or the colleague for whom a service signs.
+"""
+
+from typing import Annotated, Final, Literal, TypeAlias
+
+from msgspec import Meta
+
+from chain.codec import Record
+from chain.keys import EncryptionKey
+from chain.types import MemberId, Milliseconds, PrincipalId, PublicKey
+from ledger.schema.care import CaseEntry
+from ledger.schema.fields import CaseId
+from ledger.schema.person import LINKS_MAX, MovedRecords, PatientMerge, PatientSeparate
+from ledger.schema.recovery import PatientActivate, RecoveryOpen
+from ledger.schema.table import Table, binary, text, uint64
+
+
+class IdentityApprove(Record, frozen=True, tag="identity.approve"):
+    """Approves a proposed identity change, or confirms a merge by an admission feed.
+
+    `officer` is a privacy officer with a wallet, of the patient's hospital or of a regulator. The
+    change takes effect at once if it needs no waiting period.
+
+    Sender: the officer, or staff of the hospital with the officer as a co-signer.
+    """
+
+    change: CaseId
+    officer: PrincipalId
+
+
+class IdentityCancel(Record, frozen=True, tag="identity.cancel"):
+    """Objects to an identity change, or withdraws it.
+
+    Sender: a patient concerned or their guardian (to object), or the proposer or a privacy officer
+    (to withdraw). Any staff of the hospital can withdraw a change whose grounds have ended.
+    """
+
+    change: CaseId
+
+
+class IdentityOverrule(Record, frozen=True, tag="identity.overrule"):
+    """Overrules an objection to an identity change, such as one by a thief who has the old keys.
+
+    Within 30 days of the objection, this also resumes the change and restarts its wait.
+
+    Sender: an auditor with a wallet, of a regulator or of another treating organization.
+    """
+
+    change: CaseId
+
+
+class IdentityComplete(Record, frozen=True, tag="identity.complete"):
+    """Completes an identity change whose waiting period has ended.
+
+    Before then, a patient concerned sends this action to agree. An approved change takes effect as
+    soon as everyone who holds keys for one of its ids has agreed. First keys always wait.
+
+    Sender: the patient's hospital, or a patient concerned.
+    """
+
+    change: CaseId
+
+
+IdentityChangeAction: TypeAlias = (
+    IdentityApprove | IdentityCancel | IdentityOverrule | IdentityComplete
+)
+ChangeStep: TypeAlias = (
+    PatientActivate | RecoveryOpen | PatientMerge | PatientSeparate | IdentityChangeAction
+)
+"""The actions that propose or advance the identity change named in their `change` field."""
+
+ChangeKind = Literal["first_keys", "recovery", "merge", "separation"]
+ChangeStatus = Literal["proposed", "waiting", "objected", "unconfirmed", "withdrawn", "completed"]
+"""`proposed` needs approval, and `waiting` has it. Waiting first keys already work for the records
+of the patient's hospital. An `unconfirmed` merge by an admission feed is in effect, but no privacy
+officer has approved it yet."""
+Patients = Annotated[tuple[PrincipalId, ...], Meta(max_length=2 * (LINKS_MAX + 1))]
+CHANGE_CURSOR_BYTES: Final = 8 + 32
+
+
+class Signer(Record, frozen=True):
+    """The staff member who proposed or approved an identity change. `signing_key` is the key of
+    their wallet at that time, or None if they signed in through an identity provider."""
+
+    principal: PrincipalId
+    signing_key: PublicKey | None
+    signed_ms: Milliseconds
+
+
+class IdentityChangeEntry(Record, frozen=True):
+    """An identity change by the hospital `organization`.
+
+    `patients` lists the id that the proposal names first, then the other id of a merge or
+    separation, then all ids merged with them. `agreed` lists those whose holders have agreed. The
+    keys are the patient's new ones, and a separation moves `records` to the second id.
+
+    `due_ms` depends on the status: a proposal expires, a waiting period ends, an objected change
+    can no longer be resumed, or the ids of a completed merge can get first keys. `objected_by` is
+    the patient who objected, or for whom a guardian did.
+    """
+
+    kind: ChangeKind
+    patients: Patients
+    organization: MemberId
+    proposer: Signer
+    status: ChangeStatus
+    due_ms: Milliseconds
+    signing_key: PublicKey | None = None
+    encryption_key: EncryptionKey | None = None
+    records: MovedRecords = ()
+    approver: Signer | None = None
+    agreed: Patients = ()
+    objected_by: PrincipalId | None = None
+    overruled_by: MemberId | None = None
+    ended_ms: Milliseconds | None = None
+
+
+IDENTITY_CHANGE: Final = Table("identity-change/", IdentityChangeEntry, binary("change"))
+"""Identity changes, including ended ones."""
+CHANGE_HISTORY: Final = Table(
+    "identity-history/",
+    CaseEntry,
+    binary("patient or hospital") + uint64("time") + binary("change"),
+)
+"""The identity changes of each patient and each hospital, in the order they were proposed."""
+CHANGE_OPEN: Final = Table(
+    "identity-open/", CaseEntry, binary("hospital") + uint64("deadline") + binary("change")
+)
+"""Each hospital's identity changes that have not ended, in the order they are due."""
+OBJECTION: Final = Table("identity-objection/", CaseEntry, binary("patient") + text("kind"))
+"""Each patient's objection to a kind of identity change, until it is overruled."""
