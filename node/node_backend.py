@@ -208,6 +208,7 @@ class NodeBackend:
             "tables": [each.document() for each in self.tables],
             "gateway": gateway.document() if gateway is not None and node.is_member() else None,
             "version": self.version,
+            "native_library": node.admission.batch_verifier is not None,
         }
 
     def _rules(self) -> dict[str, Any]:

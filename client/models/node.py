@@ -92,7 +92,8 @@ class NodeStatus(TypedDict):
     """A node's position on the chain and in consensus, and its health.
 
     `reasons` lists why the node is not ready. `tables` shows how full each size-limited table is.
-    `rules` has the rules version and each peer's software version. Hashes are in hex.
+    `rules` has the rules version and each peer's software version. `native_library` is true if the
+    node verifies signatures in batches. Hashes are in hex.
     """
 
     chain_id: str
@@ -122,6 +123,7 @@ class NodeStatus(TypedDict):
     tables: list[dict[str, Any]]
     gateway: dict[str, Any] | None
     version: str
+    native_library: bool
 
 
 class PeerStatus(TypedDict):

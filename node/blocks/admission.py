@@ -7,13 +7,13 @@ to the attachment store, where attachments expire unless a block commits them.
 from collections.abc import Callable, Sequence
 from hashlib import sha256
 from itertools import chain
-from typing import Final
+from typing import Final, TypeVar
 
 from chain.block import Result
 from chain.codec import Value
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Genesis, Parameters
-from chain.keys import verify
+from chain.signatures import BatchVerifier, Claim, verdicts
 from chain.transaction import INLINE_ATTACHMENT_BYTES_MAX, AttachmentRef, signing_payload
 from ledger.execute import admissible, check
 from ledger.ids import organization_owner
@@ -25,13 +25,14 @@ from ledger.supply.queries.evidence import evidence_in
 from node.backend import Busy
 from node.blocks.mempool import COMMITTED_ALREADY
 from node.clock import next_block_ms
-from node.containment import contained
+from node.containment import transaction_failed
 from node.metrics import Metrics
 from storage.attachments import AttachmentStore
 from storage.errors import AttachmentErased, QuotaExceeded
 from storage.pending import PARTY_BYTES
 from storage.protocols import Store
 
+T = TypeVar("T")
 EXPIRED: Final = "transaction.expired"
 QUOTA_EXCEEDED: Final = "the quota for attachments that are not yet committed is used up"
 
@@ -60,6 +61,14 @@ class Admitted(Value, frozen=True):
     missing: tuple[bytes, ...]
 
 
+class _Decoded(Value, frozen=True):
+    """An admissible transaction whose signature is not verified yet. It has one claim for each of
+    its sender's valid keys."""
+
+    prepared: Prepared
+    claims: list[Claim]
+
+
 class _Validated(Value, frozen=True):
     """A validated transaction whose `inline` attachments, by hash, are not stored yet."""
 
@@ -76,6 +85,7 @@ class OnChain(Value, frozen=True):
     transaction_id: bytes
 
 
+_Checked = _Validated | OnChain | InvalidMessage | Rejected
 Outcome = Admitted | OnChain | InvalidMessage | Rejected | Busy
 
 
@@ -95,6 +105,8 @@ class Admission:
         self._attachments = attachments
         self._wall_ms = wall_ms
         self._metrics = metrics
+        self.batch_verifier: BatchVerifier | None = None
+        """The native library, if this node has it."""
 
     def admit(
         self,
@@ -116,15 +128,37 @@ class Admission:
         context = self._context(block_ms)
         # Share decoded entries across the batch, because most senders appear more than once.
         state = decoded(self._store.state)
-        validated: list[_Validated | OnChain | InvalidMessage | Rejected] = []
-        for each in offered:
-            try:
-                with contained(self._metrics):
-                    outcome = self._validate(each, parameters, state, context, strict=strict)
-                validated.append(outcome)
-            except (InvalidMessage, Rejected) as error:
-                validated.append(error)
-        return self._store_attachments(validated)
+        found = [self._attempt(self._decode, it.raw, parameters, state, context) for it in offered]
+        # Most senders have one key, so the batch has only the first key of each.
+        firsts = [each.claims[0] for each in found if isinstance(each, _Decoded)]
+        signed = iter(verdicts(firsts, self.batch_verifier))
+
+        def validate(one: _Decoded, attachments: Sequence[bytes]) -> _Checked:
+            key = self._authenticate(one, has_first_key=next(signed))
+            if strict:
+                _check(state, context, one.prepared)
+            # A peer may have accepted it under a higher limit, and a block may include it.
+            limit = (
+                parameters.inline_attachment_bytes_max if strict else INLINE_ATTACHMENT_BYTES_MAX
+            )
+            inline = _match_attachments(one.prepared.transaction.attachments, attachments, limit)
+            return self._validate(one.prepared, key, inline, state, strict=strict)
+
+        return self._store_attachments(
+            [
+                self._attempt(validate, one, each.attachments) if isinstance(one, _Decoded) else one
+                for one, each in zip(found, offered, strict=True)
+            ]
+        )
+
+    def _attempt(self, step: Callable[..., T], *arguments: object) -> T | InvalidMessage | Rejected:
+        """Runs one step for one transaction, and returns its error instead of raising it."""
+        try:
+            return step(*arguments)
+        except (InvalidMessage, Rejected) as error:
+            return error
+        except Exception as error:  # noqa: BLE001 - a transaction must not stop the node
+            return transaction_failed(error, self._metrics)
 
     def _context(self, block_ms: int | None) -> BlockContext:
         tip = self._store.tip()
@@ -132,16 +166,10 @@ class Admission:
         time_ms = self._wall_ms() if block_ms is None else block_ms
         return BlockContext(tip.header.height + 1, next_block_ms(time_ms, tip.header))
 
-    def _validate(
-        self,
-        offered: Offered,
-        parameters: Parameters,
-        state: DecodedState,
-        context: BlockContext,
-        *,
-        strict: bool,
-    ) -> _Validated | OnChain | InvalidMessage:
-        prepared = prepare(offered.raw, parameters)
+    def _decode(
+        self, raw: bytes, parameters: Parameters, state: DecodedState, context: BlockContext
+    ) -> _Decoded | OnChain:
+        prepared = prepare(raw, parameters)
         if self._store.is_recent(prepared.id):
             return OnChain(prepared.id)
         try:
@@ -151,15 +179,20 @@ class Admission:
             if error.code == EXPIRED and self._store.find_transaction(prepared.id) is not None:
                 return OnChain(prepared.id)
             raise
-        key = self._authenticate(prepared, keys)
-        if strict:
-            _check(state, context, prepared)
+        message = signing_payload(prepared.signed, self._genesis.hash)
+        return _Decoded(prepared, [Claim(key, prepared.signature, message) for key in keys])
+
+    def _validate(
+        self,
+        prepared: Prepared,
+        key: bytes,
+        inline: dict[bytes, bytes],
+        state: DecodedState,
+        *,
+        strict: bool,
+    ) -> _Checked:
+        """Checks that the attachments of an authenticated transaction are new and available."""
         refs = prepared.transaction.attachments
-        # A peer may have accepted it under a higher limit, and a block may include it.
-        bytes_max = (
-            parameters.inline_attachment_bytes_max if strict else INLINE_ATTACHMENT_BYTES_MAX
-        )
-        inline = _match_attachments(refs, offered.attachments, bytes_max)
         # Inline attachments are checked for reuse later, when they are stored.
         separate = (
             [] if len(inline) == len(refs) else [ref.hash for ref in refs if ref.hash not in inline]
@@ -194,22 +227,20 @@ class Admission:
             "an earlier transaction committed this attachment; encrypt the content again",
         )
 
-    def _authenticate(self, prepared: Prepared, keys: Sequence[bytes]) -> bytes:
-        """Verifies the signature and co-signatures, and returns the key that the sender used."""
-        message = signing_payload(prepared.signed, self._genesis.hash)
-        for key in keys:
-            if verify(key, prepared.signature, message):
-                check_embedded_signatures(prepared, self._genesis.hash)
-                return key
+    def _authenticate(self, found: _Decoded, *, has_first_key: bool) -> bytes:
+        """Verifies the co-signatures and returns the key that the sender used. `has_first_key` is
+        the verdict on the first claim."""
+        valid = [True] if has_first_key else [False, *verdicts(found.claims[1:])]
+        if any(valid):
+            check_embedded_signatures(found.prepared, self._genesis.hash)
+            return found.claims[valid.index(True)].key
         raise InvalidMessage(
             "transaction.wrong_signature",
             "signature",
             "the transaction is not signed for this network with a current key of the sender",
         )
 
-    def _store_attachments(
-        self, validated: Sequence[_Validated | OnChain | InvalidMessage | Rejected]
-    ) -> list[Outcome]:
+    def _store_attachments(self, validated: Sequence[_Checked]) -> list[Outcome]:
         """Stores the batch's inline attachments in one write. If that fails, stores them per
         transaction, so that each sender gets its own error."""
         batch = [each for each in validated if isinstance(each, _Validated)]

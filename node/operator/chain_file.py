@@ -18,8 +18,8 @@ from chain.certificate import Certificate, check_certificate
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
-from chain.keys import verify
 from chain.lineage import Checkpoint
+from chain.signatures import Claim, verdicts
 from chain.transaction import signing_payload
 from chain.types import ChainId, Hash
 from ledger.execute import admissible
@@ -202,7 +202,7 @@ def _check_signed(
 ) -> None:
     covered = signing_payload(prepared.signed, genesis.hash)
     keys = admissible(decoded(store.state), context, prepared)
-    if not any(verify(key, prepared.signature, covered) for key in keys):
+    if not any(verdicts([Claim(key, prepared.signature, covered) for key in keys])):
         raise InvalidMessage("transaction.wrong_signature", field)
     check_embedded_signatures(prepared, genesis.hash)
     if store.find_transaction(prepared.id) is not None:

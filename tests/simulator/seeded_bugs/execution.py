@@ -143,7 +143,7 @@ def _unaware(begin: Any, forgetful: Any) -> Any:
 
 
 def _anyone_may_sign(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr("node.blocks.admission.verify", lambda *_: True)
+    patch.setattr("chain.signatures.verify", lambda *_: True)
 
 
 def _acknowledged_when_proposed(patch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,63 @@
+"""Verifies the signatures of transaction senders, alone or in batches (ADR 0051).
+
+A signature (R, S) under the key A is valid if S < L, R is a point on the curve, and
+8·(S·B − k·A − R) = 0 (ZIP 215). Because of the factor 8, a batch and a single check always agree.
+Keys must have passed `check_public_key`. All other signatures use `chain.keys.verify`.
+"""
+
+from collections.abc import Callable, Sequence
+from hashlib import sha512
+from typing import Final, NamedTuple
+
+from nacl import bindings
+from nacl.exceptions import CryptoError
+
+from chain.keys import verify
+
+GROUP_ORDER: Final = 2**252 + 27742317777372353535851937790883648493
+"""L, the order of the Ed25519 base point (RFC 8032 §5.1)."""
+_NEUTRAL: Final = (1).to_bytes(32, "little")
+
+
+class Claim(NamedTuple):
+    """A 32-byte public key, and a 64-byte signature of `message` that is to be verified."""
+
+    key: bytes
+    signature: bytes
+    message: bytes
+
+
+BatchVerifier = Callable[[Sequence[Claim]], bool]
+"""A function that returns True only if all signatures are valid."""
+
+
+def verdicts(claims: Sequence[Claim], all_valid: BatchVerifier | None = None) -> list[bool]:
+    """Returns whether each signature is valid. `all_valid` changes only the speed."""
+    if all_valid is not None and claims and all_valid(claims):
+        return [True] * len(claims)
+    # libsodium's rule is stricter and faster, so only the signatures that it refuses need more.
+    return [verify(*claim) or _satisfies_equation(claim) for claim in claims]
+
+
+def challenge(point: bytes, key: bytes, message: bytes) -> bytes:
+    """Returns the scalar k for a signature whose R is `point` (RFC 8032 §5.1.7)."""
+    return bindings.crypto_core_ed25519_scalar_reduce(sha512(point + key + message).digest())
+
+
+def _satisfies_equation(claim: Claim) -> bool:
+    point, scalar = claim.signature[:32], claim.signature[32:]
+    if int.from_bytes(scalar, "little") >= GROUP_ORDER:
+        return False
+    subtract = bindings.crypto_core_ed25519_sub
+    try:
+        # libsodium refuses to multiply by zero.
+        rest = bindings.crypto_scalarmult_ed25519_base_noclamp(scalar) if any(scalar) else _NEUTRAL
+        k = challenge(point, claim.key, claim.message)
+        rest = subtract(
+            subtract(rest, point), bindings.crypto_scalarmult_ed25519_noclamp(k, claim.key)
+        )
+        for _ in range(3):
+            rest = bindings.crypto_core_ed25519_add(rest, rest)
+    except CryptoError:
+        return False
+    return rest == _NEUTRAL

@@ -1,0 +1,58 @@
+"""Loads the optional native library that verifies signatures in batches (ADR 0051)."""
+
+import ctypes
+import logging
+from collections.abc import Iterator, Sequence
+from hashlib import sha256
+from pathlib import Path
+from typing import Final
+
+from chain import signatures
+from chain.keys import SigningKey
+from chain.signatures import GROUP_ORDER, BatchVerifier, Claim
+
+LIBRARY: Final = Path(signatures.__file__).with_name("native") / "ed25519.so"
+_LOG: Final = logging.getLogger(__name__)
+
+
+def load_batch_verifier(path: Path = LIBRARY) -> BatchVerifier | None:
+    """Returns the library's verifier, or None if it is missing, corrupt or gives wrong answers."""
+    if not path.exists():
+        _LOG.info("verifying signatures one at a time; scripts/native builds a faster library")
+        return None
+    try:
+        all_valid = _load(path)
+    except (OSError, AttributeError, ValueError) as error:
+        _LOG.warning("not using %s: %s; run scripts/native to rebuild it", path, error)
+        return None
+    _LOG.info("verifying signatures in batches with %s", path)
+    return all_valid
+
+
+def _load(path: Path) -> BatchVerifier:
+    # Compare before loading, because a damaged library can crash the process.
+    if sha256(path.read_bytes()).hexdigest() != Path(f"{path}.sha256").read_text().strip():
+        raise ValueError("the file does not match its checksum")
+    function = ctypes.CDLL(str(path)).all_valid
+    function.argtypes, function.restype = (ctypes.c_char_p, ctypes.c_size_t), ctypes.c_bool
+
+    def all_valid(claims: Sequence[Claim]) -> bool:
+        rows = b"".join([a + b + len(text).to_bytes(4, "little") + text for a, b, text in claims])
+        return bool(function(rows, len(rows)))
+
+    key = SigningKey(bytes(32))
+    valid = Claim(key.public, key.sign_raw(b"self-test"), b"self-test")
+    batches = (
+        [*[valid] * at, each, *[valid] * (2 - at)] for each in _forgeries(valid) for at in range(3)
+    )
+    if not all_valid([valid] * 3) or any(map(all_valid, batches)):
+        raise ValueError("the library gives wrong answers")
+    return all_valid
+
+
+def _forgeries(valid: Claim) -> Iterator[Claim]:
+    point, scalar = valid.signature[:32], int.from_bytes(valid.signature[32:], "little")
+    for wrong in (0, scalar + 1, scalar + GROUP_ORDER):
+        yield valid._replace(signature=point + wrong.to_bytes(32, "little"))
+    yield valid._replace(signature=bytes(64))
+    yield valid._replace(message=b"another message")
