@@ -17,6 +17,7 @@ from ledger.request import Request
 from ledger.rules import RULES
 from ledger.schema.goods import PARTY, PartyRegister
 from ledger.schema.identity import VALIDATOR_SET, PrincipalEnroll
+from ledger.senders import Senders
 from ledger.versions import RULE_SETS
 from node.member import MemberNode
 from simulator.adversary import Adversary
@@ -112,7 +113,7 @@ def test_defect_in_any_rule_fails_only_its_transaction(simulation: Simulation) -
             rule(request, action)
 
         # Without attachments, the transaction can be proposed at once.
-        with plant(kind, apply=apply, attachments=lambda _: ()):
+        with plant(kind, apply=apply, attachments=lambda _: (), senders=~Senders(0)):
             assert answered(simulation, simulation.submit(name, raw=by_api)) == FAILED, kind
             gossip(simulation, by_gossip)
             simulation.advance(0.1)
