@@ -22,10 +22,10 @@ from ledger.identity.patients import PROPOSER_KINDS, REGISTRAR_KINDS, check_hosp
 from ledger.identity.proxies import check_registered, is_active
 from ledger.ids import organization_owner, owner_of
 from ledger.records.moves import check_movable
-from ledger.request import Request, is_blocked, valid_keys
+from ledger.request import Request, is_blocked
 from ledger.schema.care import CaseEntry
 from ledger.schema.consent import APPOINTMENT
-from ledger.schema.identity import PRINCIPAL, PrincipalEntry
+from ledger.schema.identity import BLOCKING, PRINCIPAL, PrincipalEntry
 from ledger.schema.identity_change import (
     CHANGE_HISTORY,
     CHANGE_OPEN,
@@ -111,7 +111,7 @@ def _new(
     patients, now_ms = tuple(dict.fromkeys((*named, *merged))), request.block.timestamp_ms
     for owner in (*patients, organization_owner(member)):
         CHANGE_HISTORY.put(state, owner, now_ms, change, entry=CaseEntry(change))
-    proposer = _signer(request, actor or request.sender, staff)
+    proposer = Signer(actor or request.sender, now_ms)
     entry = IdentityChangeEntry(
         kind, patients, member, proposer, "proposed", now_ms + DECISION_MS_MAX
     )
@@ -126,7 +126,7 @@ def approve(request: Request, action: IdentityApprove) -> None:
         raise Rejected("identity.not_approver", "officer")
     if not request.is_signed_by(action.officer):
         raise Rejected("approval.missing", "officer")
-    approver = _signer(request, action.officer, officer)
+    approver = Signer(action.officer, request.block.timestamp_ms)
     entry = _with_agreement(request, replace(entry, approver=approver))
     if entry.status == "unconfirmed":
         _check_signer(request, entry, approver)
@@ -186,7 +186,7 @@ def _finish(request: Request, change: bytes, entry: IdentityChangeEntry) -> Iden
             recoveries.set_keys(request, entry, provisional=provisional)
         case "first_keys":
             recoveries.confirm_keys(request, entry)
-            persons.share_records(request, patient)
+            persons.share_records(request, patient, has_waited=True)
     return replace(entry, status="completed", due_ms=now_ms, ended_ms=now_ms)
 
 
@@ -221,15 +221,16 @@ def may_object(state: EntryReader, patient: bytes, person: bytes, at_ms: int) ->
 
 
 def _may_withdraw(request: Request, entry: IdentityChangeEntry) -> bool:
-    """Returns True for a privacy officer, for the proposer unless that would take a patient's keys
-    away, and for the hospital's other staff if the change has lapsed."""
+    """Returns True for a privacy officer, and for the hospital's staff if the change has lost its
+    grounds. The proposer, or a service once it is due, can withdraw it unless that takes keys away.
+    """
     sender = request.principal
     if _is_officer(request.state, sender, entry):
         return True
     hospital = acting_for(request.state, entry.organization)
     if sender.kind not in REGISTRAR_KINDS or sender.organization != hospital:
         return False
-    is_due = entry.due_ms <= request.block.timestamp_ms
+    is_due = sender.kind == "service" and entry.due_ms <= request.block.timestamp_ms
     if (is_due or request.sender == entry.proposer.principal) and not _has_set_keys(entry):
         return True
     try:
@@ -275,7 +276,7 @@ def _check_grounds(request: Request, entry: IdentityChangeEntry) -> None:
             raise Rejected("identity.objected", "change")
     match entry.kind:
         case "merge":
-            persons.check_merge(state, *entry.patients[:2])
+            persons.check_merge(state, entry, request.block.timestamp_ms)
         case "separation":
             persons.check_separation(state, entry)
         case _:
@@ -291,9 +292,10 @@ def _check_signer(request: Request, entry: IdentityChangeEntry, signer: Signer) 
     state, now_ms = request.state, request.block.timestamp_ms
     staff = PRINCIPAL.get(state, signer.principal)
     assert staff is not None, "the signer of an identity change is missing from the state"
-    is_replaced = signer.signing_key not in (None, *valid_keys(state, staff, now_ms))
+    blocking = BLOCKING.get(state, signer.principal)
+    was_blocked = blocking is not None and signer.signed_ms <= blocking.blocked_ms
     actor = Actor(signer.principal, staff.organization)
-    if is_replaced or is_blocked(state, staff) or is_suspended(state, actor):
+    if was_blocked or is_blocked(state, staff) or is_suspended(state, actor):
         raise Rejected("identity.void", "change")
     if _has_set_keys(entry):
         return  # These denials come from the new keys, whose holder must not lose them as a result.
@@ -327,11 +329,6 @@ def _with_agreement(request: Request, entry: IdentityChangeEntry) -> IdentityCha
 
 def _all_agree(state: EntryReader, entry: IdentityChangeEntry) -> bool:
     return entry.kind != "first_keys" and set(_holders(state, entry)) <= set(entry.agreed)
-
-
-def _signer(request: Request, principal: bytes, staff: PrincipalEntry) -> Signer:
-    key = None if staff.leased else staff.signing_keys[-1].public_key
-    return Signer(principal, key, request.block.timestamp_ms)
 
 
 def _due_ms(request: Request) -> int:

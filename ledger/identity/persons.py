@@ -12,23 +12,28 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.identity.proxies import check_registered, store_appointment
+from ledger.ids import organization_owner
 from ledger.records.scopes import check_open, end_epochs
 from ledger.request import Request
 from ledger.schema.consent import APPOINTMENT, AppointmentEntry
-from ledger.schema.fields import Permission
+from ledger.schema.fields import CATEGORIES_MAX, Permission
 from ledger.schema.identity_change import IDENTITY_CHANGE, IdentityChangeEntry
 from ledger.schema.person import LINKS_MAX, PATIENT_LINKS, LinkKind, PatientLink, PatientLinksEntry
+from ledger.schema.record import CATEGORY
 from ledger.state import EntryReader
 
 
-def check_merge(state: EntryReader, patient: bytes, into: bytes) -> None:
-    """Raises `Rejected` unless `patient` can be merged into `into`."""
+def check_merge(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> None:
+    """Raises `Rejected` unless the first patient can be merged into the second."""
+    patient, into = entry.patients[:2]
     for each, field in ((patient, "change"), (into, "into")):
         if survivor(state, each) != each:
             raise Rejected("patient.merged_already", field)
     check_open(state, into, (), "into")
     if has_keys(state, patient) and not has_keys(state, into):
         raise Rejected("patient.merge_loses_keys", "into")
+    if has_keys(state, into) and has_unconfirmed_merge(state, patient, at_ms):
+        raise Rejected("identity.unconfirmed", "change")
     # A direct merge corrects a mistaken separation. An indirect one would undo it unnoticed.
     joined = same_person(state, into)
     for each in same_person(state, patient):
@@ -51,20 +56,30 @@ def merge(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
         _unlink(request, link.other, patient)
     for each in same_person(request.state, into):
         end_epochs(request, each, ())
-    share_records(request, into)
+    share_records(request, into, has_waited=False)
 
 
-def share_records(request: Request, patient: bytes) -> None:
+def share_records(request: Request, patient: bytes, *, has_waited: bool) -> None:
     """Makes the id in use and each id merged into it proxies of each other, so that the patient's
     keys open all their records. An id whose keys are missing or provisional becomes no proxy."""
-    now_ms = request.block.timestamp_ms
-    appointment = AppointmentEntry(get_args(Permission), (), now_ms, None, False, now_ms, None)
-    used, *merged = same_person(request.state, patient)
-    for each in merged:
-        for owner, proxy in ((each, used), (used, each)):
-            entry = check_registered(request.state, proxy, "change")
-            if entry.signing_keys and not entry.provisional:
-                store_appointment(request, owner, proxy, appointment)
+    state, now_ms = request.state, request.block.timestamp_ms
+    used, *merged = same_person(state, patient)
+    for owner, proxy in [pair for each in merged for pair in ((each, used), (used, each))]:
+        entry = check_registered(state, proxy, "change")
+        if not entry.signing_keys or entry.provisional:
+            continue
+        # As with first keys, other authors' records about an id without keys open after a wait.
+        waits = not has_waited and not has_keys(state, owner) and _has_other_authors(request, owner)
+        from_ms = now_ms + (request.parameters.recovery_wait_ms if waits else 0)
+        appointed = AppointmentEntry(get_args(Permission), (), from_ms, None, False, now_ms, None)
+        store_appointment(request, owner, proxy, appointed)
+
+
+def _has_other_authors(request: Request, patient: bytes) -> bool:
+    """Returns True if anyone but the patient's hospital has a category, or there are very many."""
+    home = organization_owner(check_registered(request.state, patient, "change").organization)
+    found = enumerate(request.state.scan(CATEGORY.prefix_for(patient), CATEGORY))
+    return any(not key.endswith(home) or at == CATEGORIES_MAX for at, (key, _) in found)
 
 
 def has_keys(state: EntryReader, patient: bytes) -> bool:

@@ -83,11 +83,9 @@ CHANGE_CURSOR_BYTES: Final = 8 + 32
 
 
 class Signer(Record, frozen=True):
-    """The staff member who proposed or approved an identity change. `signing_key` is the key of
-    their wallet at that time, or None if they signed in through an identity provider."""
+    """The staff member who proposed or approved an identity change, and when."""
 
     principal: PrincipalId
-    signing_key: PublicKey | None
     signed_ms: Milliseconds
 
 

@@ -212,6 +212,16 @@ def test_waiting_change_ends_with_its_grounds(change: Change, staff: str, event:
     assert (change.send(IdentityCancel, "gateway-a"), change.status) == ("ok", "withdrawn")
 
 
+@every_kind
+def test_no_clinician_can_stop_a_change_that_is_due(change: Change) -> None:
+    change.start()
+    change.harness.pass_time(change.harness.parameters.recovery_wait_ms)
+    assert change.send(IdentityCancel, "nurse-a") == "identity.not_party"
+    own = KeyRotate(person("doctor-a"), key("next").public, None, 0)
+    assert change.harness.submit("doctor-a", own, approvals=[("doctor-a", key("next"))]).ok
+    assert change.finish() == "ok"
+
+
 @with_keys
 def test_waiting_change_ends_when_its_proposer_is_denied(change: Change) -> None:
     change.start()

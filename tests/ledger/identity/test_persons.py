@@ -17,7 +17,16 @@ from ledger.schema.identity_change import (
 from ledger.schema.person import LINKS_MAX, RecordMove
 from ledger.schema.record import RecordAmend, RecordRetract
 from ledger.state import DecodedState
-from tests.ledger.consent_harness import IMAGING, access, consent_of, grant, hold, logged, rotation
+from tests.ledger.consent_harness import (
+    HOSPITAL_B,
+    IMAGING,
+    access,
+    consent_of,
+    grant,
+    hold,
+    logged,
+    rotation,
+)
 from tests.ledger.harness import (
     BLOCK_MS,
     GENERAL,
@@ -200,6 +209,23 @@ def test_admission_feed_merges_only_ids_without_keys_and_an_officer_confirms_eac
     harness.pass_time(harness.parameters.recovery_wait_ms)
     assert harness.submit("gateway-a", IdentityComplete(first_keys("eve").change)).ok
     assert harness.submit("eve", read).ok
+
+
+def test_merge_is_no_shortcut_to_other_authors_records(harness: Harness) -> None:
+    carl = person("carl")
+    assert harness.submit("gateway-a", registration("carl")).ok
+    assert harness.submit("gateway-b", opening(carl)).ok
+    assert harness.change("doctor-a", merger("carl", "anna"), "anna").ok
+    claim = access("read", actor="anna", patient="carl", author=HOSPITAL_B, basis="proxy")
+    assert harness.submit("anna", claim).code == "access.basis_not_in_force"
+    harness.pass_time(harness.parameters.recovery_wait_ms)
+    assert harness.submit("anna", claim).ok
+
+
+def test_merge_gives_no_keys_to_an_unconfirmed_merge(harness: Harness) -> None:
+    feed = (registration("carl"), registration("dora"), merger("carl", "dora", None))
+    assert harness.submit("gateway-a", *feed).ok
+    assert harness.change("doctor-a", merger("dora", "anna"), "anna").code == "identity.unconfirmed"
 
 
 OLD, NEW, OTHER = record_of("anna", "x-ray"), record_of("bert", "x-ray"), record_of("anna", "other")
