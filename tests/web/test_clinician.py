@@ -127,6 +127,9 @@ def test_revises_a_plan_after_the_patient_asks_a_question(
     shows(page, "Version 2", "has not answered yet")
     document = as_patient("show", plan)["document"]
     assert (document["title"], document["description"]) == ("Walking", "Walk two miles.")
+    page = devices.open(f"patient-{patient}")
+    go(page, "My record")
+    shows(page, "Walk two miles.", "written by Hospital A (")
 
 
 def test_separates_and_merges_records(
