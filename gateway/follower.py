@@ -195,14 +195,21 @@ class Follower:
         lag_s: float = 0.0,
     ) -> None:
         """Creates a follower that waits `lag_s` before processing each new block, so that
-        low-priority consumers leave the CPU to requests that are waiting for the commit."""
+        low-priority consumers handle several blocks together and leave the CPU to requests."""
         self._backend = backend
         self._lag_s = lag_s
+        self._awaited = 0
+        self._expedited = asyncio.Event()
         self._cursors = cursors
         self._failures = failures
         self._states = [_ConsumerState(each) for each in consumers]
         kinds = frozenset[type[Action]]().union(*(each.kinds for each in consumers))
         self._blocks = BlockReader(backend, kinds)
+
+    def expedite(self, height: int) -> None:
+        """Delivers the blocks up to `height` without a pause, because a request needs them."""
+        self._awaited = max(self._awaited, height)
+        self._expedited.set()
 
     def heights(self) -> dict[str, int]:
         """Returns the last block height that each consumer has processed, by consumer name."""
@@ -243,8 +250,6 @@ class Follower:
         await self._wait_until_caught_up()
         async for height in self._backend.heights(start):
             await self._wait_until_caught_up()
-            if self._lag_s and height == tip_height(self._backend):
-                await asyncio.sleep(self._lag_s)
             fresh = self._backend.fresh(height)
             if fresh is None:
                 block = await self._backend.in_thread(partial(self._blocks.read, height))
@@ -280,6 +285,7 @@ class Follower:
                 pass
             else:
                 state.busy = True
+                await self._pause(block.height)
                 for batch in state.batches(block):
                     if len(batch) == 1 or not await _try_batch(state.consumer, batch):
                         for each in batch:
@@ -288,6 +294,14 @@ class Follower:
                 state.busy = False
             if failure is not None and failure[0] <= asyncio.get_running_loop().time():
                 await self._retry(state, failure[1], failure[2])
+
+    async def _pause(self, height: int) -> None:
+        """Lets more blocks arrive before the latest one is processed, unless a request waits."""
+        if self._lag_s and self._awaited < height >= tip_height(self._backend):
+            self._expedited.clear()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._lag_s):
+                    await self._expedited.wait()
 
     async def _consume(self, consumer: BlockConsumer, block: FollowedBlock) -> None:
         """Returns once every action in `block` has been processed or stored for a later retry."""

@@ -237,8 +237,16 @@ class Gateway:
         await self.index_status.wait_until_current()
 
     def _index_status(self, consumer: str, first_live: str) -> IndexStatus:
-        indexed = partial(self._height, consumer)
+        indexed = partial(self._expedited_height, consumer)
         return IndexStatus(self.submitter.backend, self.database, indexed, first_live)
+
+    def _expedited_height(self, name: str, needed: int) -> int:
+        """Returns a consumer's height, and ends its pause if that is below `needed`."""
+        height = self._height(name)
+        if height < needed:
+            for each in self._followers:
+                each.expedite(needed)
+        return height
 
     def _height(self, name: str) -> int:
         return max((each.heights().get(name, 0) for each in self._followers), default=0)

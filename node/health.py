@@ -19,6 +19,7 @@ from node.clock import Clock
 from node.condition import (
     BEHIND_S,
     CODES,
+    CUT_OFF,
     SILENT,
     Facts,
     Reason,
@@ -96,6 +97,22 @@ class Health:
         """Returns the reasons that the node is not ready; empty if it is healthy."""
         return reasons(self._facts())
 
+    def can_commit(self) -> bool:
+        """Returns whether a transaction that is submitted to this node can be committed now."""
+        replica = self._replica()
+        # The usual case, without gathering all facts: this runs several times for every block.
+        if replica.me in replica.tip.validators and not self._is_behind(replica):
+            self._observed.behind_s(0.0, is_behind=False)
+            return True
+        return not is_any(self.reasons(), CUT_OFF)
+
+    def _is_behind(self, replica: Replica) -> bool:
+        return (
+            self._syncing()
+            or replica.phase == "syncing"
+            or replica.validators_in_sync < replica.tip.validators.quorum
+        )
+
     def check_voting(self) -> None:
         """Raises `NotReady` if this node cannot vote on the next block, even due to a brief lag."""
         for reason in reasons(self._facts(), behind_s=0.0):
@@ -160,16 +177,11 @@ class Health:
             for peer in peers
             if Channel.CONSENSUS in peer.channels and peer.member in validators
         ]
-        is_behind = (
-            self._syncing()
-            or replica.phase == "syncing"
-            or replica.validators_in_sync < validators.quorum
-        )
         offsets_ms = self._mesh.clock_offsets_ms()
         reported_ms = [offsets_ms[each] for each in connected if each in offsets_ms]
         attachments, gateway = self._attachments, self.gateway
         in_reach = (replica.phase != "observing") + len(connected)
-        behind_s = observed.behind_s(now_s, is_behind=is_behind)
+        behind_s = observed.behind_s(now_s, is_behind=self._is_behind(replica))
         # Block consumers wait on purpose while the node cannot commit.
         is_cut_off = in_reach < validators.quorum or (behind_s or 0.0) >= BEHIND_S
         consumers = {} if gateway is None or is_cut_off else gateway.heights()

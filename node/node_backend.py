@@ -1,6 +1,7 @@
 """Implements `node.backend.Backend`, where the methods are documented, on a running node."""
 
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from functools import partial
 from typing import Any, Final, TypeVar, cast
 
 from msgspec.structs import asdict
@@ -12,14 +13,14 @@ from consensus.evidence import VerifiedEvidence
 from ledger.execute import defect_error
 from limits.usage import Tables
 from node.backend import Busy, Committed, FreshBlock
-from node.blocks.admission import Offered, OnChain, Outcome
+from node.blocks.admission import Offered, OnChain, Outcome, is_light
 from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
 from node.blocks.stall import explain_stall
-from node.condition import CUT_OFF, Reason, is_any
+from node.condition import Reason
 from node.member import MemberNode
 from node.validator_sets import RemovalStatus
-from node.workers import CHOSEN
+from node.workers import CHOSEN, run_sized
 from p2p.mesh import Channel
 
 T = TypeVar("T")
@@ -68,9 +69,7 @@ class NodeBackend:
         ]
         parameters = node.parameters
         admitted = iter(
-            await parts.api_workers.run(
-                lambda: node.admission.admit(offered, parameters, strict=True)
-            )
+            await node.admission.run(parts.api_workers, offered, parameters, strict=True)
             if offered
             else ()
         )
@@ -155,6 +154,12 @@ class NodeBackend:
         return transaction_id in self._node.parts.mempool
 
     async def receipt(self, transaction_id: bytes) -> bytes | None:
+        tip = self.fresh(self._node.waiting.height)
+        light = tip.transactions if tip is not None and is_light(tip.transactions) else ()
+        if any(each.id == transaction_id for each in light):
+            # Not the shared writer, whose cache belongs to the worker threads.
+            write = partial(ReceiptWriter(self.store).write, transaction_id)
+            return await run_sized(self._node.parts.api_workers, write, is_small=True)
         return await self.in_thread(lambda: self._receipts.write(transaction_id))
 
     def heights(self, after: int) -> AsyncIterator[int]:
@@ -273,7 +278,7 @@ class NodeBackend:
         return self._node.evidence_pool.list_evidence()
 
     def can_commit(self) -> bool:
-        return not is_any(self.reasons(), CUT_OFF)
+        return self.health.can_commit()
 
     def readiness(self) -> tuple[SignedReadiness, ...]:
         return self._node.readiness()

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from contextvars import ContextVar
+from threading import RLock
 from typing import Final, Protocol, TypeVar
 
 T = TypeVar("T")
@@ -29,6 +30,26 @@ def using(workers: Workers) -> Iterator[None]:
         yield
     finally:
         CHOSEN.reset(token)
+
+
+async def run_sized(
+    workers: Workers, work: Callable[[], T], *, is_small: bool, lock: "RLock | None" = None
+) -> T:
+    """Runs `work` in the event loop if it `is_small`, because a trip to a thread would cost more.
+
+    Small work takes about a millisecond and never syncs a file. If it needs a `lock` that another
+    thread has, it goes to a thread after all, so that the event loop never waits.
+    """
+    if not (is_small and isinstance(workers, ThreadWorkers)):
+        return await workers.run(work)
+    if lock is None:
+        return work()
+    if not lock.acquire(blocking=False):
+        return await workers.run(work)
+    try:
+        return work()
+    finally:
+        lock.release()
 
 
 class ThreadWorkers:

@@ -72,7 +72,8 @@ class AttachmentStore:
         self._files = files
         self._disk = disk
         self._clock_ms = clock_ms
-        self._lock = RLock()
+        self.lock = RLock()
+        """Held during every change, including a sync or an erasure, which can take seconds."""
         self._unsynced: dict[bytes, bytes] = {}
         """The locations of new attachments, which the next `sync` will write to the index."""
         self._unsynced_files: set[int] = set()
@@ -149,7 +150,7 @@ class AttachmentStore:
 
     def committed(self, hashes: Iterable[bytes]) -> set[bytes]:
         """Returns the given attachment hashes that a block has committed, even if not stored."""
-        with self._lock:
+        with self.lock:
             return {each for each in self._pending.others(hashes) if self._is_known(each)}
 
     def is_awaited(self, digest: bytes) -> bool:
@@ -216,7 +217,7 @@ class AttachmentStore:
         the hashes. Raises `AttachmentErased` or `QuotaExceeded` without storing anything.
         """
         owners = owners or {}
-        with self._lock:
+        with self.lock:
             offered = dict(items)
             fresh = {digest: offered[digest] for digest in self._wanted(offered)}
             more: dict[bytes, int] = {}
@@ -236,7 +237,7 @@ class AttachmentStore:
     def writer(self, digest: bytes | None, size: int, owner: bytes = NOBODY) -> "AttachmentWriter":
         """Returns a writer for streaming an attachment in, charged to `owner`. Pass None as
         `digest` if it is not known yet. Raises `AttachmentErased` or `QuotaExceeded` up front."""
-        with self._lock:
+        with self.lock:
             reserved = size
             if digest is not None and not self._subject_to_quota(self._wanted([digest])):
                 reserved = 0
@@ -252,7 +253,7 @@ class AttachmentStore:
         After an `OSError`, every later call fails and the node must stop: the kernel may have
         discarded the unwritten pages, so a retried fsync could falsely succeed.
         """
-        with self._lock:
+        with self.lock:
             if self._failed:
                 raise OSError("an earlier write of attachments failed")
             if not self._unsynced:
@@ -278,12 +279,21 @@ class AttachmentStore:
             self._arrived = set()
             self._unsynced_bytes = 0
 
+    @property
+    def is_synced(self) -> bool:
+        """Whether `sync` would have nothing to do."""
+        return not self._unsynced
+
+    def may_sync(self, size: int) -> bool:
+        """Returns whether storing `size` more bytes can cause a sync."""
+        return self._unsynced_bytes + size > UNSYNCED_BYTES_MAX or self._files.end >= PACK_BYTES_MAX
+
     def mark_committed(self, hashes: Iterable[bytes]) -> list[bytes]:
         """Durably marks attachments as committed, so that they never expire.
 
         Returns the hashes of those not stored here. They can be stored later without using quota.
         """
-        with self._lock:
+        with self.lock:
             named = dict.fromkeys(hashes)
             if not self._unsynced.keys().isdisjoint(named):
                 self.sync()
@@ -298,20 +308,20 @@ class AttachmentStore:
     def claim(self, hashes: Iterable[bytes]) -> None:
         """Exempts a proposal's attachments from expiry and the quota until `release_claims`,
         because the node cannot vote without them."""
-        with self._lock:
+        with self.lock:
             self._claimed.update(hashes)
 
     def release_claims(self) -> None:
         """Makes the attachments of proposed blocks expire and count toward the
         storage quota again.
         """
-        with self._lock:
+        with self.lock:
             self._claimed.clear()
 
     def expire(self, before_ms: int, named: Container[bytes]) -> None:
         """Deletes uncommitted attachments that arrived before `before_ms`, except those whose hash
         is in `named` or was passed to `claim`."""
-        with self._lock:
+        with self.lock:
             self.drop(
                 [
                     each.hash
@@ -326,14 +336,14 @@ class AttachmentStore:
         """Returns up to `count_max` hashes of attachments that are committed but not stored here,
         in sorted order, starting after the hash `after`."""
         start = keyspace.AWAITED + after + b"\0" if after else keyspace.AWAITED
-        with self._lock:
+        with self.lock:
             pairs = self._index.scan(start, keyspace.after_prefix(keyspace.AWAITED))
             hashes = (key[len(keyspace.AWAITED) :] for key, _ in pairs)
             return list(islice((each for each in hashes if each not in self._arrived), count_max))
 
     def pending(self) -> list[PendingAttachment]:
         """Returns the attachments that are not committed yet, oldest first."""
-        with self._lock:
+        with self.lock:
             return sorted(self._pending, key=lambda each: (each.arrived_ms, each.hash))
 
     @property
@@ -347,21 +357,21 @@ class AttachmentStore:
 
     def drop(self, hashes: Iterable[bytes]) -> None:
         """Wipes the given attachments if they are uncommitted. They can be stored again later."""
-        with self._lock:
+        with self.lock:
             pending = [each for each in dict.fromkeys(hashes) if each in self._pending]
             self._destroy(pending, marker=None)
 
     def erase(self, hashes: Iterable[bytes]) -> None:
         """Durably overwrites attachments and prevents them from ever being stored, even if they are
         not here yet. If a crash interrupts this, `open` finishes it."""
-        with self._lock:
+        with self.lock:
             self._destroy(
                 [each for each in dict.fromkeys(hashes) if not self.erased(each)], marker=_ERASED
             )
 
     def close(self) -> None:
         """Syncs, closes the files and releases the lock."""
-        with self._lock:
+        with self.lock:
             try:
                 if not self._failed:
                     self.sync()
@@ -464,7 +474,7 @@ class AttachmentStore:
 
     def _adopt(self, digest: bytes, size: int, path: Path, owner: bytes) -> None:
         """Adds a completely received and synced attachment file to the store."""
-        with self._lock:
+        with self.lock:
             location = Location(OWN_FILE, 0, size, digest)
             if self._wanted([digest]):
                 self._disk.replace(path, self._files.path(location))
@@ -472,7 +482,7 @@ class AttachmentStore:
                 self._limit_unsynced()
 
     def _release(self, owner: bytes, reserved: int) -> None:
-        with self._lock:
+        with self.lock:
             self._pending.release(owner, reserved)
 
     def _destroy(self, hashes: Sequence[bytes], marker: bytes | None) -> None:
@@ -517,7 +527,7 @@ class AttachmentStore:
     def _unreadable(self, digest: bytes, location: Location) -> Exception:
         """Returns the error for a hash mismatch. Corrupt content is deleted and, if it was
         committed, listed as missing so that it is fetched again."""
-        with self._lock:
+        with self.lock:
             try:
                 if self._location(digest) != location:
                     return AttachmentMissing(digest.hex())

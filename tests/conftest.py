@@ -15,6 +15,7 @@ from typing import Any, Final
 import pytest
 from nacl import bindings
 
+from gateway import gateway
 from gateway.database import Database
 from tests.support import samples
 from tests.support.campaign import configure_hypothesis
@@ -48,6 +49,8 @@ def pytest_configure(config: pytest.Config) -> None:
     if _has_memory_disk():
         # Stores sync on every write, which on a disk takes a third of a typical test's time.
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(MEMORY_DISK))
+    # In-process tests poll the gateway's index, which would otherwise pause after every block.
+    gateway.LAG_S = 0.02  # type: ignore[attr-defined, misc]
     # Deriving or checking a key takes as long as a signature, and tests reuse the same few keys.
     # The cache belongs at this level, because the simulator replaces `bindings` with other keys.
     for name in ("crypto_sign_seed_keypair", "crypto_core_ed25519_is_valid_point"):

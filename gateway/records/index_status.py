@@ -27,10 +27,10 @@ class IndexStatus:
     """Lets requests wait for a search index to catch up. The waits raise `Busy` on timeout."""
 
     def __init__(
-        self, backend: Backend, database: Database, indexed: Callable[[], int], first_live: str
+        self, backend: Backend, database: Database, indexed: Callable[[int], int], first_live: str
     ) -> None:
-        """`indexed()` returns the index's height. `first_live` is the database key of the height at
-        which it began to follow new blocks.
+        """`indexed(needed)` returns the index's height, and lets it know which one is awaited.
+        `first_live` is the database key of the height at which it began to follow new blocks.
         """
         self._backend = backend
         self._database = database
@@ -85,7 +85,10 @@ class IndexStatus:
     async def _wait_for(self, height: int) -> None:
         clock = asyncio.get_running_loop().time
         deadline_s = clock() + WAIT_S
-        while not self._is_loaded or self._indexed() < max(height, self._or_tip(self._rebuilt_at)):
+        while True:
+            needed = max(height, self._or_tip(self._rebuilt_at))
+            if self._is_loaded and self._indexed(needed) >= needed:
+                return
             if (problem := self._database.problem) is not None:
                 raise DatabaseProblem(problem.code)
             if clock() >= deadline_s:

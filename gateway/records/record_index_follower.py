@@ -20,8 +20,8 @@ from node.condition import CONSUMER_STALLED_S
 
 BATCH_RECORDS: Final = 64
 """Number of records indexed between pauses."""
-LAG_S: Final = 0.05
-"""Seconds to wait before indexing a new block, so that waiting requests get the CPU first."""
+LAG_S: Final = 0.5
+"""Seconds to wait before indexing a new block, unless a request is waiting for the index."""
 SENDERS_MAX: Final = 65_536
 """Size of the cache that maps transaction senders to their organizations."""
 THROTTLE_FACTOR: Final = 20

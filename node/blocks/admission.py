@@ -1,10 +1,11 @@
 """Validates incoming transactions, whether they come from the API, gossip or a proposed block.
 
-Admission runs in worker threads, one batch at a time. It reads the state at the tip and writes only
-to the attachment store, where attachments expire unless a block commits them.
+Admission handles one batch at a time, usually in a worker thread. It reads the state at the tip and
+writes only to the attachment store, where attachments expire unless a block commits them.
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from hashlib import sha256
 from itertools import chain
 from typing import Final, TypeVar
@@ -27,6 +28,7 @@ from node.blocks.mempool import COMMITTED_ALREADY
 from node.clock import next_block_ms
 from node.containment import transaction_failed
 from node.metrics import Metrics
+from node.workers import Workers, run_sized
 from storage.attachments import AttachmentStore
 from storage.errors import AttachmentErased, QuotaExceeded
 from storage.pending import PARTY_BYTES
@@ -34,7 +36,20 @@ from storage.protocols import Store
 
 T = TypeVar("T")
 EXPIRED: Final = "transaction.expired"
+SMALL_BYTES: Final = 4_096
+SMALL_COUNT: Final = 4
+SMALL_WEIGHT: Final = 16
+"""Up to these sizes, transactions take about a millisecond to admit, execute or prove."""
 QUOTA_EXCEEDED: Final = "the quota for attachments that are not yet committed is used up"
+
+
+def is_light(transactions: Sequence[Prepared]) -> bool:
+    """Returns whether executing or proving these transactions takes about a millisecond."""
+    return (
+        len(transactions) <= SMALL_COUNT
+        and sum([each.weight for each in transactions]) <= SMALL_WEIGHT
+        and sum([len(each.raw) for each in transactions]) <= SMALL_BYTES
+    )
 
 
 def account_of(member: str, principal: bytes = bytes(PARTY_BYTES)) -> bytes:
@@ -108,6 +123,27 @@ class Admission:
         self.batch_verifier: BatchVerifier | None = None
         """The native library, if this node has it."""
 
+    async def run(
+        self,
+        workers: Workers,
+        offered: Sequence[Offered],
+        parameters: Parameters,
+        *,
+        strict: bool,
+        block_ms: int | None = None,
+    ) -> list[Outcome]:
+        """Does the same as `admit`, in one of the `workers` unless that takes little time."""
+        size = sum([len(each.raw) + sum(map(len, each.attachments)) for each in offered[:3]])
+        if len(offered) > 2 or size > SMALL_BYTES or self._attachments.may_sync(size):
+            return await workers.run(
+                partial(self.admit, offered, parameters, strict=strict, block_ms=block_ms)
+            )
+        # A short transaction can still be expensive to execute, which only decoding it reveals.
+        prepared = [self._attempt(prepare, each.raw, parameters) for each in offered]
+        admit = partial(self._admit, offered, prepared, parameters, strict, block_ms)
+        is_small = is_light([each for each in prepared if isinstance(each, Prepared)])
+        return await run_sized(workers, admit, is_small=is_small, lock=self._attachments.lock)
+
     def admit(
         self,
         offered: Sequence[Offered],
@@ -125,10 +161,26 @@ class Admission:
         ledger would reject now is turned away unless it must be recorded as evidence
         (`ledger.supply.queries.evidence`). Gossip is lenient because it can reorder transactions.
         """
+        prepared = [self._attempt(prepare, each.raw, parameters) for each in offered]
+        return self._admit(offered, prepared, parameters, strict, block_ms)
+
+    def _admit(
+        self,
+        offered: Sequence[Offered],
+        prepared: Sequence[Prepared | InvalidMessage | Rejected],
+        parameters: Parameters,
+        strict: bool,  # noqa: FBT001
+        block_ms: int | None,
+    ) -> list[Outcome]:
         context = self._context(block_ms)
         # Share decoded entries across the batch, because most senders appear more than once.
         state = decoded(self._store.state)
-        found = [self._attempt(self._decode, it.raw, parameters, state, context) for it in offered]
+        found = [
+            self._attempt(self._claims, each, state, context)
+            if isinstance(each, Prepared)
+            else each
+            for each in prepared
+        ]
         # Most senders have one key, so the batch has only the first key of each.
         firsts = [each.claims[0] for each in found if isinstance(each, _Decoded)]
         signed = iter(verdicts(firsts, self.batch_verifier))
@@ -166,10 +218,9 @@ class Admission:
         time_ms = self._wall_ms() if block_ms is None else block_ms
         return BlockContext(tip.header.height + 1, next_block_ms(time_ms, tip.header))
 
-    def _decode(
-        self, raw: bytes, parameters: Parameters, state: DecodedState, context: BlockContext
+    def _claims(
+        self, prepared: Prepared, state: DecodedState, context: BlockContext
     ) -> _Decoded | OnChain:
-        prepared = prepare(raw, parameters)
         if self._store.is_recent(prepared.id):
             return OnChain(prepared.id)
         try:

@@ -11,7 +11,7 @@ the queue, and is rechecked only when there is news about one of them.
 """
 
 import math
-from collections import OrderedDict, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from heapq import heapify, heappop, heapreplace
@@ -404,6 +404,7 @@ class Mempool:
     def remove(self, ids: Iterable[bytes]) -> list[Entry]:
         """Removes and returns the entries with these IDs, ignoring unknown ones."""
         removed = []
+        freed = Counter[Path]()
         for transaction_id in ids:
             entry = self._by_id.pop(transaction_id, None)
             if entry is None:
@@ -414,9 +415,11 @@ class Mempool:
             parked = self._unready.pop(entry.id, None) or self._unexamined.pop(entry.id, None)
             if parked is None:
                 self._unqueue(entry)
-            self.budget.give_back(_path(entry), self._size(entry))
+            freed[_path(entry)] += self._size(entry)
             self.bytes -= entry.bytes
             self._attachment_index.remove(entry)
+        for path, size in freed.items():
+            self.budget.give_back(path, size)
         return removed
 
     def ban(self, transaction_id: bytes) -> None:

@@ -8,7 +8,7 @@ import contextlib
 import math
 from collections.abc import Awaitable, Callable, Sequence
 from hashlib import sha256
-from typing import Final
+from typing import Final, TypeVar
 
 from chain.block import Block, Header
 from chain.errors import InvalidMessage, Rejected
@@ -17,16 +17,17 @@ from chain.validators import ValidatorSet
 from consensus.tip import Tip
 from ledger.prepare import Prepared, prepare
 from node.backend import Busy
-from node.blocks.admission import Admission, Admitted, Offered, OnChain, account_of
+from node.blocks.admission import Admission, Admitted, Offered, OnChain, account_of, is_light
 from node.blocks.execution import Executed, Executor, InvalidBlock
 from node.blocks.mempool import Entry, Mempool
 from node.clock import Clock, next_block_ms
 from node.containment import contained
 from node.metrics import Metrics
-from node.workers import Workers
+from node.workers import Workers, run_sized
 from storage.attachments import AttachmentStore
 from storage.errors import AttachmentErased, QuotaExceeded
 
+T = TypeVar("T")
 TIMEOUTS_MAX: Final = 4
 """The cap on a block's measured time to decide, in view timeouts, when sizing later blocks. A
 longer time means that the quorum was lost, not that the block was too large.
@@ -128,8 +129,8 @@ class Proposals:
         entries = self._proposable(parameters, count_max=parameters.block_transactions_max)
         self._started = (tip.header.height + 1, self._clock.monotonic_s())
         timestamp_ms = next_block_ms(self._clock.wall_ms(), tip.header)
-        executed, stale = await self._workers.run(
-            lambda: self._build(tip.header, tip.validators, entries, timestamp_ms)
+        executed, stale = await self._run(
+            entries, lambda: self._build(tip.header, tip.validators, entries, timestamp_ms)
         )
         self._mempool.remove([entry.id for entry in stale])
         handled = {each.id for each in executed.prepared} | {entry.id for entry in stale}
@@ -208,7 +209,12 @@ class Proposals:
         if len(set(named)) != len(named):
             raise InvalidBlock("block.repeated_attachment")
         await self._await_attachments(entries)
-        return await self._workers.run(lambda: self._execute(tip, block, entries))
+        return await self._run(entries, lambda: self._execute(tip, block, entries))
+
+    async def _run(self, entries: Sequence[Entry], work: Callable[[], T]) -> T:
+        """Builds or validates a block of `entries`, in a thread unless that takes little time."""
+        is_small = self._attachments.is_synced and is_light([each.prepared for each in entries])
+        return await run_sized(self._workers, work, is_small=is_small, lock=self._attachments.lock)
 
     def _execute(self, tip: Tip, block: Block, entries: Sequence[Entry]) -> Executed:
         self._attachments.sync()
@@ -273,10 +279,8 @@ class Proposals:
         # Gossip may have admitted some of them in the meantime.
         entries = {raw: entry for raw in raws if (entry := self._mempool.find(raw)) is not None}
         offered = [each for each in offered if each.raw not in entries]
-        outcomes = await self._workers.run(
-            lambda: self._admission.admit(
-                offered, parameters, strict=False, block_ms=header.timestamp_ms
-            )
+        outcomes = await self._admission.run(
+            self._workers, offered, parameters, strict=False, block_ms=header.timestamp_ms
         )
         for each, outcome in zip(offered, outcomes, strict=True):
             match outcome:

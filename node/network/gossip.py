@@ -305,9 +305,7 @@ class Gossip:
         batch = [each for each in batch if self._mempool.find(each.item.transaction) is None]
         offered = [Offered(each.item.transaction, each.item.attachments) for each in batch]
         parameters = self._parameters()
-        outcomes = await self._workers.run(
-            lambda: self._admission.admit(offered, parameters, strict=False)
-        )
+        outcomes = await self._admission.run(self._workers, offered, parameters, strict=False)
         arrived: list[bytes] = []
         informed = self._peers_of_the_source()
         now_s = self._clock.monotonic_s()
@@ -353,7 +351,7 @@ class Gossip:
 
     def _peers_of_the_source(self) -> frozenset[str]:
         """Returns the peers that get a new transaction straight from the node that received it."""
-        peers = frozenset(peer.member for peer in self._mesh.peers())
+        peers = frozenset(self._mesh.members())
         return peers if len(peers) < LIMITS.full_push_members_max else frozenset()
 
 

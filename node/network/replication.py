@@ -317,7 +317,7 @@ class Replication:
     def _ask_peers(self, tasks: asyncio.TaskGroup) -> None:
         """Sends attachment requests to the available peers, at most one of each kind at a time."""
         now_s = self._now_s()
-        connected = [peer.member for peer in self._mesh.peers() if Channel.BULK in peer.channels]
+        connected = self._mesh.connected(Channel.BULK)
         for member in self._peers.keys() - set(connected):
             self._peers[member].offers.clear()
         ready = [each for each in connected if now_s >= self._peer(each).paused_until_s]

@@ -35,6 +35,12 @@ class MachineMesh:
     def broadcast(self, channel: Channel, kind: int, payload: bytes) -> tuple[str, ...]:
         return tuple(each for each in self._members if self.send(each, channel, kind, payload))
 
+    def members(self) -> Collection[str]:
+        return [peer.member for peer in self.peers()]
+
+    def connected(self, channel: Channel) -> list[str]:
+        return [peer.member for peer in self.peers() if channel in peer.channels]
+
     def peers(self) -> list[PeerView]:
         return [self._view(member) for member in self._members]
 

@@ -174,6 +174,17 @@ async def test_lagging_follower_skips_nothing(harness: Harness) -> None:
     assert listener.kinds_seen == [ConsentGrant, ConsentRevoke]
 
 
+async def test_waiting_request_ends_the_pause(harness: Harness) -> None:
+    await harness.register()
+    listener = Listener()
+    async with following(harness, listener, lag_s=3_600) as follower:
+        await harness.grant()
+        await async_until(lambda: follower._states[0].busy)
+        assert listener.seen == []
+        follower.expedite(harness.height())
+        await async_until(lambda: len(listener.seen) == 1)
+
+
 @dataclass
 class BatchListener(Listener):
     batch_actions: int = 2

@@ -52,7 +52,7 @@ async def sign_in(call: Call) -> web.Response:
         )
     assertion = form.get("client_assertion", "")
     claims = assertions.read(assertion, api.audiences, api.clock(), api.started_s)
-    known = await _known_principal(api, claims.principal)
+    known = _known_principal(api, claims.principal)
     credential = await api.backend.in_thread(lambda: _verifying_key(assertion, claims, known))
     if known is None or credential is None:
         # Unknown principals, expired keys and bad signatures get the same response, so that it does
@@ -108,7 +108,7 @@ async def renewed(api: ApiState, token_digest: bytes) -> Caller:
     """Resolves a token against the current state. Raises a 401 `Problem` if the token, its key or
     its principal is no longer valid."""
     grant = api.tokens.find_digest(token_digest, api.clock())
-    known = None if grant is None else await _known_principal(api, grant.principal)
+    known = None if grant is None else _known_principal(api, grant.principal)
     if grant is None or known is None or not known.accepts(grant.credential):
         raise _invalid_token()
     allowed = scopes_of(known.kind, known.member, api.backend.me)
@@ -116,11 +116,7 @@ async def renewed(api: ApiState, token_digest: bytes) -> Caller:
     return Caller(grant.principal, grant.party, known.kind, known.member, scopes, token_digest)
 
 
-async def _known_principal(api: ApiState, principal: bytes) -> KnownPrincipal | None:
-    return await api.backend.in_thread(lambda: _read(api, principal))
-
-
-def _read(api: ApiState, principal: bytes) -> KnownPrincipal | None:
+def _known_principal(api: ApiState, principal: bytes) -> KnownPrincipal | None:
     with api.backend.store.snapshot() as state:
         entry = queries.principal(state, principal)
         keys = queries.sender_keys(state, principal, api.next_block_ms(state.header))
