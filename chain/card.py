@@ -28,7 +28,7 @@ class Card(Member, frozen=True):
     """A `Member` with signatures over its encoding: one from each principal, in order, followed by
     the node's consensus key and transport key."""
 
-    signatures: Annotated[tuple[Signature, ...], Meta(max_length=CARD_PRINCIPALS_MAX + 2)]
+    signatures: Annotated[tuple[Signature, ...], Meta(max_length=CARD_PRINCIPALS_MAX + 2)] = ()
 
     @property
     def member(self) -> Member:

@@ -4,8 +4,10 @@ The genesis hash (SHA-256 of the canonical encoding) is part of everything signe
 it also identifies the network.
 """
 
+from collections.abc import Iterable
 from functools import cached_property
 from hashlib import sha256
+from itertools import pairwise
 from typing import Annotated, Final, NamedTuple
 
 from msgspec import Meta
@@ -136,6 +138,12 @@ class NodeEntry(Record, frozen=True):
     ]
 
 
+Gs1Prefixes = Annotated[
+    tuple[Annotated[str, Meta(pattern=r"^[0-9]{4,12}\Z")], ...], Meta(max_length=32)
+]
+"""The GS1 company prefixes under which a member may register GLNs, GTINs and other GS1 keys."""
+
+
 class Member(Record, frozen=True):
     """An organization as described by its card. In genesis, a member with a node is a validator."""
 
@@ -145,6 +153,7 @@ class Member(Record, frozen=True):
     encryption_key: EncryptionKey
     principals: Annotated[tuple[GenesisPrincipal, ...], Meta(min_length=1, max_length=1_000)]
     node: NodeEntry | None
+    gs1_prefixes: Gs1Prefixes = ()
 
 
 class Genesis(Record, frozen=True, dict=True, gc=True):
@@ -203,8 +212,16 @@ def check_genesis(genesis: Genesis) -> None:
         raise InvalidMessage(
             "genesis.repeated_certificate", "members", "two nodes share a certificate"
         )
+    if prefixes_overlap(prefix for each in genesis.members for prefix in each.gs1_prefixes):
+        cause = "a GS1 company prefix repeats or begins with another one"
+        raise InvalidMessage("genesis.prefixes_overlap", "members", cause)
     if genesis.first_proposer not in genesis.validators:
         raise InvalidMessage("genesis.proposer", "first_proposer", "must be a validator")
+
+
+def prefixes_overlap(prefixes: Iterable[str]) -> bool:
+    """Returns True if one GS1 key could be under two of the company prefixes."""
+    return any(longer.startswith(shorter) for shorter, longer in pairwise(sorted(prefixes)))
 
 
 def check_parameters(parameters: Parameters) -> None:

@@ -176,6 +176,13 @@ def hex_id(size: int) -> Callable[[str], bytes]:
 PRINCIPAL_ID: Final = hex_id(16)
 
 
+def gs1_prefix(text: str) -> str:
+    """A click type for a GS1 company prefix."""
+    if not re.fullmatch("[0-9]{4,12}", text):
+        raise click.BadParameter("expected 4 to 12 digits")
+    return text
+
+
 def _trusted_block(text: str) -> tuple[int, bytes] | None:
     try:
         return parse_trusted(text) if text else None

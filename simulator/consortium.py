@@ -140,7 +140,8 @@ def _genesis(
             _ENCRYPTION,
             (GenesisPrincipal(_principal(name), "administrator", administrator, _ENCRYPTION),),
             node_entry(name, consensus) if consensus is not None else None,
+            (f"952{index:04}",),
         )
-        for name, consensus, administrator in publics
+        for index, (name, consensus, administrator) in enumerate(publics)
     )
     return Genesis("simulated", EPOCH_MS - 1_000, parameters, members, first)

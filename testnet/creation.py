@@ -4,7 +4,7 @@ import os
 import shutil
 import time
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -26,6 +26,7 @@ from node.operator.keys import (
 )
 from node.operator.tomlfile import node_toml
 from storage.votes import VoteStore
+from testnet.goods.names import PREFIXES
 from testnet.plan import HOST, free_ports, plan_members, seeded
 from testnet.state import PASSPHRASE, WALLETS, Testnet, TestnetNode, save_testnet
 
@@ -75,7 +76,10 @@ def make_testnet(path: Path, settings: Settings) -> Testnet:
         if each.node is not None
     )
     p2p = {node.name: node.p2p for node in nodes}
-    cards = [each.card((p2p.get(each.id, ""),)) for each in organizations]
+    cards = [
+        replace(each, gs1_prefixes=PREFIXES.get(each.id, ())).card((p2p.get(each.id, ""),))
+        for each in organizations
+    ]
     genesis = make_genesis(cards, CHAIN_ID, None, TESTNET_PARAMETERS, time.time_ns() // 1_000_000)
     testnet = Testnet(
         path,

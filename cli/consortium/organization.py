@@ -9,10 +9,10 @@ import click
 from chain.card import Card, card_fingerprint
 from chain.document import to_document
 from chain.keys import EncryptionKey
-from cli.arguments import EXISTING_FILE, Fingerprint, directory_instead, hex_id, require
+from cli.arguments import EXISTING_FILE, Fingerprint, directory_instead, gs1_prefix, hex_id, require
 from cli.consortium.proposal import propose, status_at
 from cli.keys.key_replacement import OVERLAP_S_MAX, replace_organization_key
-from cli.node.genesis import member_document
+from cli.node.genesis import member_document, prefix_lines
 from cli.output import column_table, json_option, lines, print_document, print_progress
 from cli.records.bundle_submission import ledger_ms
 from cli.session import Invocation, Session, administrator_command, member_command
@@ -21,6 +21,7 @@ from client.models.consortium import Consortium
 from ledger.governance.departures import missing_keys
 from ledger.schema.consortium import (
     OrganizationAdmit,
+    OrganizationPrefixes,
     OrganizationReinstate,
     OrganizationRelease,
     OrganizationRestore,
@@ -56,7 +57,7 @@ async def list_command(session: Session) -> None:
     )
     print_document(
         {"organizations": found, "former": [to_document(each) for each in consortium.former]},
-        "\n".join([members, *map(_departure, consortium.former)]),
+        "\n".join([members, *prefix_lines(found, "id"), *map(_departure, consortium.former)]),
     )
 
 
@@ -81,9 +82,8 @@ def card_command(path: Path | None, directory: Path | None) -> None:
             raise InvalidArgument("no card specified", fix="pass CARD or --dir DIR")
         path = Directory(directory).card_path
     document = member_document(read_card(path))
-    print_document(
-        document, lines(document | {"addresses": ", ".join(document["addresses"]) or None})
-    )
+    joined = {each: ", ".join(document[each]) or None for each in ("gs1_prefixes", "addresses")}
+    print_document(document, lines(document | joined))
 
 
 _fingerprint_option: Final = click.option(
@@ -150,6 +150,18 @@ async def suspend(session: Session, name: str) -> None:
 async def reinstate(session: Session, name: str) -> None:
     """Propose to end the suspension of ORG. Requires an administrator of any member."""
     await propose(session, OrganizationReinstate(name))
+
+
+@organization.command()
+@click.argument("name", metavar="ORG")
+@click.argument("gs1_prefixes", metavar="[PREFIX]...", type=gs1_prefix, nargs=-1)
+@administrator_command
+async def prefixes(session: Session, name: str, gs1_prefixes: tuple[str, ...]) -> None:
+    """Propose to replace all GS1 company prefixes of ORG.
+
+    Requires an administrator of any member. Voters should check with GS1 that ORG holds them.
+    """
+    await propose(session, OrganizationPrefixes(name, gs1_prefixes))
 
 
 @organization.command()
@@ -306,6 +318,7 @@ def _document(consortium: Consortium, member: OrganizationEntry) -> dict[str, An
         "node": None
         if node is None
         else {"consensus_key": node.consensus_key.hex(), "addresses": list(node.addresses)},
+        "gs1_prefixes": list(member.gs1_prefixes),
         "validator": member.id in consortium.validators,
         "suspended": member.id in consortium.suspended,
     }

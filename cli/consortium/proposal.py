@@ -262,6 +262,7 @@ def _shown(subject: Subject) -> dict[str, Any]:
                 "organization": card.id,
                 "name": card.name,
                 "role": card.role,
+                "gs1_prefixes": " ".join(card.gs1_prefixes) or "-",
                 "node": "-" if card.node is None else ", ".join(card.node.addresses),
                 "fingerprint": card_fingerprint(card),
             }

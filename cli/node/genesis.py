@@ -100,9 +100,16 @@ def member_document(member: Member) -> dict[str, Any]:
         "org": member.id,
         "name": member.name,
         "role": member.role,
+        "gs1_prefixes": list(member.gs1_prefixes),
         "addresses": [] if member.node is None else list(member.node.addresses),
         "fingerprint": card_fingerprint(member),
     }
+
+
+def prefix_lines(members: list[dict[str, Any]], name: str) -> list[str]:
+    """Lists the GS1 company prefixes of the members that have any. `name` is the key of the ID."""
+    held = [each for each in members if each["gs1_prefixes"]]
+    return [f"GS1 prefixes of {each[name]}: {', '.join(each['gs1_prefixes'])}" for each in held]
 
 
 def _check_own_card(found: Genesis, directory: Directory) -> None:
@@ -147,7 +154,8 @@ def _summary(document: dict[str, Any]) -> str:
         (each["org"], each["role"], ", ".join(each["addresses"]) or "-", each["fingerprint"])
         for each in document["members"]
     ]
-    return f"{lines(head)}\n\n{table(('member', 'role', 'node', 'fingerprint of its card'), rows)}"
+    members = table(("member", "role", "node", "fingerprint of its card"), rows)
+    return "\n".join([lines(head), "", members, *prefix_lines(document["members"], "org")])
 
 
 def _parameter(text: str) -> tuple[str, int]:

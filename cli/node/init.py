@@ -1,7 +1,7 @@
 """`medlock init`: creates the directory for a founder, a new member, or a member's new node."""
 
 import os
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import get_args
 
@@ -18,6 +18,7 @@ from cli.arguments import (
     Fingerprint,
     check_address,
     check_peer_address,
+    gs1_prefix,
     node_directory,
     require,
 )
@@ -49,6 +50,14 @@ from storage.votes import VoteStore
     help="The role of a new organization. Omit it to add a node for an existing member.",
 )
 @node_directory
+@click.option(
+    "--gs1-prefix",
+    "prefixes",
+    type=gs1_prefix,
+    metavar="PREFIX",
+    multiple=True,
+    help="A GS1 company prefix of a new organization, for its GLNs and GTINs. Repeatable.",
+)
 @click.option("--name", help="The organization's display name (default: its ID).")
 @click.option(
     "--address", help="HOST:PORT where peers can reach this node (default: --p2p-listen)."
@@ -108,12 +117,17 @@ from storage.votes import VoteStore
     ),
     "--restore requires --role and --genesis, and --previous-dir requires --restore",
 )
+@require(
+    lambda given: not given["prefixes"] or (given["role"] and not given["restore"]),
+    "--gs1-prefix is only for a new organization; a member's prefixes change by vote",
+)
 @json_option
 def init(  # noqa: PLR0913 - one parameter per option
     *,
     org: str,
     role: Role | None,
     path: Path,
+    prefixes: tuple[str, ...],
     name: str | None,
     address: str | None,
     api_listen: str,
@@ -157,7 +171,7 @@ def init(  # noqa: PLR0913 - one parameter per option
         if restore:
             advice = setup.restore_member(created, passphrase_file, previous_dir)
         else:
-            advice = setup.create_member(created, passphrase_file)
+            advice = setup.create_member(replace(created, gs1_prefixes=prefixes), passphrase_file)
     elif setup.genesis is None or name or no_node:
         raise InvalidArgument("Missing option '--role'.")
     else:

@@ -68,6 +68,10 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "current key is stolen, have the validator removed by vote now."
             ),
         ),
+        "organization.prefixes_overlap": Explanation(
+            "A GS1 company prefix repeats or begins with another one, possibly another member's.",
+            "Check the prefixes. To move one, first vote to take it from its current holder.",
+        ),
         "organization.exists": Explanation(
             "A current or former member already has this id.",
             (

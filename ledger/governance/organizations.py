@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from chain.genesis import MEMBERS_MAX, Member
+from chain.genesis import MEMBERS_MAX, Member, prefixes_overlap
 from ledger.authority import is_organization_suspended, organization_of
 from ledger.governance.membership import check_node_unique, check_removable, is_validator, remove
 from ledger.governance.rates import RATES
@@ -12,7 +12,12 @@ from ledger.identity.rekeying import check_key_unused, install_key
 from ledger.ids import organization_owner
 from ledger.queries import highest_parameters_in
 from ledger.request import Request, generation_of
-from ledger.schema.consortium import RECENT_ACTIONS, OrganizationRestore, ValidatorRemove
+from ledger.schema.consortium import (
+    RECENT_ACTIONS,
+    OrganizationPrefixes,
+    OrganizationRestore,
+    ValidatorRemove,
+)
 from ledger.schema.identity import (
     ORGANIZATION,
     ORGANIZATION_KEY,
@@ -31,6 +36,7 @@ from ledger.schema.identity import (
     ValidKey,
 )
 from ledger.schema.recovery import KEY_CHANGE, KeyChangeEntry
+from ledger.schema.succession import FORMER_MEMBER
 from ledger.state import Overlay
 
 
@@ -52,10 +58,29 @@ def check_joining(state: Overlay, member: Member, field: str) -> None:
 def check_admissible(state: Overlay, member: Member, field: str) -> None:
     """Rejects a new member if its ids or node keys are taken, or if the consortium is full."""
     check_joining(state, member, field)
+    check_prefixes(state, member.id, member.gs1_prefixes, field)
     if member.node is not None:
         check_node_unique(state, member.id, member.node, f"{field}.node")
     if sum(1 for _ in state.scan(OWNER.prefix, OWNER)) >= MEMBERS_MAX:
         raise Rejected("organization.too_many", field)
+
+
+def check_prefixes(state: Overlay, member: str, prefixes: tuple[str, ...], field: str) -> None:
+    """Rejects GS1 company prefixes that overlap each other or those of another current member."""
+    taken = [
+        prefix
+        for _, other in state.scan(ORGANIZATION.prefix, ORGANIZATION)
+        if other.id != member and FORMER_MEMBER.get(state, organization_owner(other.id)) is None
+        for prefix in other.gs1_prefixes
+    ]
+    if prefixes_overlap((*taken, *prefixes)):
+        raise Rejected("organization.prefixes_overlap", f"{field}.gs1_prefixes")
+
+
+def set_prefixes(state: Overlay, subject: OrganizationPrefixes) -> None:
+    """Replaces a member's GS1 company prefixes."""
+    entry = replace(organization_of(state, subject.organization), gs1_prefixes=subject.gs1_prefixes)
+    ORGANIZATION.put(state, subject.organization, entry=entry)
 
 
 def reserve_ids(state: Overlay, member: Member) -> None:
@@ -70,7 +95,7 @@ def add_member(state: Overlay, member: Member) -> None:
     """Adds an organization, its node and its principals to the state, but not as a validator."""
     owner = organization_owner(member.id)
     entry = OrganizationEntry(
-        member.id, member.name, member.role, member.encryption_key, member.node
+        member.id, member.name, member.role, member.encryption_key, member.node, member.gs1_prefixes
     )
     ORGANIZATION.put(state, member.id, entry=entry)
     OWNER.put(state, owner, entry=OwnerEntry(member.id))

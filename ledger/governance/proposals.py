@@ -23,6 +23,7 @@ from ledger.schema.consortium import (
     PROPOSAL,
     VOTE,
     OrganizationAdmit,
+    OrganizationPrefixes,
     OrganizationReinstate,
     OrganizationRelease,
     OrganizationRestore,
@@ -167,15 +168,15 @@ def _members(state: Overlay) -> list[bytes]:
 
 def _barred(state: Overlay, subject: Subject, members: list[bytes]) -> set[bytes]:
     """Returns the members that may not vote: the suspended ones, and the one that the proposal is
-    about. That member does vote on its removal or its validator status if the others are too few
-    to form a majority, as in a consortium of two."""
+    about. That member does vote on its removal, prefixes or validator status if the others are too
+    few to form a majority, as in a consortium of two."""
     suspended, member = set(_ids(state, SUSPENSION)), concerned(subject)
     barred = suspended if member is None else suspended | {organization_owner(member)}
     others = len(set(members) - barred)
     if isinstance(subject, OrganizationRelease):
         # Fewer than half would not be a majority after the removal either, and could never vote.
         return suspended if 2 * others == len(members) else barred
-    may_join = isinstance(subject, ValidatorAdmit | ValidatorRemove)
+    may_join = isinstance(subject, OrganizationPrefixes | ValidatorAdmit | ValidatorRemove)
     return suspended if may_join and 2 * others <= len(members) else barred
 
 
@@ -187,7 +188,7 @@ def _ids(state: Overlay, table: Table[Any, bytes]) -> list[bytes]:
     return [key[len(table.prefix) :] for key, _ in state.scan(table.prefix, table)]
 
 
-def _check_subject(request: Request, subject: Subject, field: str) -> None:  # noqa: C901 - one match
+def _check_subject(request: Request, subject: Subject, field: str) -> None:  # noqa: C901, PLR0912 - one match
     """Rejects a proposed change that cannot be applied to the current state or has no effect."""
     state, member = request.state, concerned(subject)
     if member is not None and not isinstance(subject, OrganizationAdmit):
@@ -203,6 +204,8 @@ def _check_subject(request: Request, subject: Subject, field: str) -> None:  # n
                 raise Rejected("proposal.no_change", field)
         case OrganizationRestore():
             organizations.check_restorable(request, subject, field)
+        case OrganizationPrefixes(organization=holder, gs1_prefixes=prefixes):
+            organizations.check_prefixes(state, holder, prefixes, field)
         case ValidatorAdmit():
             membership.check_admissible(request, subject.organization, field)
         case ValidatorRemove():
@@ -239,6 +242,8 @@ def _apply(request: Request, proposal: bytes, subject: Subject, ready: int) -> N
         case OrganizationRestore():
             organizations.restore(request, subject)
             _set_suspension(request, subject.organization, None)
+        case OrganizationPrefixes():
+            organizations.set_prefixes(request.state, subject)
         case ValidatorAdmit():
             membership.admit(request, subject, ready)
         case ValidatorRemove():

@@ -11,7 +11,7 @@ from msgspec import Meta
 
 from chain.card import Card
 from chain.codec import Record
-from chain.genesis import NodeEntry, Parameters
+from chain.genesis import Gs1Prefixes, NodeEntry, Parameters
 from chain.readiness import SignedReadiness
 from chain.types import (
     Height,
@@ -69,11 +69,18 @@ class OrganizationRestore(Record, frozen=True, tag="organization.restore"):
 
     Blocks all of its staff, devices and services, and installs the principals, encryption key and
     node of `card`. The node starts as an observer. The suspension ends, and the member keeps its
-    name, patients and records.
+    name, GS1 company prefixes, patients and records.
     """
 
     organization: MemberId
     card: Card
+
+
+class OrganizationPrefixes(Record, frozen=True, tag="organization.prefixes"):
+    """Replaces a member's GS1 company prefixes. They must not overlap those of another member."""
+
+    organization: MemberId
+    gs1_prefixes: Gs1Prefixes
 
 
 class ValidatorAdmit(Record, frozen=True, tag="validator.admit"):
@@ -134,6 +141,7 @@ Subject: TypeAlias = (
     | OrganizationSuspend
     | OrganizationReinstate
     | OrganizationRestore
+    | OrganizationPrefixes
     | ValidatorAdmit
     | ValidatorRemove
     | ParametersChange

@@ -54,7 +54,7 @@ Disposition = Annotated[str, Meta(min_length=1, max_length=64, pattern=r"^[!-~]+
 
 
 class PartyRegister(Record, frozen=True, tag="party.register"):
-    """Registers a Global Location Number for the sender's organization.
+    """Registers a Global Location Number under one of the sender's GS1 company prefixes.
 
     Sender: an administrator or a service.
     """
@@ -64,6 +64,8 @@ class PartyRegister(Record, frozen=True, tag="party.register"):
 
 class ProductRegister(Record, frozen=True, tag="product.register"):
     """Registers a GTIN, with its temperature range and limits. A GTIN can be registered only once.
+
+    The GTIN must be under one of the sender's GS1 company prefixes.
 
     `range_mc` is the permitted temperature range; without it, temperatures are not checked.
     `excursion_ms_max` is the total time that an item may spend out of range, and `gap_ms_max` the

@@ -5,7 +5,7 @@ from typing import Annotated, Final, Literal, TypeAlias, get_args
 from msgspec import Meta
 
 from chain.codec import Record
-from chain.genesis import MEMBERS_MAX, NodeEntry, Parameters
+from chain.genesis import MEMBERS_MAX, Gs1Prefixes, NodeEntry, Parameters
 from chain.keys import EncryptionKey
 from chain.types import (
     CategoryId,
@@ -125,6 +125,7 @@ class OrganizationEntry(Record, frozen=True):
     role: Role
     encryption_key: EncryptionKey
     node: NodeEntry | None
+    gs1_prefixes: Gs1Prefixes = ()
 
 
 class OwnerEntry(Record, frozen=True):

@@ -8,6 +8,10 @@ from ledger.explanation import Explanation
 
 SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
+        "supply.foreign_prefix": Explanation(
+            "This GS1 key is not under one of your organization's GS1 company prefixes.",
+            "Check the key, or propose the prefix with medlock consortium organization prefixes.",
+        ),
         "party.exists": Explanation(
             "This Global Location Number is already registered.",
             "Check the number. GS1 assigns each GLN to one company.",

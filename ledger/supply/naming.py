@@ -11,6 +11,8 @@ from ledger.schema.supply_fields import ItemGroup
 _GTIN: Final = "01/"
 _LOT: Final = "/10/"
 _PRODUCT_LENGTH: Final = len(_GTIN) + 14
+_LEADING_DIGIT: Final = ("00", "01", "8003", "8006")
+"""The application identifiers of the GS1 keys that have one digit before the company prefix."""
 
 
 def names_in(groups: Iterable[ItemGroup]) -> Iterator[str]:
@@ -55,3 +57,11 @@ def product_name(gtin: str) -> str:
 def lots_stem(gtin: str) -> str:
     """Returns the prefix that the identifiers of all lots of a product share."""
     return f"{_GTIN}{gtin}{_LOT}"
+
+
+def is_under(name: str, prefixes: tuple[str, ...]) -> bool:
+    """Returns False if `name` has a GS1 key that is under none of the company `prefixes`."""
+    identifier, separator, key = name.partition("/")
+    if not (separator and identifier.isdigit()):
+        return True
+    return key.startswith(prefixes, 1 if identifier in _LEADING_DIGIT else 0)

@@ -17,12 +17,22 @@ from ledger.schema.goods import (
     ShareEntry,
 )
 from ledger.schema.identity import ORGANIZATION
+from ledger.state import EntryReader
+from ledger.supply.naming import is_under, product_name
+
+
+def check_prefix(state: EntryReader, member: str, name: str, field: str = "") -> None:
+    """Rejects a GS1 key, given as a Digital Link path, unless `member` holds its company prefix."""
+    if not is_under(name, organization_of(state, member).gs1_prefixes):
+        raise Rejected("supply.foreign_prefix", field)
 
 
 def register_party(request: Request, action: PartyRegister) -> None:
-    """Permanently registers a Global Location Number to the sender's organization."""
+    """Registers a Global Location Number to the sender's organization, which must hold its prefix.
+    This replaces the registration of a previous holder."""
     organization = request.member
-    if PARTY.get(request.state, action.gln) is not None:
+    check_prefix(request.state, organization, f"414/{action.gln}", "gln")
+    if PARTY.get(request.state, action.gln) == PartyEntry(organization):
         raise Rejected("party.exists", "gln")
     PARTY.put(request.state, action.gln, entry=PartyEntry(organization))
 
@@ -34,6 +44,7 @@ def register_product(request: Request, action: ProductRegister) -> None:
         raise Rejected("product.not_manufacturer", "gtin")
     if PRODUCT.get(request.state, action.gtin) is not None:
         raise Rejected("product.exists", "gtin")
+    check_prefix(request.state, organization, product_name(action.gtin), "gtin")
     entry = ProductEntry(
         organization,
         action.range_mc,

@@ -90,6 +90,7 @@ class Organization:
     service: Wallet
     administrator: Wallet
     node: NodeKeys | None
+    gs1_prefixes: tuple[str, ...] = ()
 
     def card(self, addresses: tuple[str, ...]) -> Card:
         """Returns the signed member card. `addresses` are where peers can reach the node."""
@@ -99,7 +100,15 @@ class Organization:
             entry = node_entry(self.node, addresses)
         principals = sorted((card(self.administrator), card(self.service)), key=lambda p: p.id)
         encryption_key = self.service.organization_keys[0].public
-        member = Member(self.id, self.name, self.role, encryption_key, tuple(principals), entry)
+        member = Member(
+            self.id,
+            self.name,
+            self.role,
+            encryption_key,
+            tuple(principals),
+            entry,
+            self.gs1_prefixes,
+        )
         return sign_card(member, keys)
 
 

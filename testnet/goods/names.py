@@ -1,10 +1,11 @@
-"""Generates example GS1 identifiers with valid check digits, using GS1's demo company prefix."""
+"""Generates example GS1 identifiers with valid check digits, under GS1's demo prefix 952."""
 
 from typing import Final
 
 from client.epcis.keys import check_digit
 
 PREFIX: Final = "9521141"
+"""The manufacturer's company prefix, which all example products have."""
 WEB: Final = "https://id.gs1.org/"
 PARTIES: Final = (
     "manufacturer",
@@ -14,7 +15,9 @@ PARTIES: Final = (
     "pharmacy",
     "regulator",
 )
-"""The members of a test network. A member's position determines its GLN."""
+"""The members of a test network. A member's position determines its company prefix."""
+PREFIXES: Final = {each: (f"952114{number}",) for number, each in enumerate(PARTIES, 1)}
+"""The GS1 company prefixes of each member of a test network."""
 
 
 def gtin(number: int) -> str:
@@ -25,13 +28,13 @@ def gtin(number: int) -> str:
 
 def gln(member: str) -> str:
     """Returns the GLN-13 of a test network member."""
-    body = f"{PREFIX}{PARTIES.index(member) + 1:05}"
+    body = f"{PREFIXES[member][0]}00001"
     return body + check_digit(body)
 
 
-def sscc(number: int) -> str:
-    """Returns the ledger identifier of logistic unit `number`, which must be below a billion."""
-    body = f"3{PREFIX}{number:09}"
+def sscc(number: int, member: str = "manufacturer") -> str:
+    """Returns the ledger identifier of a member's logistic unit `number`, below a billion."""
+    body = f"3{PREFIXES[member][0]}{number:09}"
     return f"00/{body}{check_digit(body)}"
 
 

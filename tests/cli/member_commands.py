@@ -31,6 +31,7 @@ from ledger.ids import organization_owner, owner_of
 from ledger.schema.consent import ACCESS
 from node.api.server.app import make_app
 from node.api.server.listener import serve
+from testnet.goods.names import PREFIXES
 from testnet.state import PASSPHRASE, Testnet, TestnetNode, save_testnet
 from tests.cli.terminal import Outcome, Terminal, forget_settings
 from tests.node.api.solo import ME, Clock, Consortium, Solo
@@ -81,7 +82,11 @@ class StaffedConsortium(Consortium):
                 self.wallets[name + suffix] = wallet
                 staff.append(card(wallet))
             at = node if name == ME else None
-            members.append(Member(name, name.title(), role, key.public, tuple(staff), at))
+            members.append(
+                Member(
+                    name, name.title(), role, key.public, tuple(staff), at, PREFIXES.get(name, ())
+                )
+            )
         parameters = Parameters(state_buckets=256, **TESTNET_PARAMETERS)
         now_ms = int(time.time() * 1_000) - 1_000
         return Genesis("test-chain", now_ms, parameters, tuple(members), ME)

@@ -65,8 +65,8 @@ class SupplyCommands(MemberCommands):
         """Returns identifiers of packs that have not been commissioned."""
         return [names.pack(PRODUCT, f"T{next(_NUMBERS):06}") for _ in range(size)]
 
-    def unit(self) -> str:
-        return names.sscc(next(_NUMBERS))
+    def unit(self, member: str = "manufacturer") -> str:
+        return names.sscc(next(_NUMBERS), member)
 
     def document(self, *made: Event) -> Path:
         text = json.dumps(events.document(made, 1_700_000_000_000))

@@ -40,6 +40,7 @@ BY_ADMINISTRATORS = {
     *("supply recall close", "supply recall open", "supply verification respond"),
     *(
         "consortium organization admit",
+        "consortium organization prefixes",
         "consortium organization reinstate",
         "consortium organization remove",
         "consortium organization restore",

@@ -81,7 +81,8 @@ def _member(name: str, role: str, key: PrivateKey, wallets: list[Wallet], seed: 
         SigningKey(seed).public, transport_certificate(SigningKey(seed)), ("127.0.0.1:1",)
     )
     cards = tuple(card(each) for each in wallets)
-    return Member(name, name.title(), role, key.public, cards, node)  # type: ignore[arg-type]
+    prefixes = ("9521141",) if name == "hospital-a" else ()
+    return Member(name, name.title(), role, key.public, cards, node, prefixes)  # type: ignore[arg-type]
 
 
 class Ledger(DictState):

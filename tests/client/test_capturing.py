@@ -54,7 +54,7 @@ def observed(**changed: Any) -> Event:
         "action": "ADD",
         "bizStep": "commissioning",
         "epcList": [CRATE],
-        "readPoint": {"id": "https://id.gs1.org/414/9521141000038"},
+        "readPoint": {"id": "https://id.gs1.org/414/9521143000012"},
     }
     (event,) = parse_document(json.dumps({**made, **changed}).encode()).events
     return event
@@ -171,7 +171,7 @@ async def test_facts_and_readers_are_public_for_every_visibility(
         "hospital-a",
         "wholesaler",
     }
-    assert b"9521141000038" not in stored + EVENT.encode(entry), (
+    assert b"9521143000012" not in stored + EVENT.encode(entry), (
         "the location is only in the document"
     )
 

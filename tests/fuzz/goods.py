@@ -19,7 +19,7 @@ from tests.support.randomness import random_bytes
 from tests.support.waiting import until
 
 LOT, EXPIRY = "FUZZED", "2031-12-31"
-LOCATION = names.link("414/9521141000038")
+LOCATION = names.link("414/9521143000012")
 HOOK_HOST = "hook.example.com"
 
 
@@ -54,7 +54,7 @@ def create_events(
 ) -> dict[str, list[str]]:
     """Captures logistic unit `number` at the gateway `base`, and creates a query and a
     subscription. Returns their ids by path parameter."""
-    document = json.dumps(commissioning_document(names.sscc(number))).encode()
+    document = json.dumps(commissioning_document(names.sscc(number, "hospital-a"))).encode()
     job = _post(f"{base}/epcis/capture", headers, document).headers["Location"].rpartition("/")[2]
     query = {"name": query_name, "query": {"EQ_bizStep": ["commissioning"]}}
     _post(f"{base}/epcis/queries", headers, json.dumps(query).encode())
@@ -62,7 +62,7 @@ def create_events(
     made = _post(where, headers, json.dumps(subscription()).encode())
     found = until(lambda: _find_events(base, headers), "the captured event")
     return {
-        "epc": [names.sscc(number).replace("/", "%2F")],
+        "epc": [names.sscc(number, "hospital-a").replace("/", "%2F")],
         "captureID": [job],
         "eventID": [found[0]["eventID"].replace("/", "%2F").replace("?", "%3F")],
         "eventType": ["ObjectEvent"],

@@ -273,7 +273,7 @@ def test_every_operation_succeeds_for_some_role(target: Target) -> None:
     known = target.known | {"hash": [sha256(upload).hexdigest(), *target.known["hash"]]}
     # Use new objects, because the fuzzer may have deleted the earlier ones.
     known |= create_events(target.base, target.headers("service"), 3, "kept")
-    queries = {"getVerdict": f"?code={quote(names.sscc(1))}"}
+    queries = {"getVerdict": f"?code={quote(names.sscc(1, AT))}"}
     for verb in ("update", "patch", "delete"):
         queries[f"{verb}ResourceByCondition"] = f"?_id={known['id'][1]}"
     for name in ("findDocuments", "findDocumentsByPost"):
@@ -349,7 +349,7 @@ def person_bodies(target: Target) -> dict[str, dict[str, Any]]:
 
 def epcis_bodies() -> dict[str, dict[str, Any]]:
     """Returns request bodies for the EPCIS capture and subscription operations."""
-    (labeled,) = (document := commissioning_document(names.sscc(2)))["epcisBody"]["eventList"]
+    (labeled,) = (document := commissioning_document(names.sscc(2, AT)))["epcisBody"]["eventList"]
     bodies = {
         "captureEvents": document,
         "captureEvent": {**labeled, "@context": document["@context"]},

@@ -34,6 +34,7 @@ from ledger.actions import Action
 from ledger.ids import emergency_summary
 from ledger.schema.consent import AccessEntry, ConsentRevoke
 from ledger.schema.fields import Period, Purpose
+from testnet.goods.names import PREFIXES
 from tests.node.api.solo import Clock, Solo
 from tests.support.databases import new_database
 
@@ -66,6 +67,7 @@ class Hospitals:
                 staff["service"].organization_keys[0].public,
                 tuple(card(each) for each in staff.values()),
                 node if name == VALIDATOR else None,
+                PREFIXES["manufacturer" if name == "hospital-a" else name],
             )
             for name, staff in self.staff.items()
         )

@@ -40,7 +40,7 @@ DEFECTS: Final = (
     InvalidMessage("codec.too_large", "shipment"),
     TimeoutError("a defect"),
 )
-FIRST, SECOND = PartyRegister("1" * 13), PartyRegister("2" * 13)
+FIRST, SECOND = PartyRegister("9520001000001"), PartyRegister("9520001000002")
 DROPPED_S: Final = 4
 """The virtual seconds within which every node drops a failing transaction."""
 

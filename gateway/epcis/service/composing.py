@@ -36,9 +36,10 @@ from gateway.records.writing import Destination
 from gateway.submitter import Submitter
 from ledger.ids import event_category
 from ledger.rules import weight_of
-from ledger.schema.goods import PARTY, PRODUCT, EventContent, SupplyCapture
+from ledger.schema.goods import PRODUCT, EventContent, SupplyCapture
 from ledger.schema.supply_fields import NAMES_MAX
 from ledger.state import StateReader, decoded
+from ledger.supply.queries.items import organization_at
 
 _NO_KEY: Final = bytes(32)
 _NO_CONTENT: Final = EventContent(bytes(16), 0, bytes(32), bytes(32))
@@ -185,9 +186,8 @@ class Composer:
 
 def parties_of(state: StateReader, event: Event) -> Mapping[str, str]:
     """Returns the registered owner of each Global Location Number in `event`."""
-    view = decoded(state)
-    found = {gln: PARTY.get(view, gln) for gln in parties_named(event)}
-    return {gln: entry.organization for gln, entry in found.items() if entry is not None}
+    found = {gln: organization_at(state, gln) for gln in parties_named(event)}
+    return {gln: member for gln, member in found.items() if member is not None}
 
 
 def manufacturers_of(state: StateReader, event: Event) -> Mapping[str, str]:

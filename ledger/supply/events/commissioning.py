@@ -1,8 +1,8 @@
 """Commissioning: creates each item once, and adds amounts to lots (invariant 7 of docs/ledger.md).
 
-Only the manufacturer of a GTIN can commission its packs. Any member can commission a container or
-an asset, and can do so again after it was decommissioned. An item that is commissioned again keeps
-its quality holds and its recorded time out of temperature range.
+Only the manufacturer of a GTIN can commission its packs. Only the holder of its company prefix can
+introduce a container or an asset with a GS1 key, but any member can commission it again after it
+was decommissioned. It then keeps its quality holds and its recorded time out of temperature range.
 """
 
 from typing import Final
@@ -29,6 +29,7 @@ from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.histories import NO_HISTORY, append_event
 from ledger.supply.holdings import NOWHERE
 from ledger.supply.outcomes import own_lot
+from ledger.supply.products import check_prefix
 from ledger.supply.tallies import Tally
 
 _LISTED: Final = NumberEntry(0)
@@ -64,6 +65,8 @@ def label(context: EventContext, item: str) -> ItemEntry:
     """Returns the state entry for a new container or asset. Rejects an identifier still in use."""
     known = context.state.read(ITEM.key(item), ITEM)
     new = ItemEntry("", context.organization, None, None, "active", 0, 0, False, NO_HISTORY)
+    if known is None or known.status == "undone":
+        check_prefix(context.state, context.organization, item)
     if known is None:
         return new
     if known.status not in {"decommissioned", "undone"}:

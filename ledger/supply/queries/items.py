@@ -6,6 +6,7 @@ Lists are paginated: `limit` is the page size, and `after` the last element of t
 from itertools import islice
 from typing import Final, NamedTuple
 
+from ledger.authority import organization_of
 from ledger.ids import organization_owner
 from ledger.schema.goods import (
     EVENT,
@@ -90,9 +91,13 @@ def product_shares(state: StateReader, gtin: str) -> tuple[tuple[bytes, ShareEnt
 
 
 def organization_at(state: StateReader, gln: str) -> str | None:
-    """Returns the organization that registered a Global Location Number, or None."""
-    entry = PARTY.get(decoded(state), gln)
-    return None if entry is None else entry.organization
+    """Returns the organization that registered a Global Location Number, or None if there is none
+    or it has lost the company prefix since."""
+    view = decoded(state)
+    entry = PARTY.get(view, gln)
+    if entry is None or not gln.startswith(organization_of(view, entry.organization).gs1_prefixes):
+        return None
+    return entry.organization
 
 
 def holders(

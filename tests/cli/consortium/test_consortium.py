@@ -215,7 +215,9 @@ def test_validator_is_admitted_with_a_readiness_file(cli: GovernanceCommands) ->
     assert (done["ready"], done["status"]) == (["hospital-b"], "enacted")
     assert cli.organizations()["hospital-b"]["validator"]
     listing = cli.output("consortium", "organization", "list", "--as", "hospital-b")
-    assert [line.split()[3] for line in listing.splitlines()[1:]] == ["validator", "validator", "-"]
+    rows = listing.splitlines()
+    assert [each.split()[3] for each in rows[1:4]] == ["validator", "validator", "-"]
+    assert rows[4] == "GS1 prefixes of hospital-a: 9521143"
 
 
 def test_vote_fetches_readiness_and_reports_unreachable_nodes(cli: GovernanceCommands) -> None:

@@ -46,6 +46,14 @@ def test_init_creates_a_card_that_genesis_accepts(medlock: Terminal, tmp_path: P
     assert read_genesis(Path("genesis.json")).hash.hex() == made.document["genesis_hash"]
 
 
+def test_genesis_shows_gs1_prefixes_and_rejects_overlaps(medlock: Terminal, tmp_path: Path) -> None:
+    a = member(medlock, tmp_path / "a", "hospital-a", "--gs1-prefix", "9521143") / "card.json"
+    b = member(medlock, tmp_path / "b", "hospital-b", "--gs1-prefix", "95211") / "card.json"
+    assert "begins with another" in medlock.run("genesis", "create", a, b, "-o", "both.json").err
+    alone = medlock.run("genesis", "create", a, "-o", "genesis.json")
+    assert "GS1 prefixes of hospital-a: 9521143" in alone.out
+
+
 def test_genesis_is_replaced_only_with_force(medlock: Terminal, tmp_path: Path) -> None:
     a = member(medlock, tmp_path / "a", "hospital-a")
     create = ("genesis", "create", a / "card.json", "-o", "genesis.json")
@@ -70,6 +78,7 @@ def test_genesis_is_replaced_only_with_force(medlock: Terminal, tmp_path: Path) 
         ("--org", "a", "--role", "hospital", "--address", "user@node:7071"),
         ("--org", "a", "--role", "hospital", "--name", "A\u202eB"),
         ("--org", "a", "--role", "hospital", "--passphrase-file", "/nowhere"),
+        ("--org", "a", "--role", "hospital", "--gs1-prefix", "952"),
     ],
 )
 def test_init_rejects_bad_input_and_creates_nothing(

@@ -203,7 +203,7 @@ def test_verify_reports_fields_that_were_not_compared(cli: SupplyCommands) -> No
 
 
 def test_case_cannot_be_dispensed(cli: SupplyCommands) -> None:
-    packs, case = cli.delivered(), cli.unit()
+    packs, case = cli.delivered(), cli.unit("hospital-a")
     cli.capture("hospital-a", events.packing("hospital-a", case, packs, AT_MS))
     ran = cli.run("supply", "verify", case, "--as", "hospital-a", "--json")
     assert (ran.code, ran.document["findings"][0]["code"]) == (1, "no_pack")
@@ -233,7 +233,7 @@ def test_verify_explains_why_a_pack_must_not_be_dispensed(cli: SupplyCommands) -
     given = events.dispensing("hospital-a", [pack], AT_MS)
     cli.capture("hospital-a", given, more=("--patient", "x"))
     assert codes(pack) == ["dispensed"]
-    (boxed,), case = cli.delivered(), cli.unit()
+    (boxed,), case = cli.delivered(), cli.unit("hospital-a")
     cli.capture("hospital-a", events.packing("hospital-a", case, [boxed], AT_MS))
     assert codes(boxed) == ["packed"]
     (sent,) = cli.commission()

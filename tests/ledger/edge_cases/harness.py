@@ -199,6 +199,7 @@ def members() -> tuple[Member, ...]:
             ENCRYPTION,
             tuple(principal(f"{name}-{word}", kind) for word, kind in KINDS.items()),
             None if name in {SUSPENDED, OBSERVER} else node_of(name),
+            ("0000", "9521141") if name == "manufacturer" else (),
         )
         for name, role in ROLES.items()
     )

@@ -38,6 +38,7 @@ from ledger.schema.consent import (
 )
 from ledger.schema.consortium import (
     NodeAnnounce,
+    OrganizationPrefixes,
     OrganizationRelease,
     ProposalOpen,
     ProposalRecount,
@@ -642,7 +643,7 @@ def release_hold(_: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def propose_newcomer(_: EdgeCaseHarness, run: str) -> Scenario:
-    card = replace(card_of(NEWCOMER), signatures=TO_SIGN)
+    card = replace(card_of(NEWCOMER), gs1_prefixes=("9521149",), signatures=TO_SIGN)
     yield example("hospital-a-admin", joining(f"newcomer {run}", card))
 
 
@@ -656,7 +657,7 @@ def propose_successor(_: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def propose_restore(harness: EdgeCaseHarness, run: str) -> Scenario:
-    card = card_of(NEWCOMER, ROLES[SUSPENDED])
+    card = replace(card_of(NEWCOMER, ROLES[SUSPENDED]), gs1_prefixes=("9521149",))
     staff = tuple(
         replace(each, id=restored_principal(harness.genesis_hash, each.signing_key))
         for each in card.principals
@@ -705,6 +706,11 @@ def propose_rules(harness: EdgeCaseHarness, run: str) -> Scenario:
 
 def propose_suspension(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-admin", suspension(f"proposal {run}", "wholesaler"))
+
+
+def propose_prefixes(_: EdgeCaseHarness, run: str) -> Scenario:
+    subject = OrganizationPrefixes("wholesaler", ("9521142",))
+    yield example("hospital-a-admin", ProposalOpen(person(f"proposal {run}"), subject))
 
 
 def propose_reinstatement(_: EdgeCaseHarness, run: str) -> Scenario:
@@ -1019,6 +1025,7 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     propose_parameters,
     propose_rules,
     propose_suspension,
+    propose_prefixes,
     propose_reinstatement,
     propose_admission,
     propose_removal,

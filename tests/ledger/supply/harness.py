@@ -52,23 +52,28 @@ ROLES: dict[str, Role] = {
     "pharmacy": "pharmacy",
     "regulator": "regulator",
 }
+PREFIXES = {name: f"952114{number}" for number, name in enumerate(ROLES, 1)}
+"""Each member's GS1 company prefix."""
 GTIN = "09521141012345"
 COLD = "09521141012352"
-RIVALS = "09521141012369"
+RIVALS = "09521142012368"
 TAG = b"t" * 16
 
 
 def members() -> tuple[Member, ...]:
     """Returns the members, each with one principal of every kind."""
     return tuple(
-        member(
-            name,
-            role,
-            principal(f"{name}-service", "service"),
-            principal(f"{name}-admin", "administrator"),
-            principal(f"{name}-nurse", "clinician"),
-            principal(f"{name}-auditor", "auditor"),
-            principal(f"{name}-logger", "device"),
+        replace(
+            member(
+                name,
+                role,
+                principal(f"{name}-service", "service"),
+                principal(f"{name}-admin", "administrator"),
+                principal(f"{name}-nurse", "clinician"),
+                principal(f"{name}-auditor", "auditor"),
+                principal(f"{name}-logger", "device"),
+            ),
+            gs1_prefixes=(PREFIXES[name],),
         )
         for name, role in ROLES.items()
     )

@@ -36,7 +36,7 @@ def largest_shipment(
     chain: SupplyHarness, characters: int
 ) -> tuple[list[str], list[SupplyCapture]]:
     """Returns pallets with as many lots as one event can move, and the events that ship them."""
-    pallets = [f"00/{number:018}" for number in range(EVENT_LOTS_MAX // MIXED_LOTS_MAX)]
+    pallets = [f"urn:pallet:{number:010}" for number in range(EVENT_LOTS_MAX // MIXED_LOTS_MAX)]
     events: list[SupplyCapture] = []
     for number, pallet in enumerate(pallets):
         lots = long_lots(number * MIXED_LOTS_MAX, characters=characters)

@@ -135,8 +135,8 @@ def test_finds_the_patient_of_a_whole_container(chain: SupplyHarness) -> None:
     sold_to(chain, "hospital", *PACKS[:2])
     assert chain.ship("manufacturer", "hospital", quantities=tablets).ok
     assert chain.receive("hospital", quantities=tablets).ok
-    assert chain.pack("hospital", CASE, *PACKS[:2], quantities=tablets).ok
-    assert chain.dispense("hospital", CASE).ok
+    assert chain.pack("hospital", "urn:case", *PACKS[:2], quantities=tablets).ok
+    assert chain.dispense("hospital", "urn:case").ok
     chain.submit("manufacturer-admin", recall(PRODUCT))
     assert [(each.lot, each.pieces, each.amount) for each in found(chain, "hospital")] == [
         (lot(), 2, None),

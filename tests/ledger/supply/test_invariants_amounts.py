@@ -13,7 +13,7 @@ from tests.ledger.supply.harness import TAG, SupplyHarness, lot
 from tests.support import campaign
 
 LOTS = (lot("L1"), lot("L2"))
-BOXES = ("00/1", "00/2")
+BOXES = ("urn:box:1", "urn:box:2")
 MEMBERS = ("manufacturer", "wholesaler", "pharmacy")
 AMOUNTS = st.dictionaries(st.sampled_from(LOTS), st.integers(1, 4_000_000), min_size=1)
 WHO = st.sampled_from(MEMBERS)

@@ -16,7 +16,7 @@ from tests.ledger.supply.harness import TAG, SupplyHarness, lot, pack
 from tests.support import campaign
 
 PACKS = tuple(pack(str(number)) for number in range(6))
-BOXES = ("00/1", "00/2", "urn:tote")
+BOXES = ("urn:box:1", "urn:box:2", "urn:tote")
 THINGS = (*PACKS, *BOXES)
 MEMBERS = ("manufacturer", "wholesaler", "pharmacy", "hospital")
 SITES = ("pharmacy", "hospital")

@@ -38,7 +38,7 @@ from tests.support import campaign
 
 PRODUCT = f"01/{COLD}"
 LOTS = ("L1", "L2")
-CASES = ("00/095211410000000010", "00/095211410000000027")
+CASES = ("urn:box:1", "urn:box:2")
 HOLDERS = ("manufacturer", "wholesaler", "pharmacy", "hospital")
 DISPENSERS = ("pharmacy", "hospital")
 STAFF = (*HOLDERS, "regulator", "rival")

@@ -28,7 +28,7 @@ SITES = ("pharmacy", "hospital")
 LOTS = ("L1", "L2", None)
 BULK = {gtin: lot("BULK", gtin) for gtin in MANUFACTURERS.values()}
 """Lots that are measured in liters."""
-BOXES = ("00/1", "00/2")
+BOXES = ("urn:box:1", "urn:box:2")
 SCOPES = tuple(
     each
     for gtin in MANUFACTURERS.values()

@@ -79,6 +79,8 @@ function Proposal({ session, consortium, reload, found }) {
   const save = async () =>
     download(`readiness-${member}.json`, await session.bytes("/v1/readiness"));
 
+  const prefixes = (type === "organization.admit" ? card : proposal.subject).gs1_prefixes;
+
   return html`<article class="card">
     <h2>${subjectText(session, proposal.subject)}</h2>
     <p>${t(`network.effects.${type}`, { ...proposal.subject, when })}</p>
@@ -92,6 +94,7 @@ function Proposal({ session, consortium, reload, found }) {
         </p>
         <blockquote>${loss}</blockquote>`
     }
+    ${prefixes && html`<p>${t("network.votes.prefixes", { list: prefixes.join(", ") || "–" })}</p>`}
     ${
       card &&
       html`<p>

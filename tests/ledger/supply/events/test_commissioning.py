@@ -10,7 +10,7 @@ from ledger.supply.queries import items
 from tests.ledger.supply.harness import COLD, GTIN, SupplyHarness, groups, lot, pack, quantities
 
 ONE, TWO = pack("1"), pack("2")
-TOTE = "8003/0095211410123451001"
+TOTE = "8003/095211430123451001"
 DAY_MS = 86_400_000
 
 

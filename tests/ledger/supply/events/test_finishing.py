@@ -8,7 +8,7 @@ from ledger.supply.queries import items
 from tests.ledger.supply.harness import GTIN, TAG, SupplyHarness, lot, pack, quantities
 
 PACKS = tuple(pack(str(number)) for number in range(4))
-CASE = "00/095211410000000010"
+CASE = "00/095211460000000015"
 FIELD = "actions[0].items[0].names[0]"
 
 

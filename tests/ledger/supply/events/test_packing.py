@@ -148,9 +148,9 @@ def test_amounts_are_packed_and_unpacked(chain: SupplyHarness) -> None:
     )
     assert chain.ship("manufacturer", "wholesaler", CASE) == OK
     assert chain.receive("wholesaler", CASE) == OK
-    assert chain.pack("wholesaler", PALLET, CASE) == OK
-    assert chain.unpack("wholesaler", PALLET, quantities=four).code == "supply.not_enough"
-    assert chain.unpack("wholesaler", PALLET) == OK
+    assert chain.pack("wholesaler", "urn:pallet", CASE) == OK
+    assert chain.unpack("wholesaler", "urn:pallet", quantities=four).code == "supply.not_enough"
+    assert chain.unpack("wholesaler", "urn:pallet") == OK
     assert chain.dispense("pharmacy", quantities=four).code == "supply.not_enough"
     assert chain.observe("wholesaler", "destroying", quantities=four).code == "supply.not_enough"
     assert chain.unpack("wholesaler", CASE, quantities=four) == OK
@@ -196,10 +196,12 @@ def test_amounts_listed_with_a_parent_must_be_inside_it(
     """An aggregation lists a pallet's contents, even when the pallet is shipped or received."""
     ten = quantities((lot(), 10, 0, ""))
     assert chain.commission("manufacturer", quantities=quantities((lot(), 15, 0, ""))) == OK
-    assert chain.pack("manufacturer", "00/1", quantities=ten) == OK
+    assert chain.pack("manufacturer", "00/095211411", quantities=ten) == OK
 
     def whole(who: str, step: str, amounts: ClassQuantities = ten, **more: Any) -> Result:
-        event = chain.event(kind, "OBSERVE", step, parent="00/1", quantities=amounts, **more)
+        event = chain.event(
+            kind, "OBSERVE", step, parent="00/095211411", quantities=amounts, **more
+        )
         return chain.capture(who, event)
 
     too_many = quantities((lot(), 11, 0, ""))

@@ -187,16 +187,21 @@ def test_only_the_custodian_observes_goods_at_rest(made: SupplyHarness) -> None:
 
 
 def test_transaction_and_aggregation_events_can_ship(made: SupplyHarness) -> None:
-    made.pack("manufacturer", "00/1", *PACKS[:2])
-    shipped = made.event("aggregation", "OBSERVE", "shipping", PACKS[:2], parent="00/1")
+    made.pack("manufacturer", "00/095211411", *PACKS[:2])
+    shipped = made.event("aggregation", "OBSERVE", "shipping", PACKS[:2], parent="00/095211411")
     assert made.capture("manufacturer", shipped).code == "supply.no_receiver"
     shipped = made.event(
-        "aggregation", "OBSERVE", "shipping", PACKS[:2], parent="00/1", receiver="wholesaler"
+        "aggregation",
+        "OBSERVE",
+        "shipping",
+        PACKS[:2],
+        parent="00/095211411",
+        receiver="wholesaler",
     )
     assert made.capture("manufacturer", shipped) == OK
     bought = made.event("transaction", "OBSERVE", "shipping", [PACKS[2]], receiver="wholesaler")
     assert made.capture("manufacturer", bought) == OK
-    received = made.event("transaction", "OBSERVE", "receiving", ["00/1", PACKS[2]])
+    received = made.event("transaction", "OBSERVE", "receiving", ["00/095211411", PACKS[2]])
     assert made.capture("wholesaler", received) == OK
     entry = queries.event(made.state, 5)
     assert entry is not None
@@ -212,12 +217,15 @@ def test_member_can_ship_to_itself(made: SupplyHarness) -> None:
 
 def test_export_is_final(made: SupplyHarness) -> None:
     ten = quantities((lot(), 10, 0, ""))
-    made.pack("manufacturer", "00/1", *PACKS[:2])
-    assert made.ship("manufacturer", None, "00/1", disposition="exported", quantities=ten) == OK
+    made.pack("manufacturer", "00/095211411", *PACKS[:2])
+    assert (
+        made.ship("manufacturer", None, "00/095211411", disposition="exported", quantities=ten)
+        == OK
+    )
     assert held(made) == {"manufacturer": (2, 0), "manufacturer!exported": (2, 10)}
     assert made.custody(PACKS[0]).status == "exported"
     assert made.observe("manufacturer", "storing", PACKS[0]).code == "supply.final"
-    assert made.ship("manufacturer", "wholesaler", "00/1").code == "supply.final"
+    assert made.ship("manufacturer", "wholesaler", "00/095211411").code == "supply.final"
 
 
 def test_lots_per_event_are_limited(chain: SupplyHarness) -> None:

@@ -18,7 +18,7 @@ from tests.ledger.supply.harness import (
 )
 
 PACKS = tuple(pack(str(number), COLD) for number in range(3))
-CASE, PALLET = "00/1", "00/2"
+CASE, PALLET = "00/095211411", "00/095211412"
 MINUTE = 60_000
 LOGGER = "manufacturer-logger"
 WARM = {"min_mc": 7_000, "max_mc": 9_000}
@@ -126,13 +126,13 @@ def test_earlier_exposure_counts_toward_the_budget(cold: SupplyHarness) -> None:
     report(cold, 0, 50, **WARM)
     cold.pass_time(-545 * MINUTE)
     cold.unpack("manufacturer", PALLET)
-    cold.pack("manufacturer", "00/3", CASE)
+    cold.pack("manufacturer", "00/095211413", CASE)
     assert cold.detach("manufacturer", PALLET) == OK
-    assert cold.attach("manufacturer", "00/3", LOGGER, event_time_ms=at(50)) == OK
-    assert report(cold, 50, 60, "00/3", **WARM) == OK
-    assert excursion(cold, "00/3") is None
-    assert report(cold, 60, 61, "00/3", **WARM) == OK
-    found = excursion(cold, "00/3")
+    assert cold.attach("manufacturer", "00/095211413", LOGGER, event_time_ms=at(50)) == OK
+    assert report(cold, 50, 60, "00/095211413", **WARM) == OK
+    assert excursion(cold, "00/095211413") is None
+    assert report(cold, 60, 61, "00/095211413", **WARM) == OK
+    found = excursion(cold, "00/095211413")
     assert found is not None
     assert found.exposure_ms == 61 * MINUTE
 
@@ -140,15 +140,15 @@ def test_earlier_exposure_counts_toward_the_budget(cold: SupplyHarness) -> None:
 def test_inner_device_updates_the_outer_containers(cold: SupplyHarness) -> None:
     cold.commission("manufacturer", pack("own", COLD))
     cold.attach("manufacturer", pack("own", COLD), "rival-logger", event_time_ms=START_MS)
-    cold.pack("manufacturer", "00/3", pack("own", COLD))
-    cold.pack("manufacturer", "00/4", "00/3")
-    cold.attach("manufacturer", "00/4", "hospital-logger", event_time_ms=START_MS)
+    cold.pack("manufacturer", "00/095211413", pack("own", COLD))
+    cold.pack("manufacturer", "00/095211414", "00/095211413")
+    cold.attach("manufacturer", "00/095211414", "hospital-logger", event_time_ms=START_MS)
     inner = reading("rival-logger", at(0), at(50), **WARM)
     assert cold.observe("rival", "x", pack("own", COLD), readings=(inner,)) == OK
     outer = reading("hospital-logger", at(50), at(61), **WARM)
-    assert cold.observe("hospital", "x", "00/4", readings=(outer,)) == OK
+    assert cold.observe("hospital", "x", "00/095211414", readings=(outer,)) == OK
     assert cold.custody(pack("own", COLD)).exposure_ms == 61 * MINUTE
-    assert cold.custody("00/4").holds == HELD_EXCURSION
+    assert cold.custody("00/095211414").holds == HELD_EXCURSION
 
 
 def test_overlapping_readings_count_once(cold: SupplyHarness) -> None:
@@ -254,14 +254,16 @@ def test_product_without_a_range_has_no_excursions(chain: SupplyHarness) -> None
 
 
 def test_assets_are_attached_and_behave_as_children(chain: SupplyHarness) -> None:
-    chain.commission("manufacturer", "8004/1", "8004/2", pack("1", COLD))
-    on = chain.event("association", "ADD", "x", ["8004/1", "8004/2"], parent=pack("1", COLD))
+    chain.commission("manufacturer", "8004/95211411", "8004/95211412", pack("1", COLD))
+    on = chain.event(
+        "association", "ADD", "x", ["8004/95211411", "8004/95211412"], parent=pack("1", COLD)
+    )
     assert chain.capture("manufacturer", on) == OK
-    assert chain.custody("8004/1").containers == (pack("1", COLD),)
-    off = chain.event("association", "DELETE", "x", ["8004/1"], parent=pack("1", COLD))
+    assert chain.custody("8004/95211411").containers == (pack("1", COLD),)
+    off = chain.event("association", "DELETE", "x", ["8004/95211411"], parent=pack("1", COLD))
     assert chain.capture("manufacturer", off) == OK
     assert chain.detach("manufacturer", pack("1", COLD)) == OK
-    assert chain.custody("8004/2").containers == ()
+    assert chain.custody("8004/95211412").containers == ()
 
 
 def test_rejects_too_many_devices(chain: SupplyHarness) -> None:

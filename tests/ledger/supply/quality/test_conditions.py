@@ -216,8 +216,8 @@ def test_containers_around_held_items_are_limited(
     made: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(verdicts, "EVENT_CONTAINERS_MAX", 1)
-    assert made.pack("manufacturer", "00/1", ONE) == OK
-    assert made.pack("manufacturer", "00/2", TWO) == OK
+    assert made.pack("manufacturer", "00/095211411", ONE) == OK
+    assert made.pack("manufacturer", "00/095211412", TWO) == OK
     result = made.observe("manufacturer", "inspecting", ONE, TWO, disposition="damaged")
     assert result == Result("supply.too_many_containers", "actions[0].items")
     assert made.observe("manufacturer", "inspecting", ONE, disposition="damaged") == OK

@@ -162,13 +162,13 @@ def test_goods_of_several_manufacturers_are_decided_separately(chain: SupplyHarn
     sold_to(chain, "wholesaler", other, manufacturer="rival")
     chain.commission("manufacturer", ONE)
     sold_to(chain, "wholesaler", ONE)
-    chain.pack("wholesaler", CASE, ONE, other)
-    attach(chain, "wholesaler", CASE)
-    warm(chain, "wholesaler", CASE, 3)
+    chain.pack("wholesaler", "urn:case", ONE, other)
+    attach(chain, "wholesaler", "urn:case")
+    warm(chain, "wholesaler", "urn:case", 3)
     for manufacturer in ("manufacturer", "rival"):
-        refused = chain.submit(f"{manufacturer}-admin", disposal(CASE))
+        refused = chain.submit(f"{manufacturer}-admin", disposal("urn:case"))
         assert refused.code == "excursion.not_permitted"
-    chain.unpack("wholesaler", CASE, ONE, other)
+    chain.unpack("wholesaler", "urn:case", ONE, other)
     assert chain.submit("manufacturer-admin", disposal(ONE)) == OK
     assert chain.submit("rival-admin", disposal(other)) == OK
 

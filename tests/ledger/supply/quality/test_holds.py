@@ -7,7 +7,7 @@ from ledger.supply.custody import container_of
 from tests.ledger.supply.harness import SupplyHarness, pack
 
 PACKS = tuple(pack(str(number)) for number in range(4))
-CASE, PALLET = "00/1", "00/2"
+CASE, PALLET = "00/095211411", "00/095211412"
 
 
 def counted(chain: SupplyHarness) -> tuple[int, int]:

@@ -197,24 +197,27 @@ def test_no_manufacturer_can_quarantine_a_mixed_container(chain: SupplyHarness) 
     chain.commission("rival", pack("1", RIVALS))
     sold_to(chain, "wholesaler", ONE)
     sold_to(chain, "wholesaler", pack("1", RIVALS), manufacturer="rival")
-    chain.pack("wholesaler", CASE, ONE, pack("1", RIVALS))
-    assert chain.submit("manufacturer-admin", quarantine(CASE)).code == "quarantine.not_permitted"
+    chain.pack("wholesaler", "urn:case", ONE, pack("1", RIVALS))
+    assert (
+        chain.submit("manufacturer-admin", quarantine("urn:case")).code
+        == "quarantine.not_permitted"
+    )
     assert chain.submit("manufacturer-admin", quarantine(ONE)) == OK
-    assert chain.ship("wholesaler", "pharmacy", CASE).code == "supply.held_inside"
+    assert chain.ship("wholesaler", "pharmacy", "urn:case").code == "supply.held_inside"
 
 
 def test_relabeling_keeps_a_quarantine(chain: SupplyHarness) -> None:
-    chain.commission("wholesaler", CASE, lot=None)
+    chain.commission("wholesaler", "urn:case", lot=None)
     chain.commission("manufacturer", ONE)
-    assert chain.submit("wholesaler-nurse", quarantine(CASE)) == OK
-    assert chain.observe("wholesaler", "decommissioning", CASE) == OK
-    assert chain.commission("manufacturer", CASE, lot=None) == OK
-    assert chain.ship("manufacturer", "pharmacy", CASE).code == "supply.quarantined"
-    assert chain.observe("manufacturer", "decommissioning", CASE) == OK
-    assert chain.pack("manufacturer", CASE, ONE) == OK
-    assert chain.ship("manufacturer", "pharmacy", CASE).code == "supply.quarantined"
-    assert chain.submit("wholesaler-nurse", quarantine_release(CASE, "wholesaler")) == OK
-    assert chain.ship("manufacturer", "pharmacy", CASE) == OK
+    assert chain.submit("wholesaler-nurse", quarantine("urn:case")) == OK
+    assert chain.observe("wholesaler", "decommissioning", "urn:case") == OK
+    assert chain.commission("manufacturer", "urn:case", lot=None) == OK
+    assert chain.ship("manufacturer", "pharmacy", "urn:case").code == "supply.quarantined"
+    assert chain.observe("manufacturer", "decommissioning", "urn:case") == OK
+    assert chain.pack("manufacturer", "urn:case", ONE) == OK
+    assert chain.ship("manufacturer", "pharmacy", "urn:case").code == "supply.quarantined"
+    assert chain.submit("wholesaler-nurse", quarantine_release("urn:case", "wholesaler")) == OK
+    assert chain.ship("manufacturer", "pharmacy", "urn:case") == OK
 
 
 def test_recommissioned_pack_stays_in_quarantine(chain: SupplyHarness) -> None:

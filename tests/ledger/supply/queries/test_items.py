@@ -7,7 +7,7 @@ from ledger.supply.queries import items
 from tests.ledger.supply.harness import GTIN, SupplyHarness, lot, pack, quantities
 
 PACKS = tuple(pack(str(number)) for number in range(6))
-CASE = "00/1"
+CASE = "00/095211411"
 
 
 def test_item_shows_its_location_and_holds(chain: SupplyHarness) -> None:
