@@ -68,6 +68,7 @@ def _run_steps(runner: DemoRunner, samples: Path) -> None:
     _revoke(runner, patient, consent, sample)
     _use_emergency_access(runner, patient)
     _care(runner, patient, sample)
+    _object_to_separation(runner, patient)
     _erase(runner, patient)
     _verify(runner)
 
@@ -280,6 +281,24 @@ def _care(runner: DemoRunner, patient: Patient, sample: dict[str, str]) -> None:
         "The patient accepts the care plan.",
         *("careplan", "respond", proposed["plan"], "--accept", "--as", patient.wallet),
         outcome=lambda reply: f"accepted at height {reply['height']}",
+    )
+
+
+def _object_to_separation(runner: DemoRunner, patient: Patient) -> None:
+    change = runner.expect_success(
+        "A clinician proposes to move one of the patient's records to another person.",
+        *("patient", "separate", patient.pseudonym, "--record", patient.record, "--as", "doctor-a"),
+        outcome=lambda _: "nothing moves until a privacy officer approves",
+    )["change"]
+    runner.expect_success(
+        "A privacy officer approves the separation, which starts a waiting period.",
+        *("identity", "approve", change, "--as", "auditor-a"),
+        outcome=lambda made: f"approved at height {made['height']}",
+    )
+    runner.expect_success(
+        "The patient objects, so the record stays.",
+        *("identity", "cancel", change, "--as", patient.wallet),
+        outcome=lambda made: f"objected at height {made['height']}",
     )
 
 

@@ -85,6 +85,8 @@ async def sign_draft(
         raise click.Abort
     signature = wallet.signing_key.sign_raw(signed_bytes(opened, draft))
     await remote.post("signature", Cosignature(signature))
+    if not isinstance(draft.action, ProxyAppoint):
+        print_progress("Waiting for a privacy officer. Keep the wallet even if this times out.")
     return await remote.wait_for(lambda each: each.effective_ms)
 
 

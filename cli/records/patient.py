@@ -5,10 +5,10 @@ from typing import Any
 import click
 
 from cli.arguments import PRINCIPAL_ID, hex_id
-from cli.keys.invitations import fingerprint_option, submit_cosigned
+from cli.keys.identity import print_proposal, propose_keys
+from cli.keys.invitations import fingerprint_option
 from cli.output import print_document, table
-from cli.session import Session, member_command
-from client.wallets.cosigning import Invitation
+from cli.session import Session, member_command, personal_command
 from ledger.schema.recovery import PatientActivate
 
 _ROUTES = "/v1/gateway/patients"
@@ -19,25 +19,14 @@ patient = click.Group("patient")
 @patient.command()
 @click.argument("patient", type=PRINCIPAL_ID)
 @fingerprint_option
-@member_command
+@personal_command
 async def activate(session: Session, patient: bytes, expected: str | None) -> None:
-    """Register the first keys of one of your hospital's patients.
+    """Propose the first keys of one of your hospital's patients.
 
-    Check the patient's identity first. Their own device generates the keys, and can then decrypt
-    everything that has been written about them.
+    Check the patient's identity first. Their own device generates the keys. Once a privacy officer
+    approves, the keys open your hospital's records, and after a waiting period all others.
     """
-    made = await submit_cosigned(
-        session,
-        Invitation("patient.activate", patient),
-        lambda card, _: PatientActivate(
-            session.builder().new_case(patient),
-            session.wallet.principal,
-            card.signing_key,
-            card.encryption_key,
-        ),
-        expected,
-    )
-    print_document(made, f"{patient.hex()} has keys as of height {made['height']}")
+    await propose_keys(session, PatientActivate, patient, expected)
 
 
 @patient.command()
@@ -70,15 +59,14 @@ def _advice(duplicate: dict[str, Any]) -> str:
 @patient.command()
 @click.argument("patient", type=PRINCIPAL_ID)
 @click.option("--into", type=PRINCIPAL_ID, required=True, help="The pseudonym to use from now on.")
-@member_command
+@personal_command
 async def merge(session: Session, patient: bytes, into: bytes) -> None:
-    """Merge two patients who are the same person.
+    """Propose to merge two patients who are the same person.
 
-    Each pseudonym keeps its records and consents, so no reader gains access.
+    Each pseudonym keeps its records and consents. The keys of either then open both.
     """
     pair = {"patient": patient.hex(), "into": into.hex()}
-    made = await session.api.post_json(f"{_ROUTES}/merge", pair)
-    print_document(made, f"merged {patient.hex()} into {into.hex()}")
+    print_proposal(await session.api.post_json(f"{_ROUTES}/merge", pair))
 
 
 @patient.command()
@@ -94,13 +82,14 @@ async def merge(session: Session, patient: bytes, into: bytes) -> None:
 @click.option(
     "--other", type=PRINCIPAL_ID, help="The other person's pseudonym (default: register them)."
 )
-@member_command
+@personal_command
 async def separate(
     session: Session, patient: bytes, records: tuple[bytes, ...], other: bytes | None
 ) -> None:
-    """Separate two people who were recorded as one patient.
+    """Propose to separate two people who were recorded as one patient.
 
-    Moves the other person's records. The person who has the patient's wallet keeps the pseudonym.
+    The other person's records move when the change takes effect. The person who has the patient's
+    wallet keeps the pseudonym.
     """
     request = {
         "patient": patient.hex(),
@@ -108,8 +97,8 @@ async def separate(
         "records": [each.hex() for each in records],
     }
     made = await session.api.post_json(f"{_ROUTES}/separate", request)
-    text = f"other patient  {made['other']}\nrecords moved  {len(made['moved'])}"
+    text = f"other patient    {made['other']}\nrecords to move  {len(made['moved'])}\n"
     if made["unclear"]:
         listed = "\n".join(made["unclear"])
-        text += f"\nThese records could belong to either person; move them with --record:\n{listed}"
-    print_document(made, text)
+        text += f"These records could belong to either person; move them with --record:\n{listed}\n"
+    print_proposal(made, text)

@@ -36,7 +36,7 @@ proxy = click.Group("proxy")
 )
 @category_option
 @until_options
-@click.option("--guardian", is_flag=True, help="Let the proxy object to a recovery of your keys.")
+@click.option("--guardian", is_flag=True, help="Let the proxy object to identity changes.")
 @fingerprint_option
 @personal_command
 async def appoint(

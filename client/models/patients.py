@@ -168,15 +168,6 @@ class ExplainedDecision(Record, frozen=True):
     considered: tuple[Considered, ...]
 
 
-class MergeNotice(Record, frozen=True):
-    """A notice that `organization` merged this patient with a duplicate registration. New records
-    are stored under the other pseudonym and sealed to its keys.
-    """
-
-    organization: MemberId
-    merged_ms: Milliseconds
-
-
 class ListedChange(Record, frozen=True, rename={"entry": "change"}):
     """An identity change: a patient's first keys, a key recovery, a merge or a separation."""
 
@@ -185,10 +176,8 @@ class ListedChange(Record, frozen=True, rename={"entry": "change"}):
 
 
 class IdentityStatus(Record, frozen=True):
-    """The time when a patient's encryption key last changed, and the merge that retired their ID.
-    Each is null if it has never happened. `same_person` lists the patient's IDs, starting with the
-    one in use."""
+    """The time when a patient's encryption key last changed, or null if it never has. `same_person`
+    lists the patient's IDs, starting with the one in use."""
 
     keys_changed_ms: Milliseconds | None
-    merged: MergeNotice | None
     same_person: tuple[PrincipalId, ...]

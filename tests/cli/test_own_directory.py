@@ -59,7 +59,9 @@ BY_PERSONS = {
     *("access decide", "access dispute", "access disputes", "access resolve"),
     *("careplan propose", "careplan respond", "careplan revise", "consent grant", "consent revoke"),
     *("emergency close", "emergency open", "emergency review", "erasure request"),
-    *("proxy appoint", "proxy revoke", "recovery overrule", "recovery sheet"),
+    *("proxy appoint", "proxy revoke", "recovery open", "recovery sheet"),
+    *("identity approve", "identity overrule", "patient activate", "patient merge"),
+    "patient separate",
 }
 """Commands for patients, proxies, clinicians and auditors, whose wallets a node does not have."""
 WITHOUT_DIRECTORY = {"bench", "wallet cosign", "genesis create", "recovery restore", "simulate"}
@@ -80,7 +82,7 @@ VALUES = {
     **dict.fromkeys(("patient", "into", "principal", "proposal"), ID),
     **dict.fromkeys(("recall", "verification", "proxy"), ID),
     **dict.fromkeys(("record", "transaction", "erasure", "hold", "plan"), LONG_ID),
-    **dict.fromkeys(("emergency", "request"), LONG_ID),
+    **dict.fromkeys(("emergency", "request", "change"), LONG_ID),
     **dict.fromkeys(("item", "subject"), PACK),
     "access": "ab" * 40,
     "gtin": "10614141073464",

@@ -49,6 +49,13 @@ def decide(found: Locator, decision: str, explanation: str) -> None:
     expect(found.page.get_by_text("Your decision is recorded")).to_be_focused()
 
 
+def approve_change(page: Page, title: str, patient: str) -> None:
+    """Approves an identity change on the To do page, which shows it without a reload."""
+    button = case(page, title, patient).get_by_role("button", name="Approve")
+    button.click()
+    expect(button).to_have_count(0)
+
+
 def approve_erasure(page: Page, patient: str) -> None:
     found = case(page, "Request for erasure", patient)
     found.get_by_label("No law requires us to keep it").check()

@@ -11,7 +11,7 @@ from tests.support.randomness import random_bytes
 from tests.web.checks import check
 from tests.web.harness import SAMPLES, Consortium, Devices
 from tests.web.patients import Patient, go, press, shows
-from tests.web.staff import open_emergency, propose_plan, scan
+from tests.web.staff import approve_change, open_emergency, propose_plan, scan
 
 
 @pytest.fixture(scope="module")
@@ -143,7 +143,14 @@ def test_separates_and_merges_records(
         file.write_text(text.replace("Vantongeren", family).replace("DEMO", family), "utf-8")
         return consortium.do("hospital-a", "record", "put", file)["records"][0]["id"][:32]
 
-    _, brother, _ = map(put, ("patient", "brother", "mixed-up"))
+    def settle(title: str, patient: str, other: str) -> None:
+        approve_change(officer, title, patient)
+        for holder in (f"patient-{patient}", f"patient-{other}"):
+            change = consortium.do(holder, "identity", "list")["changes"][-1]["id"]
+            consortium.do(holder, "identity", "complete", change)
+
+    officer = devices.open(consortium.new_staff("auditor", "hospital-a"), "privacy/todo")
+    sister, brother, _ = map(put, ("patient", "brother", "mixed-up"))
     page = devices.open(doctor, "clinician/find")
     search(page, family)
     shows(page, "2 patients were found.")
@@ -154,23 +161,26 @@ def test_separates_and_merges_records(
     search(page, f"{family}, Joris")
     page.get_by_role("button", name="Joris").click()
     page.get_by_label("This record").check()
-    press(page, "Merge the records")
+    press(page, "Propose the merge")
     shows(page, "These records differ")
     page.get_by_label("Potassium").check()
     page.get_by_label("I have checked this").check()
     check(page)
-    press(page, "Move the entries")
-    shows(page, "One entry was moved.")
-    assert len(consortium.do(f"patient-{brother}", "record", "list")["records"]) == 2
+    press(page, "Propose the move")
+    shows(page, "You have proposed to move one entry.", "A privacy officer must now approve")
+    assert len(consortium.do(f"patient-{brother}", "record", "list")["records"]) == 1
+    settle("Separation", sister, brother)
+    own = devices.open(f"patient-{sister}", "patient/accesses")
+    shows(own, "Hospital A separated this record", "one entry moves")
 
-    scan(page, code_of(consortium, put("ambulance")))
+    scan(page, code_of(consortium, second := put("ambulance")))
     go(page, "Mixed-up records")
     shows(page, "One other record looks like")
     check(page)
     page.get_by_role("button", name=f"{family}-000231").click()
-    shows(page, "a phone is connected")
     page.get_by_label("The other record").check()
-    press(page, "Merge the records")
-    shows(page, "The records are merged.", "No other record looks like")
+    press(page, "Propose the merge")
+    shows(page, "You have proposed the merge.")
+    settle("Merge", second, brother)
     go(page, "Back to the record")
     shows(page, "Potassium")

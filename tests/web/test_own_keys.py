@@ -12,11 +12,11 @@ from client.reading import RecordReader
 from client.wallets.cosigning import fingerprint
 from client.wallets.recovery_sheet import sheet_code, wallet_from_sheet
 from client.wallets.wallet import Wallet, card, new_wallet
-from ledger.schema.person import PatientMerge
 from tests.support.randomness import random_bytes
-from tests.web.checks import check, loaded
+from tests.web.checks import check
 from tests.web.harness import SAMPLES, Consortium, Devices, wait
 from tests.web.patients import Patient, go, press, shows
+from tests.web.staff import approve_change, case
 
 PASSPHRASE = "marmalade otter lantern"
 EARLIER = "Blood clotting test"
@@ -25,6 +25,16 @@ EARLIER = "Blood clotting test"
 @pytest.fixture(scope="module")
 def clerk(consortium: Consortium) -> str:
     return consortium.new_staff("clinician", "hospital-a")
+
+
+@pytest.fixture(scope="module")
+def auditor(consortium: Consortium) -> str:
+    return consortium.new_staff("auditor", "hospital-a")
+
+
+@pytest.fixture
+def officer(devices: Devices, auditor: str) -> Page:
+    return devices.open(auditor, "privacy/todo")
 
 
 @pytest.fixture
@@ -109,7 +119,7 @@ def is_shut_out(phone: Page) -> None:
 
 
 def test_new_patient_creates_a_key_on_their_own_phone(
-    devices: Devices, consortium: Consortium, clerk: str
+    devices: Devices, consortium: Consortium, clerk: str, officer: Page
 ) -> None:
     desk, phone = devices.open(clerk), devices.open(None)
     go(desk, "Front desk")
@@ -134,6 +144,12 @@ def test_new_patient_creates_a_key_on_their_own_phone(
     shows(phone, "do not match")
     check(phone)
     keep(phone)
+    shows(desk, "needs a privacy officer's approval", compared)
+    shows(phone, "A privacy officer must now approve")
+    shows(officer, "needs your approval", compared)
+    for each in (desk, phone, officer):
+        check(each)
+    approve_change(officer, "First phone", desk.url.partition("patient=")[2])
     shows(desk, "has connected a phone")
     wallet = read_sheet(devices, phone)
     check(phone)
@@ -141,10 +157,17 @@ def test_new_patient_creates_a_key_on_their_own_phone(
     assert list(consortium.path.rglob(f"*{wallet.principal.hex()}*.wallet")) == []
     enter(phone)
     reads(phone, "Okonkwo")
+    go(phone, "Who looked")
+    shows(phone, "Hospital A connected a first phone")
 
 
 def test_a_lost_phone_is_replaced_at_the_hospital_after_the_waiting_time(
-    devices: Devices, consortium: Consortium, patient: Patient, clerk: str, tmp_path: Path
+    devices: Devices,
+    consortium: Consortium,
+    patient: Patient,
+    clerk: str,
+    officer: Page,
+    tmp_path: Path,
 ) -> None:
     elsewhere = {
         "resourceType": "Condition",
@@ -170,11 +193,12 @@ def test_a_lost_phone_is_replaced_at_the_hospital_after_the_waiting_time(
     press(phone, "Create my key")
     compare(desk, phone)
     keep(phone)
+    approve_change(officer, "Replacement phone", patient.id)
     read_sheet(devices, phone)
     enter(phone)
     shows(phone, "Your new key does not work yet")
     shows(desk, "unless someone objects")
-    shows(lost, "a new phone is about to take over")
+    shows(lost, "Hospital A asked to connect a new phone", "object before then")
     expect(desk.get_by_role("main")).to_contain_text("has connected a phone", timeout=90_000)
     phone.goto("about:blank")
     phone.goto(devices.url(None))
@@ -184,7 +208,7 @@ def test_a_lost_phone_is_replaced_at_the_hospital_after_the_waiting_time(
 
 
 def test_a_patient_objects_to_an_impostor_and_confirms_their_own_new_phone(
-    devices: Devices, patient: Patient, clerk: str
+    devices: Devices, consortium: Consortium, patient: Patient, clerk: str, officer: Page
 ) -> None:
     own, desk = patient.open("home"), devices.open(clerk)
     shows(desk, "patient")
@@ -193,21 +217,28 @@ def test_a_patient_objects_to_an_impostor_and_confirms_their_own_new_phone(
     impostor = new_phone(devices, desk)
     compare(desk, impostor)
     keep(impostor)
-    shows(own, "Hospital A wants to connect a new phone")
+    approve_change(officer, "Replacement phone", patient.id)
+    shows(own, "Hospital A asked to connect a new phone")
+    read_sheet(devices, impostor)
     check(own)
     press(own, "I object")
-    shows(own, "The new phone will not get access")
+    shows(own, "You have stopped this change")
     shows(desk, "has objected")
     check(desk)
     press(desk, "Withdraw the new phone")
     shows(desk, "has connected a phone")
+    # The objection stands against every further recovery until an outside officer lifts it.
+    objected = patient.do("identity", "list")["changes"][-1]["id"]
+    consortium.do(consortium.new_staff("auditor", "hospital-b"), "identity", "overrule", objected)
     show_code(desk)
     phone = new_phone(devices, desk)
     compared = compare(desk, phone)
     keep(phone)
-    press(own, "It is my new phone")
+    approve_change(officer, "Replacement phone", patient.id)
+    shows(own, "object before then")
+    press(own, "This is correct")
     shows(own, compared)
-    press(own, "Switch to the new phone now")
+    press(own, "Agree without waiting")
     shows(own, "How do I sign in?")
     not_resealed_yet = {"items": [], "next": None}
     phone.route("**/releases?*", lambda route: route.fulfill(json=not_resealed_yet), times=2)
@@ -220,7 +251,7 @@ def test_a_patient_objects_to_an_impostor_and_confirms_their_own_new_phone(
 
 
 def test_recovery_keeps_the_valid_key_and_is_visible_to_the_privacy_officer(
-    devices: Devices, consortium: Consortium, patient: Patient, clerk: str
+    devices: Devices, consortium: Consortium, patient: Patient, clerk: str, officer: Page
 ) -> None:
     phone, desk = devices.open(None, "account/restore"), devices.open(clerk)
     code = sheet_code(consortium.wallet(patient.name))
@@ -236,6 +267,7 @@ def test_recovery_keeps_the_valid_key_and_is_visible_to_the_privacy_officer(
     press(phone, "Create my key")
     compare(desk, phone)
     keep(phone)
+    approve_change(officer, "Replacement phone", patient.id)
     shows(desk, "unless someone objects")
     phone.goto("about:blank")
     phone.goto(devices.url(None))
@@ -243,8 +275,9 @@ def test_recovery_keeps_the_valid_key_and_is_visible_to_the_privacy_officer(
     unlock(new)
     shows(phone, "Your new key does not work yet")
     unlock(phone.locator(".card", has_text="With the key on this device"))
-    press(phone, "It is my new phone")
-    press(phone, "Switch to the new phone now")
+    press(phone, "This is correct")
+    phone.get_by_label("Your passphrase").fill(PASSPHRASE)
+    press(phone, "Agree without waiting")
     shows(phone, "How do I sign in?")
     check(phone)
     unlock(new)
@@ -253,22 +286,39 @@ def test_recovery_keeps_the_valid_key_and_is_visible_to_the_privacy_officer(
     unlock(phone)
     shows(phone, "Hospital A connected a new phone")
 
-    officer = devices.open(consortium.new_staff("auditor", "hospital-a"), "privacy/accesses")
+    go(officer, "Accesses")
     row = officer.locator("tr", has_text="Replacement").filter(has_text=patient.id)
     expect(row).to_contain_text(consortium.wallet(clerk).principal.hex())
     check(officer)
 
 
-def test_patient_is_notified_of_a_merge(
-    consortium: Consortium, patient: Patient, clerk: str
+def test_patient_agrees_to_a_merge_and_sees_both_records(
+    consortium: Consortium, patient: Patient, clerk: str, officer: Page, tmp_path: Path
 ) -> None:
-    own, other = patient.open("home"), bytes.fromhex(consortium.new_patient())
-    loaded(own)
-    expect(own.get_by_role("main")).not_to_contain_text("merged")
-    builder = patient.builder(clerk)
-    builder.add(PatientMerge(bytes.fromhex(patient.id), other, builder.sender.principal))
-    patient.commit(builder)
-    shows(own, "New entries no longer appear here", "Hospital A merged this record")
+    file = tmp_path / "resource.json"
+    file.write_text(json.dumps({"resourceType": "Patient", "id": "unknown"}))
+    put = consortium.do("hospital-a", "record", "put", file, "--no-demo-wallet")
+    other = put["records"][0]["patient"]
+    about = {"subject": {"reference": f"Patient/{other}"}, "code": {"text": "Sprained ankle"}}
+    file.write_text(json.dumps({"resourceType": "Condition"} | about))
+    consortium.do("hospital-a", "record", "put", file, "--patient", other)
+    own = patient.open("home")
+    shows(own, "Nothing is waiting")
+    merge = ("patient", "merge", other, "--into", patient.id)
+    consortium.do(clerk, *merge)
+    shows(own, "Hospital A asked to join this record with another", "until a privacy officer")
+    press(case(officer, "Merge", other), "Reject")
+    shows(own, "Nothing is waiting")
+    consortium.do(clerk, *merge)
+    approve_change(officer, "Merge", other)
+    shows(own, "object before then")
+    check(own)
+    press(own, "This is correct")
+    press(own, "Agree without waiting")
+    shows(own, "Hospital A joined this record with another")
+    reads(own, EARLIER, "Sprained ankle")
+    go(own, "Who looked")
+    shows(own, "Hospital A joined this record with another", "withdrawn later")
     check(own)
 
 

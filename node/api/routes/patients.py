@@ -13,7 +13,6 @@ from client.models.patients import (
     ListedChange,
     ListedErasure,
     MemberAttestation,
-    MergeNotice,
 )
 from ledger.access import patient_queries
 from ledger.access.patient_queries import attestations
@@ -21,7 +20,7 @@ from ledger.access.task_queries import identity_changes
 from ledger.authority import PRIVACY_OFFICER_KINDS, treats_patients
 from ledger.identity import key_changes
 from ledger.identity.changes import may_object
-from ledger.identity.persons import links_of, same_person
+from ledger.identity.persons import same_person
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.care import CARE_PLAN, EMERGENCY, ERASURE, GOAL_REPORT, HOLD, CarePlanEntry
 from ledger.schema.consent import ACCESS_REQUEST, APPOINTMENT
@@ -160,13 +159,8 @@ async def get_identity(call: Call) -> IdentityStatus:
 
     def read(state: StateSnapshot) -> IdentityStatus:
         view = decoded(state)
-        merges = (
-            MergeNotice(link.organization, link.linked_ms)
-            for link in links_of(view, owner)
-            if link.kind == "replaced-by"
-        )
         changed_ms = key_changes.changed_ms(view, owner) or None
-        return IdentityStatus(changed_ms, next(merges, None), same_person(view, owner))
+        return IdentityStatus(changed_ms, same_person(view, owner))
 
     return await read_state(call, read)
 

@@ -5,6 +5,7 @@ import random
 import subprocess
 import sys
 from pathlib import Path
+from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -22,6 +23,7 @@ from tests.support.randomness import random_bytes
 
 ROOT = Path(__file__).parents[3]
 DESK = ("--as", "hospital-a-doctor")
+OFFICER = ("--as", "hospital-a-auditor")
 
 
 @pytest.fixture
@@ -50,6 +52,10 @@ def last_token(process: "subprocess.Popen[str]", of: str) -> str:
     return next(line for line in process.stderr if of in line).split()[-1]
 
 
+def changes(cli: PatientCommands, *options: str) -> list[Any]:
+    return list(cli.ok("identity", "list", *options)["changes"])
+
+
 def test_patient_is_activated_from_two_terminals(cli: PatientCommands, home: Path) -> None:
     before = set(cli.path.rglob("*.wallet"))
     bundle = cli.file("new.json", json.dumps({"resourceType": "Patient", "id": "new"}))
@@ -60,8 +66,13 @@ def test_patient_is_activated_from_two_terminals(cli: PatientCommands, home: Pat
             with started("wallet", "cosign", last_token(desk, "http"), home / "own.wallet") as own:
                 assert desk.stdin is not None
                 print(last_token(own, "fingerprint").lower(), file=desk.stdin, flush=True)
-                assert "are valid from" in own.communicate("y\n", timeout=60)[0]
-            assert desk.wait(60) == 0
+                print("y", file=own.stdin, flush=True)
+                change = desk.communicate(timeout=60)[0].split()[-1]
+                cli.fails("record", "list", "--as", home / "own.wallet")
+                assert change in [each["id"] for each in changes(cli, *OFFICER)]
+                cli.fails("identity", "approve", change, *DESK)
+                cli.ok("identity", "approve", change, *OFFICER)
+                assert "are valid from" in own.communicate(timeout=60)[0]
         finally:
             desk.kill()
     assert len(cli.ok("record", "list", "--as", home / "own.wallet")["records"]) == 1
@@ -69,7 +80,9 @@ def test_patient_is_activated_from_two_terminals(cli: PatientCommands, home: Pat
     assert "patient.has_keys" in cli.fails("patient", "activate", patient, *DESK)["cause"]
 
 
-def test_recovery_is_opened_canceled_overruled_and_completed(cli: PatientCommands) -> None:
+def test_recovery_is_proposed_approved_canceled_overruled_and_completed(
+    cli: PatientCommands,
+) -> None:
     phone = replace(
         new_wallet("patient", None, random_bytes), principal=bytes.fromhex(cli.pseudonym)
     )
@@ -78,18 +91,20 @@ def test_recovery_is_opened_canceled_overruled_and_completed(cli: PatientCommand
     with cli.cosigning("phone"):
         wrong = cli.fails("recovery", "open", cli.pseudonym, "--fingerprint", "AAAA", *DESK)
     assert wrong["code"] == "E050"
-    assert cli.output("recovery", "show", *old) == "no recovery\n"
+    assert [each["kind"] for each in changes(cli, *old)] == ["first_keys"]
     with cli.cosigning("phone") as option:
-        cli.ok("recovery", "open", cli.pseudonym, *option, *DESK)
-    assert option[1] in cli.output("recovery", "show", *old)
-    assert "recovery.not_due" in cli.fails("recovery", "complete", *about, *DESK)["cause"]
-    assert cli.fails("recovery", "show", *about, "--as", "hospital-b-auditor")["code"] == "E034"
-    cli.ok("recovery", "cancel", *old)
-    cli.ok("recovery", "overrule", *about, "--as", "hospital-b-auditor")
+        change = cli.ok("recovery", "open", cli.pseudonym, *option, *DESK)["change"]
+    for reader in (old, OFFICER, ("--org", "hospital-a", "--as", "regulator-auditor")):
+        assert option[1] in cli.output("identity", "list", *reader)
+    cli.ok("identity", "approve", change, *OFFICER)
+    assert "identity.not_due" in cli.fails("identity", "complete", change, *DESK)["cause"]
+    assert cli.fails("identity", "list", *about, "--as", "hospital-b-auditor")["code"] == "E034"
+    cli.ok("identity", "cancel", change, *old)
+    cli.ok("identity", "overrule", change, "--as", "hospital-b-auditor")
     cli.fails("record", "list", "--as", "phone")
-    cli.ok("recovery", "complete", *old)
+    cli.ok("identity", "complete", change, *old)
     cli.fails("record", "list", *old)
-    assert cli.ok("recovery", "show", "--as", "phone")["recovery"]["status"] == "completed"
+    assert changes(cli, "--as", "phone")[-1]["status"] == "completed"
 
 
 def test_recovery_sheet_restores_a_working_wallet(cli: PatientCommands, home: Path) -> None:
@@ -111,12 +126,8 @@ def test_recovery_sheet_tolerates_case_and_lookalikes_but_detects_typos() -> Non
 
 async def test_draft_with_another_encryption_key_is_not_signed() -> None:
     wallet, spy = (new_wallet("patient", None, random_bytes) for _ in range(2))
-    action = PatientActivate(
-        wallet.principal + bytes(16),
-        spy.principal,
-        wallet.signing_key.public,
-        card(spy).encryption_key,
-    )
+    keys = (wallet.signing_key.public, card(spy).encryption_key)
+    action = PatientActivate(wallet.principal + bytes(16), bytes(16), *keys)
     remote = AsyncMock()
     remote.wait_for.return_value = Draft(bytes(16), action)
     opened = Mock(purpose="patient.activate", patient=wallet.principal)

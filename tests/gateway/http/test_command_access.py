@@ -36,7 +36,7 @@ LISTING_COMMANDS = {
     "erasure list": ("--patient", "{patient}"),
     "erasure status": ("{erasure}",),
     "legal-hold list": ("--patient", "{patient}"),
-    "recovery show": ("--patient", "{patient}"),
+    "identity list": ("--patient", "{patient}"),
     "proxy list": ("--patient", "{patient}"),
 }
 """Commands that show ledger data about a patient to callers with a care relationship."""
@@ -48,7 +48,8 @@ WRITING = {
     *("erasure approve", "erasure request", "legal-hold place", "legal-hold lift"),
     *("proxy appoint", "proxy revoke"),
     *("patient activate", "recovery sheet", "recovery restore"),
-    *("recovery open", "recovery cancel", "recovery complete", "recovery overrule"),
+    *("recovery open", "identity approve", "identity cancel", "identity complete"),
+    "identity overrule",
 }
 ELSEWHERE = {"patient duplicates", "access disputes"}
 """Commands tested elsewhere: duplicates in `test_repairs`, disputes in the command-line tests."""

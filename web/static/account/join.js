@@ -50,6 +50,11 @@ function Steps(props) {
   const [offer, setOffer] = useState(/** @type {Offer | null} */ (null));
   const [signed, setSigned] = useState(/** @type {{kept?: KeptWallet} | null} */ (null));
   const title = t("account.join.title");
+  // The invitation can expire before the privacy officer approves, but the saved key stays valid.
+  if (signed && offer?.opened.purpose !== "proxy.appoint" && !data?.effective_ms)
+    return html`<${Page} title=${title} answer=${t(`account.join.${error ? "later" : "officer"}`)}>
+      <${Fingerprint} card=${offer?.card} />
+    <//>`;
   if (error) return html`<${Stopped} error=${error} />`;
   if (!data) return html`<${Page} title=${title} load=${{}} />`;
   if (!offer) return html`<${Start} ...${props} opened=${data} offered=${setOffer} />`;
@@ -135,7 +140,7 @@ function Agree({ session, network, offer: { opened, wallet, card }, first, signe
     ${action.categories?.length > 0 && html`<p>${t("account.join.parts")}</p>`}
     ${action.valid_until_ms && html`<p>${t("account.join.until", { date: date(action.valid_until_ms) })}</p>`}
     ${action.guardian && html`<p>${t("account.join.guardian")}</p>`}
-    ${wallet === session?.wallet ? html`<${Form} action=${() => sign()} ...${form} />` : html`<${KeepForm} wallet=${wallet} then=${sign} pending=${opened.purpose === "recovery.open"} ...${form} />`}
+    ${wallet === session?.wallet ? html`<${Form} action=${() => sign()} ...${form} />` : html`<${KeepForm} wallet=${wallet} then=${sign} pending=${opened.purpose !== "proxy.appoint"} ...${form} />`}
   <//>`;
 }
 

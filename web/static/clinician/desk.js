@@ -1,7 +1,9 @@
 /** The front desk: registers patients, and connects their first or their new phone. */
 
 import { useEffect, useState } from "preact/hooks";
+import { randomId } from "../lib/bytes.js";
 import { patientOf } from "../lib/cases.js";
+import { Fingerprint } from "../lib/cosigning.js";
 import { Invitation } from "../lib/invitation.js";
 import { Button, Choice, Details, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
@@ -10,7 +12,7 @@ import { PatientSearch, aboutPatient, identify } from "./patients.js";
 /** @import {PageProps} from "../lib/ui.js" */
 /** @import {PatientProps} from "./patients.js" */
 
-const POLL_MS = 3000;
+const POLL_MS = 1500;
 const SEXES = ["unknown", "female", "male", "other"];
 const OnePatient = aboutPatient(Connect);
 
@@ -60,30 +62,33 @@ function Connect({ session, patient }) {
   // Fetch the name only once, because each read appears in the patient's access log.
   const [named] = useState(() => identify(session, patient));
   const load = useLoad(async () => {
-    const [person, { principal }, { recovery }] = await Promise.all([
+    const [person, { principal }, changes] = await Promise.all([
       named,
       session.get(`/v1/principals/${patient}`),
-      session.get(`/v1/patients/${patient}/recovery`),
+      session.list(`/v1/patients/${patient}/identity-changes`),
     ]);
     const home = session.actingFor(principal.organization) ?? principal.organization;
+    // First keys already work while they wait.
+    const open = changes.findLast(
+      ({ change: { kind, status, signing_key, ended_ms } }) =>
+        signing_key && !ended_ms && (kind === "recovery" || status === "proposed"),
+    );
     const state =
       home !== session.wallet.organization
         ? "elsewhere"
-        : ["waiting", "objected"].includes(recovery?.status)
-          ? recovery.status
-          : principal.encryption_key
-            ? "connected"
-            : "none";
+        : (open?.change.status ?? (principal.encryption_key ? "connected" : "none"));
     return {
       person,
       state,
+      open,
       hospital: session.nameOf(home),
-      due: recovery && dateTime(recovery.due_ms),
+      due: open && dateTime(open.change.due_ms),
     };
   });
-  const state = load.data?.state;
+  const { state, open } = load.data ?? {};
+  const isPending = ["proposed", "waiting"].includes(state);
   useEffect(() => {
-    if (state !== "waiting") return;
+    if (!isPending) return;
     const timer = setInterval(load.reload, POLL_MS);
     return () => clearInterval(timer);
   }, [state]);
@@ -91,12 +96,14 @@ function Connect({ session, patient }) {
 
   const invite = async () =>
     setCode((await session.post("/v1/cosignings", { purpose: type, patient })).code);
-  const withdraw = () => session.submit([{ type: "recovery.cancel", patient }]).then(load.reload);
+  const withdraw = () =>
+    session.submit([{ type: "identity.cancel", change: open.id }]).then(load.reload);
   const end = () => load.reload().then(() => setCode(""));
   /** @param {Card} card */
   const actionFor = ({ signing_key, encryption_key }) => ({
     type,
-    patient,
+    change: patient + randomId(),
+    actor: session.wallet.principal,
     signing_key,
     encryption_key,
   });
@@ -112,12 +119,13 @@ function Connect({ session, patient }) {
     const withdrawal = html`<${Button} kind="danger" action=${withdraw}
       >${t("clinician.desk.withdraw")}<//
     >`;
-    if (state === "waiting") return withdrawal;
+    if (isPending)
+      return html`<${Fingerprint} card=${{ ...open.change, id: patient }} />${withdrawal}`;
     return html` ${
         state === "objected" &&
         html`<div class="notice warning">
           <p>${t("clinician.desk.overrule")}</p>
-          <${Details}><code>medlock recovery overrule --patient ${patient}</code><//>
+          <${Details}><code>medlock identity overrule ${open.id}</code><//>
           <p>${t("clinician.desk.impostor")}</p>
           ${withdrawal}
         </div>`

@@ -1,4 +1,4 @@
-/** Merges two records of one person, or separates the records of two people. */
+/** Proposes to merge two records of one person, or to separate the records of two people. */
 
 import { useState } from "preact/hooks";
 import { useSuccess } from "../lib/cases.js";
@@ -27,10 +27,11 @@ export default aboutPatient(Repair);
 function Repair({ session, patient }) {
   const load = useLoad(() => loadRecord(session, patient));
   const [other, setOther] = useState(/** @type {Person | null} */ (null));
-  const { notice, succeed } = useSuccess(load.reload);
+  const { notice, succeed } = useSuccess();
   const chosen = useSuccess();
   /** @param {string} text */
-  const finish = (text) => succeed(text).then(() => setOther(null));
+  const finish = (text) =>
+    succeed(`${text} ${t("clinician.repair.next")}`).then(() => setOther(null));
   /** @param {Person} one */
   function choose(one) {
     setOther(one);
@@ -102,27 +103,13 @@ function Merge({ session, own, other, finish }) {
     await session.post("/v1/gateway/patients/merge", { patient, into });
     await finish(t("clinician.repair.merged"));
   }
-  // A phone opens only the record that it is connected to, even after a merge.
-  const { data: connected } = useLoad(
-    () =>
-      Promise.all(
-        [own, other].map(async ({ patient }) =>
-          Boolean((await session.get(`/v1/principals/${patient}`)).principal.encryption_key),
-        ),
-      ),
-    [own.patient, other.patient],
-  );
   const options = [
     [own.patient, t("clinician.repair.this", own)],
     [other.patient, t("clinician.repair.chosen", other)],
-  ].map(([id, label], index) => [
-    id,
-    connected?.[index] ? t("clinician.repair.connected", { label }) : label,
-  ]);
+  ];
   return html`<section class="card">
     <h2>${t("clinician.repair.one_person")}</h2>
     <p>${t("clinician.repair.merge_effect")}</p>
-    ${connected?.includes(true) && html`<p>${t("clinician.repair.phone")}</p>`}
     <${Form} submit=${t("clinician.repair.merge")} action=${merge}>
       <${Choices} name="into" legend=${t("clinician.repair.into")} options=${options} />
     <//>

@@ -73,7 +73,7 @@ export function fits({ purpose, patient, sender }, card, action) {
     return sender === patient && action.proxy === card.id && (!action.keys || areOurs(action.keys));
   return (
     ["patient.activate", "recovery.open"].includes(purpose) &&
-    action.patient === patient &&
+    action.change.slice(0, 32) === patient &&
     card.id === patient &&
     areOurs(action)
   );

@@ -148,7 +148,7 @@ export class RecordReader {
       return await openCategoryKey(this.session, name, this.options);
     } catch (error) {
       if (!isLocked(error) || name.author === this.patient) throw error;
-      const path = `/v1/patients/${this.patient}/recovery`;
+      const path = `/v1/patients/${this.patient}/identity`;
       const { keys_changed_ms } = await this.#once(path, () => this.session.get(path));
       if (!keys_changed_ms) throw error;
       const isRecent = this.session.nowMs() < keys_changed_ms + RELEASE_MS;

@@ -3,6 +3,7 @@
 import { titleOf } from "../lib/fhir.js";
 import { Button, Details, Field, Form, html } from "../lib/ui.js";
 import { date, dateTime, listed, t, time } from "../lib/i18n.js";
+import { ChangeNotice } from "./change-notice.js";
 import {
   partsInWords,
   permissionsIn,
@@ -43,17 +44,19 @@ export default patientPage({
 
 /** @param {Patient} patient */
 async function load(patient) {
-  const [{ accesses, hasMore }, consents, emergencies, entries] = await Promise.all([
+  const [{ accesses, hasMore }, consents, emergencies, entries, changes] = await Promise.all([
     logOf(patient),
     patient.list("consents"),
     emergenciesOf(patient),
     entriesOf(patient),
+    patient.changes(),
   ]);
   return {
     accesses,
     hasMore,
     consents,
     emergencies,
+    changes,
     names: await patient.names(accesses.map(({ reader }) => reader.name)),
     labels: new Map(entries.map(({ id, label }) => [id, label])),
     parts: await partsOf(patient, entries),
@@ -62,12 +65,13 @@ async function load(patient) {
 
 /** Returns the accesses by everyone except the patient. @param {Patient} patient */
 async function logOf(patient) {
+  const own = [patient.id, patient.isMerged && patient.session.wallet.principal];
   const accesses = [];
   let after = "";
   let pages = pagesWanted.get(patient.id) ?? 1;
   do {
     const page = await patient.accesses(PAGE_SIZE, after);
-    accesses.push(...page.items.filter(({ access }) => access.actor !== patient.id));
+    accesses.push(...page.items.filter(({ access }) => !own.includes(access.actor)));
     after = page.next ?? "";
   } while (after && (--pages > 0 || !accesses.length));
   return { accesses, hasMore: Boolean(after) };
@@ -109,6 +113,7 @@ function Body({ data, view }) {
     )}
     ${data.hasMore && html`<${Button} kind="secondary" action=${showEarlier}>${t("patient.earlier")}<//>`}
     ${data.emergencies.map(({ id, emergency }) => html`<${EmergencyNotice} key=${id} ...${{ patient, emergency }} />`)}
+    ${data.changes.map((each) => html`<${ChangeNotice} key=${each.id} view=${view} ...${each} />`)}
     <p class="muted">${t("patient.accesses.footnote")}</p>
   `;
 }

@@ -19,7 +19,7 @@ const readers = new Map();
 
 /**
  * Returns one reader per session, so that a proxy's access is not logged for every page.
- * @param {Patient} patient
+ * @param {Pick<Patient, "session" | "id">} patient
  */
 function readerOf({ session, id }) {
   let reader = readers.get(id);
@@ -45,10 +45,19 @@ export async function entriesOf(patient, isWanted = () => true) {
         ...(await reader.header(each).catch((error) => ({ label: NO_LABEL, error }))),
       })),
   );
-  /** @param {Entry} entry */
-  const timeOf = ({ label, record }) => Date.parse(label.date) || record.timestamp_ms;
-  return entries.sort((a, b) => timeOf(b) - timeOf(a));
+  return entries.sort(newestFirst);
 }
+
+/** @param {Entry} entry */
+const timeOf = ({ label, record }) => Date.parse(label.date) || record.timestamp_ms;
+/** @param {Entry} a @param {Entry} b */
+const newestFirst = (a, b) => timeOf(b) - timeOf(a);
+
+/** Returns the entries of a patient and of the IDs merged with them. @param {Patient} patient */
+export const wholeRecordOf = async (patient) =>
+  (await Promise.all([patient, ...patient.merged].map((each) => entriesOf(each))))
+    .flat()
+    .sort(newestFirst);
 
 /** Returns the entries that emergency access opens. @param {Patient} patient */
 export async function summaryOf(patient) {
@@ -88,7 +97,8 @@ async function forgetErased({ session, id, appointment }, all) {
  */
 export async function openEntry(patient, entry) {
   if (entry.error) throw entry.error;
-  const raw = await readerOf(patient).content(entry);
+  // After a merge, an entry can belong to another of the patient's IDs.
+  const raw = await readerOf({ ...patient, id: entry.id.slice(0, 32) }).content(entry);
   try {
     const resource = JSON.parse(fromUtf8(raw));
     return { raw, resource: typeof resource.resourceType === "string" ? resource : null };

@@ -102,9 +102,9 @@ export const shortNumber = (id) => id.slice(0, 6).toUpperCase();
 /** @param {{patients: Patient[], patient: Patient, actFor: (id: string) => void}} props */
 function Acting({ patients, patient, actFor }) {
   /** @param {Patient} patient */
-  const nameOf = ({ id, appointment }) =>
+  const nameOf = ({ id, appointment, isMerged }) =>
     appointment
-      ? t("patient.acting.person", {
+      ? t(`patient.acting.${isMerged ? "merged" : "person"}`, {
           number: shortNumber(id),
           date: date(appointment.appointed_ms),
         })
@@ -119,7 +119,7 @@ function Acting({ patients, patient, actFor }) {
         onChange=${(/** @type {any} */ event) => actFor(event.target.value)}
       />`
     }
-    ${patient.appointment && html`<p class="notice warning">${t("patient.acting.notice", { number: shortNumber(patient.id) })}</p>`}
+    ${patient.appointment && !patient.isMerged && html`<p class="notice warning">${t("patient.acting.notice", { number: shortNumber(patient.id) })}</p>`}
   `;
 }
 

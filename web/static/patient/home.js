@@ -8,18 +8,18 @@ import { Note, Reveal, patientPage } from "./frame.js";
 /** @import {BodyProps, View} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */
 
-/** How long an emergency stays here after its review, and a recovery after its completion. */
+/** How long an emergency stays here after its review, and an identity change after its completion. */
 const SETTLED_MS = 14 * DAY_MS;
 
 export default patientPage({
   name: "home",
   load,
-  answer({ requests, plans, emergencies, recovery, merged }, patient) {
-    if (recovery?.entry.status === "waiting") return t("patient.recovery.answer");
+  answer({ requests, plans, emergencies, changes }, patient) {
+    if (changes.some(({ change }) => patient.mayObjectTo(change)))
+      return t("patient.changes.answer");
     if (!patient.sees("consent") && !patient.sees("care")) return t("patient.acting.not_covered");
     const count = requests.length + plans.length;
-    const waiting =
-      merged && !count ? t("patient.home.merged") : t("patient.home.answer", { count });
+    const waiting = t("patient.home.answer", { count });
     return emergencies.some(({ emergency }) => !emergency.outcome)
       ? `${t("patient.home.emergency")} ${waiting}`
       : waiting;
@@ -31,14 +31,20 @@ export default patientPage({
 /** @param {Patient} patient */
 async function load(patient) {
   const seesConsents = patient.sees("consent");
-  const [requests, emergencies, log, plans, keys] = await Promise.all([
+  const [requests, emergencies, log, plans, history] = await Promise.all([
     seesConsents ? patient.list("requests") : [],
     seesConsents ? emergenciesOf(patient) : [],
     seesConsents ? patient.accesses(1) : null,
     patient.sees("care") ? patient.list("careplans") : [],
-    aboutKeys(patient),
+    patient.changes(),
   ]);
   const nowMs = patient.session.nowMs();
+  // The person who reads this holds the first keys, so their completion is no news.
+  const changes = history.filter(({ change: { kind, status, ended_ms } }) =>
+    status === "completed"
+      ? kind !== "first_keys" && nowMs < ended_ms + SETTLED_MS
+      : ["proposed", "waiting"].includes(status),
+  );
   return {
     requests: requests
       .filter(({ request }) => !request.effect && nowMs < (request.valid_until_ms ?? Infinity))
@@ -48,32 +54,17 @@ async function load(patient) {
     ),
     plans: plans.filter(({ plan }) => !plan.answer),
     latest: log?.items[0],
-    ...keys,
-  };
-}
-
-/**
- * Loads the recovery notice for patients and guardians, only if there is a recovery.
- * @param {Patient} patient
- */
-async function aboutKeys({ session, id, appointment }) {
-  if (appointment && !appointment.guardian) return {};
-  const { recovery: entry, merged } = await session.get(`/v1/patients/${id}/recovery`);
-  const isJustCompleted =
-    entry?.status === "completed" && session.nowMs() < entry.ended_ms + SETTLED_MS;
-  if (entry?.status !== "waiting" && !isJustCompleted) return { merged };
-  return {
-    merged,
-    recovery: { entry, Notice: (await import("./recovery-notice.js")).RecoveryNotice },
+    changes,
+    // Loaded on demand, because it needs cryptography.
+    ChangeNotice: changes.length && (await import("./change-notice.js")).ChangeNotice,
   };
 }
 
 /** @param {BodyProps<typeof load>} props */
-function Body({ data: { requests, emergencies, plans, latest, recovery, merged }, view }) {
+function Body({ data: { requests, emergencies, plans, latest, changes, ChangeNotice }, view }) {
   const { patient } = view;
   return html`
-    ${recovery && html`<${recovery.Notice} key=${recovery.entry.signing_key} view=${view} recovery=${recovery.entry} />`}
-    ${merged && html`<p class="notice warning">${t("patient.home.merged_by", { who: patient.session.nameOf(merged.organization), date: date(merged.merged_ms) })}</p>`}
+    ${changes.map((each) => html`<${ChangeNotice} key=${each.id} view=${view} ...${each} />`)}
     ${emergencies.map(({ id, emergency }) => html`<${EmergencyNotice} key=${id} ...${{ patient, emergency }} />`)}
     ${requests.map((asked) => html`<${Request} key=${asked.id} ...${{ view, asked }} />`)}
     ${plans.map(

@@ -22,6 +22,11 @@ export const hasEnded = (entry, nowMs) =>
   entry.revoked_ms !== null || (entry.valid_until_ms ?? Infinity) <= nowMs;
 
 export class Patient {
+  /** The user's other IDs, which a merge has joined to this one. @type {Patient[]} */
+  merged = [];
+  /** True if this is one of those other IDs. */
+  isMerged = false;
+
   /** @param {Session} session @param {string} id @param {any} appointment Set for a proxy. */
   constructor(session, id, appointment = null) {
     this.session = session;
@@ -51,6 +56,18 @@ export class Patient {
   /** Returns all items of one of the patient's lists. @param {string} route */
   list(route) {
     return this.session.list(`/v1/patients/${this.id}/${route}?limit=200`);
+  }
+
+  /** Returns the identity changes that the user may see, newest first. */
+  async changes() {
+    const isShown = this.sees("consent") || this.appointment.guardian;
+    return isShown ? (await this.list("identity-changes")).reverse() : [];
+  }
+
+  /** @param {{kind: string, status: string}} change */
+  mayObjectTo({ kind, status }) {
+    const isParty = this.appointment?.guardian ?? true;
+    return isParty && kind !== "first_keys" && ["proposed", "waiting"].includes(status);
   }
 
   /**
@@ -130,14 +147,18 @@ export async function patientsOf(session) {
   try {
     const found = await session.list(`/v1/principals/${principal}/appointments`);
     const nowMs = session.nowMs();
-    return own.concat(
-      found
-        .filter(
-          ({ appointment: it }) =>
-            !hasEnded(it, nowMs) && it.valid_from_ms <= Math.max(nowMs, it.appointed_ms),
-        )
-        .map(({ patient, appointment }) => new Patient(session, patient, appointment)),
-    );
+    const others = found
+      .filter(
+        ({ appointment: it }) =>
+          !hasEnded(it, nowMs) && it.valid_from_ms <= Math.max(nowMs, it.appointed_ms),
+      )
+      .map(({ patient, appointment }) => new Patient(session, patient, appointment));
+    if (own.length && others.length) {
+      const { same_person } = await session.get(`/v1/patients/${principal}/identity`);
+      own[0].merged = others.filter(({ id }) => same_person.includes(id));
+      for (const each of own[0].merged) each.isMerged = true;
+    }
+    return own.concat(others);
   } catch (error) {
     // The user's own record is available offline.
     if (own.length && isUnreachable(error)) return own;

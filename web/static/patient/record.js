@@ -5,7 +5,7 @@ import { fromUtf8 } from "../lib/bytes.js";
 import { ownNode } from "../lib/node.js";
 import { Button, download, html } from "../lib/ui.js";
 import { listed, t } from "../lib/i18n.js";
-import { authorOf, entriesOf, openEntry } from "./entries.js";
+import { authorOf, openEntry, wholeRecordOf } from "./entries.js";
 import { EntryList, printEntries } from "./entry-list.js";
 import { patientPage } from "./frame.js";
 /** @import {Entry} from "./entries.js" */
@@ -17,7 +17,7 @@ const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 export default patientPage({
   name: "record",
   permission: "read",
-  load: entriesOf,
+  load: wholeRecordOf,
   answer: (entries, patient) =>
     t(`patient.record.${patient.categories.length ? "answer_part" : "answer"}`, {
       count: entries.length,
@@ -26,7 +26,7 @@ export default patientPage({
   Body,
 });
 
-/** @param {BodyProps<typeof entriesOf>} props */
+/** @param {BodyProps<typeof wholeRecordOf>} props */
 function Body({ data: entries, view: { patient, done } }) {
   const [isWhole, setWhole] = useState(false);
   async function save() {

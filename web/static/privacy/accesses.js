@@ -38,7 +38,7 @@ export default function Accesses({ session, query }) {
       : t("privacy.accesses.none");
 
   return html`<${Page} title=${t("privacy.accesses.title")} answer=${answer} load=${load}>
-    ${(/** @type {Found} */ { accesses, givenKeys, cutMs }) => html`
+    ${(/** @type {Found} */ { accesses, changes, cutMs }) => html`
       ${
         cutMs &&
         html`<p class="notice warning">
@@ -72,7 +72,7 @@ export default function Accesses({ session, query }) {
       </div>
       ${query.actor && html`<p>${t("privacy.accesses.one_person")} <a href=${href("privacy/accesses", period)}>${t("privacy.accesses.everybody")}</a></p>`}
       ${accesses.length > 0 && html`<${List} accesses=${accesses} /><${Totals} accesses=${accesses} period=${period} />`}
-      ${givenKeys.length > 0 && html`<${GivenKeys} listed=${givenKeys} />`}
+      ${changes.length > 0 && html`<${Changes} listed=${changes} />`}
     `}
   <//>`;
 }
@@ -96,8 +96,8 @@ async function loadAccesses(session, { from, until, actor }, startMs) {
     until: String(Date.parse(`${until}T24:00`)),
     limit: "200",
   });
-  const givenKeys = (await session.list(`/v1/gateway/given-keys?${query}`))
-    .filter(({ given }) => !actor || given.actor === actor)
+  const changes = (await session.list(`/v1/gateway/identity-changes?${query}`))
+    .filter(({ change }) => !actor || change.proposer.principal === actor)
     .reverse();
   if (actor) query.set("actor", actor);
   const listed = [];
@@ -109,7 +109,7 @@ async function loadAccesses(session, { from, until, actor }, startMs) {
   } while (page.next && listed.length < LOADED_MAX);
   return {
     accesses: unusualFirst(listed),
-    givenKeys,
+    changes,
     cutMs: page.next && listed.at(-1).logged.logged_ms,
   };
 }
@@ -162,19 +162,22 @@ function rowOf(each) {
   ];
 }
 
-/** Lists the activations and recoveries that staff signed. @param {{listed: any[]}} props */
-function GivenKeys({ listed }) {
-  /** @param {{given: any, name: string | null}} each */
-  const row = ({ given: { actor, patient, given_ms, is_recovery }, name }) => [
-    html`<${Details} summary=${name ?? shortId(actor)}><code>${actor}</code><//>`,
-    html`${is_recovery ? t("privacy.phones.recovery") : t("privacy.phones.first")}<${Details}
-        summary=${t("cases.patient", { id: shortId(patient) })}
-        ><code>${patient}</code><//
+/** Lists the identity changes that staff proposed. @param {{listed: any[]}} props */
+function Changes({ listed }) {
+  /** @param {{change: any, name: string | null}} each */
+  const row = ({ change: { kind, status, patients, proposer }, name }) => [
+    html`<${Details} summary=${name ?? shortId(proposer.principal)}
+      ><code>${proposer.principal}</code><//
+    >`,
+    html`${t(`privacy.changes.kinds.${kind}`)}:
+      ${t(`privacy.changes.statuses.${status}`)}<${Details}
+        summary=${t("cases.patient", { id: shortId(patients[0]) })}
+        ><code>${patients.join(" ")}</code><//
       >`,
-    dateTime(given_ms),
+    dateTime(proposer.signed_ms),
   ];
-  return html`<h2>${t("privacy.phones.title")}</h2>
-    <p>${t("privacy.phones.why")}</p>
+  return html`<h2>${t("privacy.changes.title")}</h2>
+    <p>${t("privacy.changes.why")}</p>
     <${ShowMore} items=${listed}>
       ${(/** @type {any[]} */ shown) => html`<${Table} titles=${columns("who", "what", "when")} rows=${shown.map(row)} />`}
     <//>`;

@@ -6,14 +6,27 @@ import { readCardCode } from "../lib/card.js";
 import {
   NoteField,
   StaffNote,
+  ifUnavailable,
   patientOf,
   regulators,
   shortId,
   submitWithNote,
   useSuccess,
 } from "../lib/cases.js";
+import { Fingerprint } from "../lib/cosigning.js";
 import { Problem } from "../lib/problems.js";
-import { Choice, Choices, Details, Field, Form, Page, html, useLoad } from "../lib/ui.js";
+import {
+  Button,
+  Choice,
+  Choices,
+  Details,
+  Field,
+  Form,
+  Loaded,
+  Page,
+  html,
+  useLoad,
+} from "../lib/ui.js";
 import { date, dateTime, t } from "../lib/i18n.js";
 import { DAY_MS, ShowMore, answerDueMs, extentOf, supervised } from "./parts.js";
 /** @import {Session} from "../lib/session.js" */
@@ -24,11 +37,15 @@ import { DAY_MS, ShowMore, answerDueMs, extentOf, supervised } from "./parts.js"
 /** @typedef {Awaited<ReturnType<typeof loadCases>>} Duties */
 
 const SOON_DAYS = 3;
+/** A patient may be waiting at the front desk, so identity changes appear without a reload. */
+const CHANGES_EVERY_MS = 2000;
+const UNAPPROVED = ["proposed", "unconfirmed"];
 
 /** @param {PageProps} props */
 export default function ToDo({ session }) {
   const load = useLoad(() => loadCases(session));
-  const { notice, succeed } = useSuccess(load.reload);
+  const changes = useLoad(() => loadChanges(session), [], CHANGES_EVERY_MS);
+  const { notice, succeed } = useSuccess(() => Promise.all([load.reload(), changes.reload()]));
   /** @param {any[]} items */
   const cards = (items) =>
     items.map(
@@ -40,13 +57,17 @@ export default function ToDo({ session }) {
   function answer({ tasks }) {
     const count = tasks.length;
     const overdue = tasks.filter(({ dueMs }) => dueMs < session.nowMs()).length;
+    const asked = changes.data?.filter(({ change }) => UNAPPROVED.includes(change.status)).length;
+    if (asked) return t("privacy.changes.answer", { count: asked });
     if (overdue) return t("privacy.todo.answer_overdue", { count, overdue });
     return t("privacy.todo.answer", { count, date: count && date(tasks[0].dueMs) });
   }
 
   return html`<${Page} title=${t("privacy.todo.title")} answer=${answer} load=${load}>
     ${(/** @type {Duties} */ { tasks, holds }) => html`
-      ${notice} ${tasks.length > 0 && html`<h2>${t("privacy.todo.urgent_first")}</h2>`}
+      ${notice} ${Boolean(changes.data?.length) && html`<h2>${t("privacy.changes.title")}</h2>`}
+      <${Loaded} load=${changes}><${ShowMore} items=${changes.data}>${cards}<//><//>
+      ${tasks.length > 0 && html`<h2>${t("privacy.todo.urgent_first")}</h2>`}
       <${ShowMore} items=${tasks}>${cards}<//>
       <h2>${t("privacy.holds.title")}</h2>
       <p>${t("privacy.holds.count", { count: holds.length })}</p>
@@ -58,26 +79,33 @@ export default function ToDo({ session }) {
   <//>`;
 }
 
+/** @param {Session} session @param {string[]} members @param {string} list */
+async function all(session, members, list) {
+  const lists = members.map((each) => session.list(`/v1/organizations/${each}/${list}?limit=200`));
+  // A former member's case is listed for every organization that may handle it.
+  const found = (await Promise.all(lists)).flat();
+  return [...new Map(found.map((each) => [each.id, each])).values()];
+}
+
+/** Loads the open identity changes, with the newest unapproved one first. @param {Session} session */
+async function loadChanges(session) {
+  if (session.wallet.kind !== "auditor") return [];
+  const found = await all(session, supervised(session), "open-identity-changes");
+  const rank = (/** @type {any} */ { change }) => (change.approver ? 0 : change.proposer.signed_ms);
+  return found.sort((a, b) => rank(b) - rank(a)).map((each) => ({ ...each, Card: Change }));
+}
+
 /**
  * Loads the user's cases. Administrators handle only erasures and legal holds.
  * @param {Session} session
  */
 async function loadCases(session) {
-  /** @param {string[]} members @param {string} list */
-  async function all(members, list) {
-    const lists = members.map((each) =>
-      session.list(`/v1/organizations/${each}/${list}?limit=200`),
-    );
-    // A former member's case is listed for every organization that may handle it.
-    const found = (await Promise.all(lists)).flat();
-    return [...new Map(found.map((each) => [each.id, each])).values()];
-  }
   const judges = session.wallet.kind === "auditor" ? [String(session.wallet.organization)] : [];
   const [reviews, disputes, erasures, holds] = await Promise.all([
-    all(judges, "reviews"),
-    all(judges, "disputes"),
-    all(supervised(session), "erasures"),
-    all(supervised(session), "holds"),
+    all(session, judges, "reviews"),
+    all(session, judges, "disputes"),
+    all(session, supervised(session), "erasures"),
+    all(session, supervised(session), "holds"),
   ]);
   const tasks = [
     ...reviews.map((each) => ({ ...each, Card: Review, dueMs: each.emergency.review_by_ms })),
@@ -122,6 +150,43 @@ function Case({ session, item, title, by, children }) {
       </dl>
     <//>
   </article>`;
+}
+
+/** @param {CaseProps} props */
+function Change(props) {
+  const { session, succeed, item } = props;
+  const { kind, status, patients, proposer, records, organization } = item.change;
+  // Only the proposer's own gateway knows their name.
+  const { data: named } = useLoad(() =>
+    session
+      .list(
+        `/v1/gateway/identity-changes?from=${proposer.signed_ms}&until=${proposer.signed_ms + 1}`,
+      )
+      .catch(ifUnavailable([])),
+  );
+  const values = {
+    name: named?.find(({ id }) => id === item.id)?.name ?? shortId(proposer.principal),
+    hospital: session.nameOf(organization),
+    when: dateTime(proposer.signed_ms),
+    other: shortId(patients[1] ?? ""),
+    count: records.length,
+  };
+  /** @param {string} step */
+  const button = (step, fields = {}) =>
+    html`<${Button}
+      kind=${step === "cancel" && "secondary"}
+      action=${() => session.submit([{ type: `identity.${step}`, change: item.id, ...fields }]).then(() => succeed(t("privacy.judge.done")))}
+      >${t(`privacy.changes.${step}`)}<//
+    >`;
+  return html`<${Case} ...${props} title=${t(`privacy.changes.kinds.${kind}`)}>
+    <p><span class="badge">${t(`privacy.changes.statuses.${status}`)}</span></p>
+    <p>${t("privacy.changes.by", values)} ${t(`privacy.changes.checks.${kind}`, values)}</p>
+    ${item.change.signing_key && html`<${Fingerprint} card=${{ ...item.change, id: patients[0] }} />`}
+    <div class="actions">
+      ${UNAPPROVED.includes(status) && button("approve", { officer: session.wallet.principal })}
+      ${status !== "unconfirmed" && button("cancel")}
+    </div>
+  <//>`;
 }
 
 /** @param {CaseProps} props */

@@ -1,0 +1,128 @@
+"""`medlock identity`: reviews proposed first keys, key recoveries, merges and separations."""
+
+from typing import Any
+
+import click
+
+from chain.genesis import GenesisPrincipal
+from cli.arguments import hex_id
+from cli.keys.invitations import submit_cosigned
+from cli.options import entry_document, patient_option
+from cli.output import format_time, print_document, print_list
+from cli.session import Session, member_command, personal_command
+from client import endpoints
+from client.models.patients import ListedChange
+from client.wallets.cosigning import Invitation, fingerprint
+from ledger.actions import Action
+from ledger.schema.identity_change import (
+    IdentityApprove,
+    IdentityCancel,
+    IdentityComplete,
+    IdentityOverrule,
+)
+from ledger.schema.recovery import PatientActivate, RecoveryOpen
+
+identity = click.Group("identity")
+_change_argument = click.argument("change", type=hex_id(32))
+
+
+@identity.command("list")
+@patient_option
+@click.option("--org", "member", help="The hospital, for a regulator (default: your own).")
+@member_command
+async def list_command(session: Session, patient: bytes | None, member: str | None) -> None:
+    """List a patient's identity changes or, for a privacy officer, a hospital's open ones."""
+    member = member or session.wallet.organization
+    if patient is None and member is not None:
+        found = session.api.items(endpoints.OPEN_CHANGES, member)
+    else:
+        found = session.api.items(endpoints.IDENTITY_CHANGES, session.patient(patient))
+    print_list(
+        "changes",
+        [entry_document(each, details=_details(each)) async for each in found],
+        change="id",
+        kind="kind",
+        details="details",
+        proposer=lambda each: each["proposer"]["principal"],
+        status="status",
+        due=lambda each: format_time(each["due_ms"] if each["status"] == "waiting" else None),
+    )
+
+
+def _details(listed: ListedChange) -> str:
+    entry = listed.entry
+    if entry.signing_key is not None and entry.encryption_key is not None:
+        keys = (entry.signing_key, entry.encryption_key)
+        return fingerprint(GenesisPrincipal(entry.patients[0], "patient", *keys))
+    moved = "into" if entry.kind == "merge" else f"{len(entry.records)} record(s) to"
+    return f"{moved} {entry.patients[1].hex()}"
+
+
+@identity.command()
+@_change_argument
+@personal_command
+async def approve(session: Session, change: bytes) -> None:
+    """Approve a change, as a privacy officer of the hospital or of a regulator.
+
+    First confirm with the proposer that the patient's identity was checked.
+    """
+    await _decide(session, change, IdentityApprove(change, session.wallet.principal))
+
+
+@identity.command()
+@_change_argument
+@member_command
+async def cancel(session: Session, change: bytes) -> None:
+    """Object to a change (patient or guardian), or withdraw it (proposer or privacy officer)."""
+    await _decide(session, change, IdentityCancel(change))
+
+
+@identity.command()
+@_change_argument
+@member_command
+async def complete(session: Session, change: bytes) -> None:
+    """Agree to a change as the patient, so that it need not wait for you.
+
+    A hospital without a gateway runs this after the waiting period.
+    """
+    await _decide(session, change, IdentityComplete(change))
+
+
+@identity.command()
+@_change_argument
+@personal_command
+async def overrule(session: Session, change: bytes) -> None:
+    """Overrule an objection, such as one made with a stolen device.
+
+    Requires a privacy officer from outside the hospital who has checked the patient's identity
+    again. The waiting period restarts.
+    """
+    await _decide(session, change, IdentityOverrule(change))
+
+
+async def _decide(session: Session, change: bytes, action: Action) -> None:
+    made = await session.submit(action, change=change)
+    print_document(made, f"recorded at height {made['height']}")
+
+
+async def propose_keys(
+    session: Session,
+    action: type[PatientActivate | RecoveryOpen],
+    patient: bytes,
+    expected: str | None,
+) -> None:
+    """Proposes keys that the patient's device generates and whose fingerprint is `expected`."""
+    change, actor = session.builder().new_case(patient), session.wallet.principal
+    made = await submit_cosigned(
+        session,
+        Invitation("recovery.open" if action is RecoveryOpen else "patient.activate", patient),
+        lambda card, _: action(change, actor, card.signing_key, card.encryption_key),
+        expected,
+    )
+    print_proposal(made | {"change": change.hex()})
+
+
+def print_proposal(made: dict[str, Any], details: str = "") -> None:
+    """Prints a new proposal, whose ID is `made["change"]`, and the step that it needs next."""
+    step = "a privacy officer must now run: medlock identity approve"
+    print_document(made, f"{details}{step} {made['change']}")

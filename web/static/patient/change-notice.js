@@ -1,0 +1,61 @@
+/** Tells a patient and their guardians about an identity change, and lets them object or agree. */
+
+import { Unlock } from "../account/confirm.js";
+import { Fingerprint } from "../lib/cosigning.js";
+import { Button, Form, href, html } from "../lib/ui.js";
+import { dateTime, t } from "../lib/i18n.js";
+import { Reveal } from "./frame.js";
+/** @import {View} from "./frame.js" */
+
+/** @param {{view: View, id: string, change: any}} props */
+export function ChangeNotice({ view: { patient, done }, id, change }) {
+  const { session, appointment } = patient;
+  const { kind, status } = change;
+  const values = {
+    who: session.nameOf(change.organization),
+    asked: dateTime(change.proposer.signed_ms),
+    due: status === "waiting" && dateTime(change.due_ms),
+    count: change.records.length,
+  };
+  const isProvisional = kind === "first_keys" && status === "waiting";
+  const isInEffect = isProvisional || ["completed", "unconfirmed"].includes(status);
+  const isOpen = patient.mayObjectTo(change);
+
+  async function object() {
+    await session.submit([{ type: "identity.cancel", change: id }]);
+    await done(t("patient.changes.objected", values));
+  }
+
+  async function agree() {
+    await session.submit([{ type: "identity.complete", change: id }]);
+    if (kind === "recovery" && status === "waiting") await session.end();
+    else await done(t("patient.changes.agreed"));
+  }
+
+  const submit = t("patient.changes.agree_now");
+  /** @param {() => void} close */
+  const form = (close) =>
+    html`<p>${t(`patient.changes.${kind === "recovery" ? "compare" : "only_if"}`)}</p>
+      ${kind === "recovery" && html`<${Fingerprint} card=${{ ...change, id: patient.id }} />`}
+      ${session.locked ? html`<${Unlock} entry=${session.locked} submit=${submit} then=${agree} />` : html`<${Form} submit=${submit} action=${agree} cancel=${close} />`}`;
+  const objection =
+    !change.overruled_by &&
+    html`<${Button} kind="danger" action=${object}>${t("patient.changes.object")}<//>`;
+  const mayAgree = !appointment && !change.agreed.includes(patient.id);
+  return html`<section class="notice ${isOpen ? "bad" : ""}">
+    <h2>${t(`patient.changes.${kind}.${isInEffect ? "done" : "asked"}`, values)}</h2>
+    <p>${t(`patient.changes.statuses.${isProvisional ? "provisional" : status}`, values)}</p>
+    ${(isOpen || isInEffect) && html`<p>${t(`patient.changes.${kind}.effect`, values)}</p>`}
+    ${
+      // A thief with the old phone may have appointed themselves as a proxy.
+      kind === "recovery" &&
+      isInEffect &&
+      html`<p>${t("account.stolen.check")}</p>
+        <a class="button secondary" href=${href("patient/permissions")}
+          >${t("account.stolen.permissions")}</a
+        >`
+    }
+    ${isOpen && change.overruled_by && html`<p>${t("problems.identity.overruled")}</p>`}
+    ${isOpen && (mayAgree ? html`<${Reveal} label=${t("patient.changes.agree")} form=${form}>${objection}<//>` : objection)}
+  </section>`;
+}
