@@ -17,6 +17,7 @@ import aiohttp
 
 from client.errors import ApiError
 from client.transport import Request, RetryPolicy, Transport
+from client.wallets.wallet import Wallet
 from node.condition import CUT_OFF
 from node.operator.config import NodeConfig
 from node.operator.errors import (
@@ -188,10 +189,13 @@ def purge(testnet: Testnet) -> None:
 
 @asynccontextmanager
 async def operating(
-    testnet: Testnet, name: str, deadline_s: float = RESPONSE_TIMEOUT_S
+    testnet: Testnet,
+    name: str,
+    deadline_s: float = RESPONSE_TIMEOUT_S,
+    wallet: Wallet | None = None,
 ) -> AsyncIterator[Transport]:
-    """Opens a connection to a node's API, authenticated as its organization's service."""
-    wallet = testnet.directory(name).load_wallet(NodeConfig())
+    """Opens a connection to a node's API, as its organization's service unless given a `wallet`."""
+    wallet = wallet or testnet.directory(name).load_wallet(NodeConfig())
     async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as session:
         yield Transport(
             testnet.node(name).api,

@@ -1,6 +1,7 @@
 """`medlock bench`: benchmarks a temporary network and compares each result with its target."""
 
 import asyncio
+from pathlib import Path
 
 import click
 
@@ -30,11 +31,23 @@ from cli.output import json_option, print_document, print_progress, table
     type=click.IntRange(1_000),
     help="Benchmark only the gateway's database, with this many FHIR resources.",
 )
+@click.option(
+    "--plots",
+    type=click.Path(exists=True, file_okay=False, writable=True, path_type=Path),
+    help="Write SVG plots to this directory: latency against throughput and, with --grow-to, cost "
+    "against the size of the chain.",
+)
 @json_option
 def bench(
-    *, scale: float, grow_to: int | None, items_to: int | None, resources_to: int | None
+    *,
+    scale: float,
+    grow_to: int | None,
+    items_to: int | None,
+    resources_to: int | None,
+    plots: Path | None,
 ) -> None:
     from testnet.bench.main import measure  # noqa: PLC0415 - help must be instant
+    from testnet.bench.plots import write_plots  # noqa: PLC0415
     from testnet.bench.resources import measure_resources  # noqa: PLC0415
 
     if resources_to is None:
@@ -47,9 +60,16 @@ def bench(
         (
             each["name"],
             f"{each['value']:,.1f} {each['unit']}",
+            each["absolute"],
             "" if each["aim"] is None else f"{'≤' if each['at_most'] else '≥'} {each['aim']:,.1f}",
             {True: "met", False: "missed", None: ""}[each["met"]],
         )
         for each in report["figures"]
     ]
-    print_document(report, table(("figure", "measured", "target", ""), rows))
+    text = table(("figure", "measured", "", "target", ""), rows)
+    if resources_to is None:
+        variant = "with" if report["machine"]["native_library"] else "without"
+        text += f"\n\nMeasured {variant} the native library. See docs/performance.md for the units."
+    print_document(report, text)
+    if plots is not None:
+        write_plots(report, plots)

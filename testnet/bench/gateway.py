@@ -5,6 +5,7 @@ import json
 import os
 import time
 from dataclasses import dataclass
+from statistics import median
 from typing import Any, Final
 
 from chain.keys import Suite
@@ -16,7 +17,7 @@ from client.transport import Request, Transport
 from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.ids import organization_owner
 from node.operator.config import NodeConfig
-from testnet.bench.load import CONTENT, VALID_MS
+from testnet.bench.load import CONTENT, VALID_MS, enroll_services
 from testnet.network import operating
 from testnet.state import Testnet
 
@@ -46,20 +47,27 @@ async def resources_per_s(testnet: Testnet, member: str, bundles: int) -> float:
         return bundles * BUNDLE_RESOURCES / (time.perf_counter() - started)
 
 
-async def consented_read_ms(testnet: Testnet, home: str, away: str, count: int) -> list[float]:
-    """Returns the sorted times, in ms, of `count` reads by hospital `away` of a record at `home`.
+async def consented_read_ms(
+    testnet: Testnet, home: str, away: str, count: int
+) -> tuple[float, float]:
+    """Returns the median times, in ms, of a first and a repeated read of a record at `home` by
+    `count` readers at hospital `away`.
 
-    Each read includes logging the access on the chain. A warm-up read obtains the key grant.
+    A first read waits for its entry in the access log. A warm-up read obtains the key grant.
     """
     read = await _permitted(testnet, home, away)
-    taken: list[float] = []
     async with operating(testnet, away, WAIT_S) as transport:
         await transport.call(read)
-        for _ in range(count):
-            started = time.perf_counter()
-            await transport.call(read)
-            taken.append((time.perf_counter() - started) * 1_000)
-    return sorted(taken)
+    first: list[float] = []
+    repeated: list[float] = []
+    for wallet in await enroll_services(testnet, away, count):
+        async with operating(testnet, away, WAIT_S, wallet) as transport:
+            await transport.call(Request("GET", "/v1/time"))  # Connects and gets a token.
+            for taken in (first, repeated):
+                started = time.perf_counter()
+                await transport.call(read)
+                taken.append((time.perf_counter() - started) * 1_000)
+    return median(first), median(repeated)
 
 
 async def _post(transport: Transport, body: bytes) -> None:

@@ -6,18 +6,20 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from chain.keys import Suite
 from client.api import Client
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.crypto.category import CategoryKey, Recipient
 from client.genesis_file import load_genesis
 from client.transport import Request, Transport
-from client.wallets.wallet import Wallet
+from client.wallets.wallet import Wallet, card, load_wallet, new_wallet
 from client.wire import CONTENT_TYPE, SUBMISSION, Submission
 from ledger.ids import organization_owner
 from node.operator.config import NodeConfig
 from node.operator.errors import RequestRejected
-from testnet.network import operating
-from testnet.state import Testnet
+from testnet.creation import ADMINISTRATOR
+from testnet.network import await_agreement, operating
+from testnet.state import PASSPHRASE, Testnet
 
 CONTENT: Final = (
     b'{"resourceType":"Observation","status":"final","code":{"text":"Body weight"},'
@@ -60,6 +62,24 @@ async def open_author(testnet: Testnet, member: str) -> Author:
     async with operating(testnet, member) as transport:
         await Client(transport).submit(built.raw, built.attachments)
     return Author(network, wallet, key)
+
+
+def administrator_of(testnet: Testnet, member: str) -> Wallet:
+    passphrase = (testnet.wallets / PASSPHRASE).read_bytes().strip()
+    return load_wallet(testnet.wallets / f"{member}{ADMINISTRATOR}.wallet", passphrase)
+
+
+async def enroll_services(testnet: Testnet, member: str, count: int) -> list[Wallet]:
+    """Enrolls `count` new services of `member`, and returns their wallets."""
+    genesis, administrator = load_genesis(testnet.genesis), administrator_of(testnet, member)
+    wallets = [new_wallet("service", member, os.urandom, suite=Suite.X25519) for _ in range(count)]
+    builder = TransactionBuilder(Network(genesis.chain_id, genesis.hash), administrator, os.urandom)
+    for each in wallets:
+        builder.enroll(card(each))
+    async with operating(testnet, member) as transport:
+        await Client(transport).commit(builder)
+    await await_agreement(testnet, 1, lambda _: None)
+    return wallets
 
 
 def bodies(transactions: Sequence[BuiltTransaction]) -> list[bytes]:

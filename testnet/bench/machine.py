@@ -2,28 +2,16 @@
 
 import os
 import time
+from pathlib import Path
+from statistics import median
+from tempfile import TemporaryFile
 from threading import Event, Thread
 
 from chain.keys import SigningKey, verify
 
-MEASURED_S = 1.0
 MESSAGE_BYTES = 300
 METER_VERIFICATIONS = 12
 METER_PAUSE_S = 0.05
-
-
-def verifications_per_s() -> float:
-    """Returns the number of Ed25519 verifications per second on one core."""
-    key = SigningKey(bytes(32))
-    message = bytes(MESSAGE_BYTES)
-    signature = key.sign_raw(message)
-    count = 0
-    started = time.perf_counter()
-    while (elapsed := time.perf_counter() - started) < MEASURED_S:
-        for _ in range(100):
-            assert verify(key.public, signature, message)
-        count += 100
-    return count / elapsed
 
 
 class VerificationMeter:
@@ -52,6 +40,14 @@ class VerificationMeter:
         """The mean CPU time per verification, in microseconds. Read it after the meter stops."""
         return self._spent_s / self._count * 1e6
 
+    def in_verifications(self, ms: float) -> float:
+        """Converts milliseconds to multiples of the time of one verification."""
+        return ms * 1_000 / self.us
+
+    def per_kv(self, per_s: float) -> float:
+        """Divides a rate by the thousands of verifications per second that one core achieves."""
+        return per_s * self.us / 1_000
+
     def _measure(self) -> None:
         message = bytes(MESSAGE_BYTES)
         signature = self._key.sign_raw(message)
@@ -63,6 +59,18 @@ class VerificationMeter:
             self._count += METER_VERIFICATIONS
             if self._stop.wait(METER_PAUSE_S):
                 return
+
+
+def sync_ms(directory: Path) -> float:
+    """Returns the median time to overwrite and sync one page of a file in `directory`."""
+    taken = []
+    with TemporaryFile(dir=directory) as file:
+        for _ in range(21):
+            started = time.perf_counter()
+            os.pwrite(file.fileno(), os.urandom(4_096), 0)
+            os.fdatasync(file.fileno())
+            taken.append((time.perf_counter() - started) * 1_000)
+    return median(taken)
 
 
 def cores() -> int:

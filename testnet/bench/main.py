@@ -3,23 +3,28 @@
 import asyncio
 import tempfile
 from collections.abc import Callable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
+from itertools import cycle, islice
 from pathlib import Path
 from typing import Any, Final
 
 from chain.genesis import Parameters
 from testnet.bench.decision import CONSENTS_ALL, decision_ms
 from testnet.bench.gateway import BUNDLE_RESOURCES, consented_read_ms, resources_per_s
-from testnet.bench.load import Author, open_author
-from testnet.bench.machine import cores, verifications_per_s
+from testnet.bench.load import Author, enroll_services, open_author
+from testnet.bench.machine import VerificationMeter, cores, sync_ms
 from testnet.bench.measures import (
     GROWTH_FROM,
     MANY_ACTIONS,
+    Growth,
     catch_up,
     failover_s,
     growth,
     latency_ms,
+    load,
+    status_of,
     throughput,
+    under_load,
 )
 from testnet.bench.supply import (
     EVENT_ITEMS,
@@ -27,9 +32,9 @@ from testnet.bench.supply import (
     ROUTE,
     SAMPLED_ITEMS,
     Goods,
+    commission,
     event_cost,
     fill,
-    items_per_s,
     recall_s,
     trace_ms,
     travel,
@@ -40,21 +45,26 @@ from testnet.state import Testnet
 
 VALIDATORS: Final = 4
 AUTHOR: Final = "hospital-a"
-ED25519_SHARE: Final = 0.45
-RECORDS_FACTOR: Final = 3
-LATENCY_MS: Final = {"p50": 15.0, "p99": 50.0}
+TRANSACTIONS_PER_KV: Final = {True: 240.0, False: 175.0}
+"""The target with and without the native library. docs/performance.md defines the units."""
+RECORDS_PER_KV: Final = 640.0
+LATENCY_V: Final = {50: 170.0, 99: 500.0}
+SENDERS: Final = 1_000
+LONG_CHAIN: Final = 40_000
+CLIENTS: Final = (1, 4, 16, 64, 128)
+"""The numbers of concurrent clients at which latency is plotted against throughput."""
 FAILOVER_SLACK_S: Final = 0.5
 CATCH_UP_FACTOR: Final = 2.0
 MEMORY_MB: Final = 250.0
 GROWTH_FACTOR: Final = 1.3
 READER: Final = "hospital-b"
-DECISION_MS: Final = 1.0
-READ_MS: Final = 40.0
-FHIR_RESOURCES_PER_S: Final = 200.0
-ITEMS_PER_S: Final = 8_000.0
+DECISION_V: Final = 10.0
+READ_V: Final = {"first": 210.0, "repeated": 70.0}
+FHIR_RESOURCES_PER_KV: Final = 76.0
+ITEMS_PER_KV: Final = 800.0
 ITEMS_FROM: Final = 10_000
 """The number of items on the ledger at which the CPU time per EPCIS event is first measured."""
-TRACE_MS: Final = 20.0
+TRACE_V: Final = 200.0
 RECALL_S: Final = 2.0
 
 Progress = Callable[[str], None]
@@ -62,13 +72,15 @@ Progress = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class Figure:
-    """A measured value and its target, `aim`, which is None if there is no target."""
+    """A measured value and its target, `aim`, which is None if there is no target. If the value is
+    relative to the machine's speed, `absolute` has the same measurement in ordinary units."""
 
     name: str
     value: float
     unit: str
     aim: float | None = None
     at_most: bool = False
+    absolute: str = ""
 
     def document(self) -> dict[str, Any]:
         """Returns the measurement as JSON. `met` tells whether it met its target, if it has one."""
@@ -76,6 +88,14 @@ class Figure:
         if self.aim is not None:
             met = self.value <= self.aim if self.at_most else self.value >= self.aim
         return asdict(self) | {"met": met}
+
+
+def _time(name: str, ms: float, meter: VerificationMeter, aim: float) -> Figure:
+    return Figure(name, meter.in_verifications(ms), "v", aim, at_most=True, absolute=f"{ms:.1f} ms")
+
+
+def _rate(name: str, per_s: float, meter: VerificationMeter, aim: float | None) -> Figure:
+    return Figure(name, meter.per_kv(per_s), "per kV", aim, absolute=f"{per_s:,.0f}/s")
 
 
 async def measure(
@@ -86,33 +106,34 @@ async def measure(
     `grow_to` repeats the cost measurement after that many transactions (a million take ten
     minutes). `items_to` also measures events and traces with that many supply chain items.
     """
-    progress("measuring the machine's speed")
-    rate, processors = verifications_per_s(), cores()
-    bound = processors * rate / VALIDATORS
-    figures = [Figure("Ed25519 verifications, one core", rate, "/s")]
+    curves: dict[str, list[tuple[float, float]]] = {}
     with tempfile.TemporaryDirectory(prefix="medlock-bench-") as directory_name:
+        figures = [Figure("one fdatasync", sync_ms(Path(directory_name)), "ms")]
         testnet = make_testnet(Path(directory_name) / "testnet", Settings(VALIDATORS))
         try:
             started = start(testnet, [node.name for node in testnet.nodes])
             await await_ready(testnet, started, lambda _: None)
-            author = await open_author(testnet, AUTHOR)
+            is_native = bool((await status_of(testnet, AUTHOR)).get("native_library"))
+            aim, author = TRANSACTIONS_PER_KV[is_native], await open_author(testnet, AUTHOR)
             figures += await _latency(testnet, author, scale, progress)
             figures += await _gateway(testnet, scale, progress)
-            figures += await _throughput(testnet, author, scale, bound, progress)
+            figures += await _throughput(testnet, author, scale, aim, progress)
+            progress("measuring latency under increasing load")
+            each = max(2, int(20 * scale))
+            curves["latency"] = [await under_load(testnet, author, it, each) for it in CLIENTS]
             figures += await _supply(testnet, scale, items_to, progress)
             figures += await _recovery(testnet, author, scale, progress)
+            figures += await _long_chain(testnet, author, scale, aim, progress)
             if grow_to is not None:
-                figures += await _growth(testnet, author, grow_to, progress)
+                grown = await growth(testnet, author, grow_to, progress)
+                figures, curves["growth"] = figures + _growth(grown, grow_to), grown.curve
         finally:
             stop_all(testnet)
     return {
-        "machine": {
-            "cores": processors,
-            "ed25519_verifications_per_s": round(rate),
-            "bound_transactions_per_s": round(bound),
-        },
+        "machine": {"cores": cores(), "native_library": is_native},
         "scale": scale,
         "figures": [figure.document() for figure in figures],
+        "curves": curves,
     }
 
 
@@ -120,35 +141,36 @@ async def _latency(
     testnet: Testnet, author: Author, scale: float, progress: Progress
 ) -> list[Figure]:
     progress("measuring latency at light load")
-    taken = await latency_ms(testnet, author, max(20, int(200 * scale)))
+    with VerificationMeter() as meter:
+        taken = await latency_ms(testnet, author, max(20, int(200 * scale)))
     return [
-        Figure(
-            f"submit to receipt, {name}",
-            taken[min(len(taken) - 1, len(taken) * int(name[1:]) // 100)],
-            "ms",
-            aim,
-            at_most=True,
-        )
-        for name, aim in LATENCY_MS.items()
+        Figure("Ed25519 verifications, one core", 1e6 / meter.us, "/s"),
+        *(
+            _time(f"submit to receipt, p{share}", taken[len(taken) * share // 100], meter, aim)
+            for share, aim in LATENCY_V.items()
+        ),
     ]
 
 
 async def _gateway(testnet: Testnet, scale: float, progress: Progress) -> list[Figure]:
-    progress("measuring an access decision")
+    progress("measuring access decisions and consented reads through the FHIR gateway")
     decided = await asyncio.to_thread(decision_ms)
-    progress("measuring consented reads through the FHIR gateway")
-    read = await consented_read_ms(testnet, AUTHOR, READER, max(20, int(100 * scale)))
+    with VerificationMeter() as meter:
+        reads = await consented_read_ms(testnet, AUTHOR, READER, max(10, int(60 * scale)))
     progress("measuring bundle writes through the FHIR gateway")
-    written = await resources_per_s(testnet, AUTHOR, max(8, int(40 * scale)))
+    with VerificationMeter() as writing:
+        written = await resources_per_s(testnet, AUTHOR, max(8, int(40 * scale)))
     return [
-        Figure(
-            f"decision with {CONSENTS_ALL:,} consents", decided, "ms", DECISION_MS, at_most=True
+        _time(f"decision with {CONSENTS_ALL:,} consents", decided, meter, DECISION_V),
+        *(
+            _time(f"{name} consented FHIR read, p50", ms, meter, aim)
+            for (name, aim), ms in zip(READ_V.items(), reads, strict=True)
         ),
-        Figure(
-            "consented FHIR read, logged, p50", read[len(read) // 2], "ms", READ_MS, at_most=True
-        ),
-        Figure(
-            f"FHIR resources, {BUNDLE_RESOURCES} per bundle", written, "/s", FHIR_RESOURCES_PER_S
+        _rate(
+            f"FHIR resources, {BUNDLE_RESOURCES} per bundle",
+            written,
+            writing,
+            FHIR_RESOURCES_PER_KV,
         ),
     ]
 
@@ -160,20 +182,22 @@ async def _supply(
     goods = await Goods.open(testnet)
     pack = await travel(goods)
     count = max(10, int(60 * scale)) if items_to is None else ITEMS_FROM // EVENT_ITEMS
-    updates = await items_per_s(goods, count)
-    figures = [Figure(f"item updates, {EVENT_ITEMS:,} per event", updates, "/s", ITEMS_PER_S)]
+    made = await commission(goods, count)
+    name = f"item updates, {EVENT_ITEMS:,} per event"
+    figures = [_rate(name, made.records_per_s, made.meter, ITEMS_PER_KV)]
     items = count * EVENT_ITEMS
     if items_to is not None:
         figures += await _item_growth(goods, items, items_to, progress)
         items = max(items, items_to)
     progress("measuring the trace of one pack")
-    taken = await trace_ms(goods, pack, max(20, int(100 * scale)))
+    with VerificationMeter() as meter:
+        taken = await trace_ms(goods, pack, max(20, int(100 * scale)))
     progress("measuring a recall")
     recalled = await recall_s(goods)
     name = f"trace, {len(ROUTE)} handovers, {LEVELS} levels, {items:,} items, p50"
     return [
         *figures,
-        Figure(name, taken[len(taken) // 2], "ms", TRACE_MS, at_most=True),
+        _time(name, taken[len(taken) // 2], meter, TRACE_V),
         Figure("recall, until holders are listed", recalled, "s", RECALL_S, at_most=True),
     ]
 
@@ -199,21 +223,26 @@ async def _item_growth(goods: Goods, present: int, target: int, progress: Progre
 
 
 async def _throughput(
-    testnet: Testnet, author: Author, scale: float, bound: float, progress: Progress
+    testnet: Testnet, author: Author, scale: float, aim: float, progress: Progress
 ) -> list[Figure]:
     progress("measuring throughput with 1 action per transaction")
     one = await throughput(testnet, author, int(10_000 * scale), 1)
     progress(f"measuring throughput with {MANY_ACTIONS} actions per transaction")
     fifty = await throughput(testnet, author, int(400 * scale), MANY_ACTIONS)
-    aim = ED25519_SHARE * bound
     memory = max(one.resident_mb, fifty.resident_mb)
+    progress(f"measuring throughput with {SENDERS:,} senders")
+    senders = [replace(author, wallet=it) for it in await enroll_services(testnet, AUTHOR, SENDERS)]
+    signed = [each.transaction(1) for each in islice(cycle(senders), int(10_000 * scale))]
+    many = await load(testnet, signed, 1)
     return [
-        Figure("transactions with 1 action", one.transactions_per_s, "/s", aim),
-        Figure(
+        _rate("transactions with 1 action", one.transactions_per_s, one.meter, aim),
+        Figure("their CPU time on all nodes", one.verifications, "v"),
+        _rate(f"the same from {SENDERS:,} senders", many.transactions_per_s, many.meter, None),
+        _rate(
             f"records, {MANY_ACTIONS} per transaction",
             fifty.records_per_s,
-            "/s",
-            RECORDS_FACTOR * aim,
+            fifty.meter,
+            RECORDS_PER_KV,
         ),
         Figure("disk, 1 action", one.bytes_per_transaction, "B/transaction"),
         Figure(f"disk, {MANY_ACTIONS} actions", fifty.bytes_per_transaction, "B/transaction"),
@@ -235,10 +264,18 @@ async def _recovery(
     ]
 
 
-async def _growth(
-    testnet: Testnet, author: Author, target: int, progress: Progress
+async def _long_chain(
+    testnet: Testnet, author: Author, scale: float, aim: float, progress: Progress
 ) -> list[Figure]:
-    grown = await growth(testnet, author, target, progress)
+    size = int(LONG_CHAIN * scale)
+    progress(f"measuring throughput after {size:,} transactions")
+    # The earlier measurements have committed three quarters of them.
+    await throughput(testnet, author, size // 4, 1)
+    late = await throughput(testnet, author, size // 4, 1)
+    return [_rate(f"transactions after {size:,}", late.transactions_per_s, late.meter, aim)]
+
+
+def _growth(grown: Growth, target: int) -> list[Figure]:
     early, late = grown.early, grown.late
     ratio = f"transaction cost after {target:,} relative to {GROWTH_FROM:,}"
     figures = []

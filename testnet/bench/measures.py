@@ -3,8 +3,12 @@
 import asyncio
 import time
 from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from functools import partial
+from itertools import cycle
 from pathlib import Path
+from statistics import median
 from typing import Any, Final
 
 from client.api import Client
@@ -36,7 +40,8 @@ _COMMITTED: Final = b'medlock_transactions_committed_total{result="ok"} '
 
 @dataclass(frozen=True, slots=True)
 class Throughput:
-    """The results of one load run. `cpu_us` is the CPU time of all nodes per transaction."""
+    """The results of one load run. `cpu_us` is the CPU time of all nodes per transaction, and
+    `meter` has the machine's speed during the run."""
 
     transactions_per_s: float
     records_per_s: float
@@ -44,6 +49,12 @@ class Throughput:
     bytes_per_transaction: float
     resident_mb: float
     cpu_us: float
+    meter: VerificationMeter
+
+    @property
+    def verifications(self) -> float:
+        """The CPU time per transaction, as a multiple of the time of one signature verification."""
+        return self.cpu_us / self.meter.us
 
 
 async def throughput(testnet: Testnet, author: Author, count: int, actions: int) -> Throughput:
@@ -55,21 +66,16 @@ async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: in
     """Commits the `signed` transactions of `records` records each, spread evenly over the nodes."""
     count = len(signed)
     names = [node.name for node in testnet.nodes]
-    shares = [bodies(signed[index :: len(names)]) for index in range(len(names))]
+    shares = [signed[index :: len(names)] for index in range(min(count, len(names)))]
+    batches = [bodies(share) for share in shares]
     before = await committed(testnet, names[0])
     height = await height_of(testnet, names[0])
     disk = _disk_bytes(testnet, names[0])
     spent_s = _total_cpu_time_s(testnet)
     started = time.perf_counter()
-
-    async def post(name: str, share: Sequence[bytes]) -> None:
-        async with operating(testnet, name, WAIT_S) as transport:
-            await post_batches(transport, share)
-
-    async with asyncio.TaskGroup() as tasks:
-        for name, share in zip(names, shares, strict=True):
-            tasks.create_task(post(name, share))
-        tasks.create_task(_until_committed(testnet, names[0], before + count))
+    with VerificationMeter() as meter:
+        await asyncio.gather(*map(partial(_commit_share, testnet), names, batches, shares))
+        await _until_committed(testnet, names[0], before + count)
     elapsed = time.perf_counter() - started
     await await_agreement(testnet, 1, lambda _: None, WAIT_S)
     blocks = await height_of(testnet, names[0]) - height
@@ -81,22 +87,20 @@ async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: in
         (_disk_bytes(testnet, names[0]) - disk) / count,
         max(resident_mb(pid) for pid in _pids(testnet)),
         (_total_cpu_time_s(testnet) - spent_s) / count * 1e6,
+        meter,
     )
 
 
-@dataclass(frozen=True, slots=True)
-class Cost:
-    """The CPU time that all nodes spend per transaction, with the machine's speed for
-    comparison."""
+async def _commit_share(
+    testnet: Testnet, name: str, batches: Sequence[bytes], signed: Sequence[BuiltTransaction]
+) -> None:
+    """Posts `batches` to a node and waits for the last of the `signed` transactions in them.
 
-    cpu_us: float
-    verification_us: float
-    resident_mb: float
-
-    @property
-    def verifications(self) -> float:
-        """The CPU time per transaction, as a multiple of the time of one signature verification."""
-        return self.cpu_us / self.verification_us
+    Polling the node's metrics instead would take a tenth of the CPU time that is being measured.
+    """
+    async with operating(testnet, name, WAIT_S) as transport:
+        await post_batches(transport, batches)
+        await Client(transport).submit(signed[-1].raw, signed[-1].attachments)
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,9 +109,11 @@ class Growth:
     with `MANY_ACTIONS` actions on the long one.
     """
 
-    early: Cost
-    late: Cost
-    many_actions: Cost
+    early: Throughput
+    late: Throughput
+    many_actions: Throughput
+    curve: list[tuple[float, float]]
+    """The transactions on the chain, and the cost of the next ones in verifications."""
 
 
 async def growth(
@@ -115,10 +121,12 @@ async def growth(
 ) -> Growth:
     """Measures CPU time per transaction on chains of `GROWTH_FROM` and `target` transactions."""
     names = [node.name for node in testnet.nodes]
-    costs: list[Cost] = []
+    costs: list[Throughput] = []
+    curve: list[tuple[float, float]] = []
     for size in (GROWTH_FROM, target):
         while (present := await committed(testnet, names[0])) < size:
-            step = await _cost(testnet, author, min(GROWTH_STEP, size - present), 1)
+            step = await throughput(testnet, author, min(GROWTH_STEP, size - present), 1)
+            curve.append((present, step.verifications))
             progress(
                 f"filling the chain: {present:,} of {target:,} transactions, each at "
                 f"{step.cpu_us:.0f} µs, {step.verifications:.1f} verifications; "
@@ -127,19 +135,12 @@ async def growth(
         costs.append(await _typical_cost(testnet, author, GROWTH_STEP, 1))
     many = await _typical_cost(testnet, author, GROWTH_STEP // MANY_ACTIONS, MANY_ACTIONS)
     early, late = costs
-    return Growth(early, late, many)
+    return Growth(early, late, many, curve)
 
 
-async def _typical_cost(testnet: Testnet, author: Author, count: int, actions: int) -> Cost:
-    taken = [await _cost(testnet, author, count, actions) for _ in range(GROWTH_SAMPLES)]
+async def _typical_cost(testnet: Testnet, author: Author, count: int, actions: int) -> Throughput:
+    taken = [await throughput(testnet, author, count, actions) for _ in range(GROWTH_SAMPLES)]
     return sorted(taken, key=lambda cost: cost.verifications)[GROWTH_SAMPLES // 2]
-
-
-async def _cost(testnet: Testnet, author: Author, count: int, actions: int) -> Cost:
-    signed = author.transactions(count, actions)
-    with VerificationMeter() as meter:
-        spent = await load(testnet, signed, actions)
-    return Cost(spent.cpu_us, meter.us, spent.resident_mb)
 
 
 async def latency_ms(testnet: Testnet, author: Author, count: int) -> list[float]:
@@ -154,6 +155,29 @@ async def latency_ms(testnet: Testnet, author: Author, count: int) -> list[float
             await api.submit(each.raw, each.attachments)
             taken.append((time.perf_counter() - started) * 1_000)
     return sorted(taken)
+
+
+async def under_load(
+    testnet: Testnet, author: Author, clients: int, each: int
+) -> tuple[float, float]:
+    """Returns the transactions per second and their median latency in ms, while `clients` callers
+    send `each` transactions one after another."""
+    signed, taken = author.transactions(clients * each, 1), []
+
+    async def call(api: Client, number: int) -> None:
+        for one in signed[number::clients]:
+            sent = time.perf_counter()
+            await api.submit(one.raw, one.attachments)
+            taken.append((time.perf_counter() - sent) * 1_000)
+
+    async with AsyncExitStack() as stack:
+        apis = [
+            Client(await stack.enter_async_context(operating(testnet, node.name, WAIT_S)))
+            for node in testnet.nodes
+        ]
+        started = time.perf_counter()
+        await asyncio.gather(*map(call, cycle(apis), range(clients)))
+    return len(signed) / (time.perf_counter() - started), median(taken)
 
 
 async def failover_s(testnet: Testnet, author: Author) -> float:
@@ -200,9 +224,9 @@ async def catch_up(testnet: Testnet, author: Author, count: int) -> tuple[float,
     signed = author.transactions(count, 1)
     processes.kill(testnet.directory(away))
     before = await committed(testnet, present)
+    batches = bodies(signed)
     started = time.perf_counter()
-    async with operating(testnet, present, WAIT_S) as transport:
-        await post_batches(transport, bodies(signed))
+    await _commit_share(testnet, present, batches, signed)
     await _until_committed(testnet, present, before + count)
     network = count / (time.perf_counter() - started)
     height = await height_of(testnet, present)
@@ -226,16 +250,16 @@ async def committed(testnet: Testnet, name: str) -> int:
 
 
 async def height_of(testnet: Testnet, name: str) -> int:
-    return int((await _status(testnet, name))["height"])
+    return int((await status_of(testnet, name))["height"])
 
 
-async def _status(testnet: Testnet, name: str) -> dict[str, Any]:
+async def status_of(testnet: Testnet, name: str) -> dict[str, Any]:
     async with operating(testnet, name) as transport:
         return await Client(transport).get_json("/v1/status")
 
 
 async def _primary(testnet: Testnet) -> str:
-    return str((await _status(testnet, testnet.nodes[0].name))["primary"])
+    return str((await status_of(testnet, testnet.nodes[0].name))["primary"])
 
 
 async def _backup(testnet: Testnet) -> str:
@@ -244,12 +268,8 @@ async def _backup(testnet: Testnet) -> str:
 
 
 async def _until_committed(testnet: Testnet, name: str, count: int) -> None:
-    async with asyncio.timeout(WAIT_S), operating(testnet, name) as transport:
-        while True:
-            response = await transport.call(Request("GET", "/metrics"))
-            for line in response.body.splitlines():
-                if line.startswith(_COMMITTED) and float(line[len(_COMMITTED) :]) >= count:
-                    return
+    async with asyncio.timeout(WAIT_S):
+        while await committed(testnet, name) < count:  # noqa: ASYNC110 - another process
             await asyncio.sleep(POLL_S)
 
 

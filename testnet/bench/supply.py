@@ -15,19 +15,17 @@ from client.builder import BuiltTransaction, TransactionBuilder
 from client.epcis.document import parse_document
 from client.epcis.facts import capture_of
 from client.event_capture import EventToCapture, add_event, standalone
-from client.wallets.wallet import Wallet, load_wallet
+from client.wallets.wallet import Wallet
 from ledger.schema.goods import EventContent, ProductRegister, SupplyCapture
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import EventKey
 from node.operator.errors import RequestRejected
-from testnet.bench.load import VALID_MS, Author, open_author
-from testnet.bench.machine import VerificationMeter
-from testnet.bench.measures import WAIT_S, Cost, load
-from testnet.creation import ADMINISTRATOR
+from testnet.bench.load import VALID_MS, Author, administrator_of, open_author
+from testnet.bench.measures import WAIT_S, Throughput, load
 from testnet.goods import events, names
 from testnet.goods.events import Event
 from testnet.network import await_agreement, operating
-from testnet.state import PASSPHRASE, Testnet
+from testnet.state import Testnet
 
 EVENT_ITEMS: Final = 1_000
 """The number of packs that one event commissions."""
@@ -72,10 +70,7 @@ class Goods:
             each: await open_author(testnet, each) for each in (MANUFACTURER, *dict.fromkeys(ROUTE))
         }
         product = names.gtin(PRODUCT_NUMBER)
-        name = f"{MANUFACTURER}{ADMINISTRATOR}"
-        passphrase = (testnet.wallets / PASSPHRASE).read_bytes().strip()
-        administrator = load_wallet(testnet.wallets / f"{name}.wallet", passphrase)
-        goods = Goods(testnet, authors, product, administrator)
+        goods = Goods(testnet, authors, product, administrator_of(testnet, MANUFACTURER))
         builder = goods.builder(MANUFACTURER)
         builder.add(ProductRegister(product, None, 0, None, True, None, None))
         await goods.commit(MANUFACTURER, _signed(builder))
@@ -122,10 +117,10 @@ class Goods:
         return TransactionBuilder(author.network, author.wallet, os.urandom)
 
 
-async def items_per_s(goods: Goods, count: int) -> float:
-    """Commits `count` commissioning events and returns the items registered per second."""
+async def commission(goods: Goods, count: int) -> Throughput:
+    """Commits `count` commissioning events of `EVENT_ITEMS` packs each."""
     made = await asyncio.to_thread(goods.commissionings, count)
-    return (await load(goods.testnet, made, EVENT_ITEMS)).records_per_s
+    return await load(goods.testnet, made, EVENT_ITEMS)
 
 
 async def travel(goods: Goods) -> str:
@@ -178,7 +173,7 @@ async def fill(goods: Goods, present: int, target: int, progress: Callable[[str]
     """Commissions packs until their number grows from `present` to `target`."""
     while present < target:
         count = min(STEP_EVENTS, -(-(target - present) // EVENT_ITEMS))
-        step = await _cost(goods, count)
+        step = await commission(goods, count)
         present += count * EVENT_ITEMS
         progress(
             f"commissioning: {present:,} of {target:,} items, {step.cpu_us / 1_000:.0f} ms per "
@@ -203,17 +198,10 @@ async def recall_s(goods: Goods) -> float:
     return elapsed_s
 
 
-async def event_cost(goods: Goods) -> Cost:
+async def event_cost(goods: Goods) -> Throughput:
     """Returns the median CPU time that all nodes spend per event. Adds `SAMPLED_ITEMS` packs."""
-    taken = [await _cost(goods, SAMPLE_EVENTS) for _ in range(SAMPLES)]
+    taken = [await commission(goods, SAMPLE_EVENTS) for _ in range(SAMPLES)]
     return sorted(taken, key=lambda cost: cost.verifications)[SAMPLES // 2]
-
-
-async def _cost(goods: Goods, count: int) -> Cost:
-    made = await asyncio.to_thread(goods.commissionings, count)
-    with VerificationMeter() as meter:
-        spent = await load(goods.testnet, made, EVENT_ITEMS)
-    return Cost(spent.cpu_us, meter.us, spent.resident_mb)
 
 
 def _signed(builder: TransactionBuilder) -> BuiltTransaction:

@@ -1,10 +1,13 @@
 """The measuring tools of the benchmark."""
 
+from pathlib import Path
 from threading import active_count
+from xml.etree.ElementTree import parse
 
 import pytest
 
 from testnet.bench.machine import VerificationMeter
+from testnet.bench.plots import write_plots
 from testnet.bench.resources import measure_resources
 
 
@@ -24,3 +27,13 @@ def test_benchmark_searches_find_what_the_reader_may_see() -> None:
     empty = [each for each in names if each.endswith("(0)")]
     assert empty == ["status:not=final with no matches (0)"]
     assert sum(each["aim"] == 50 for each in report["figures"]) == 8
+
+
+def test_plots_keep_every_point_inside_the_chart(tmp_path: Path) -> None:
+    curves = {"latency": [(80, 12.5), (2_900, 41.0)], "growth": [(0, 7.5), (1_000_000, 8.1)]}
+    write_plots({"machine": {"native_library": True}, "curves": curves}, tmp_path)
+    for name in curves:
+        drawn = parse(tmp_path / f"{name}.svg").findall("{*}circle")
+        (left, low), (right, high) = ((float(it.attrib[at]) for at in ("cx", "cy")) for it in drawn)
+        assert 70 <= left < right <= 600
+        assert 40 <= high < low <= 290
