@@ -1,12 +1,12 @@
 """`medlock consortium rules`: shows rules versions and proposes to activate the next one."""
 
-from typing import Any
 
 import click
 
 from cli.consortium.proposal import propose
+from cli.node.status import rules_summary
 from cli.options import timestamp
-from cli.output import format_time, print_document, table
+from cli.output import print_document, table
 from cli.session import Session, administrator_command, member_command
 from ledger.schema.consortium import ACTIVATION_MS, ACTIVATION_MS_MAX, RulesActivate, RulesCancel
 from ledger.schema.policies import DAY_MS
@@ -35,7 +35,7 @@ async def show(session: Session) -> None:
         for each in found["nodes"]
     ]
     nodes = table(("node", "validator", "software", "highest version"), rows)
-    print_document(found, f"{summary(found)}\n\n{nodes}")
+    print_document(found, f"{rules_summary(found)}\n\n{nodes}")
 
 
 def _supported(_context: click.Context, _argument: click.Parameter, version: int) -> int:
@@ -93,17 +93,3 @@ async def activate(
 async def cancel(session: Session, version: int) -> None:
     """Propose to cancel the scheduled activation of VERSION. Requires an administrator."""
     await propose(session, RulesCancel(version))
-
-
-def summary(found: dict[str, Any]) -> str:
-    """Describes the active and scheduled rules versions in a node status's `rules` field."""
-    active, activation = f"version {found['version']} is active", found["activation"]
-    if activation is None:
-        return active
-    if activation["version"] == found["version"]:
-        return f"{active} since height {activation['height']}"
-    return (
-        f"{active}; version {activation['version']} activates after the first block from "
-        f"{format_time(activation['at_ms'])} on, and requires Medlock "
-        f"{activation['release']} or later"
-    )

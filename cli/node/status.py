@@ -15,7 +15,6 @@ from cli.connection import (
     resolve,
     resolve_optional_wallet,
 )
-from cli.consortium.rules import summary
 from cli.output import column_table, format_time, json_option, lines, print_document, table
 from client.errors import ApiError
 from client.transport import Request, unusable
@@ -195,7 +194,7 @@ def _rules(found: dict[str, Any]) -> list[str]:
         for each in found["nodes"]
         if each["software"] is not None
     ]
-    return [summary(found), *nodes]
+    return [rules_summary(found), *nodes]
 
 
 def _tables(document: dict[str, Any]) -> list[str]:
@@ -258,3 +257,17 @@ def _disk(report: dict[str, Any] | None) -> str:
 
 def _seconds(value: float | None) -> str:
     return "-" if value is None else f"{value:.1f} s"
+
+
+def rules_summary(found: dict[str, Any]) -> str:
+    """Describes the active and scheduled rules versions in a node status's `rules` field."""
+    active, activation = f"version {found['version']} is active", found["activation"]
+    if activation is None:
+        return active
+    if activation["version"] == found["version"]:
+        return f"{active} since height {activation['height']}"
+    return (
+        f"{active}; version {activation['version']} activates after the first block from "
+        f"{format_time(activation['at_ms'])} on, and requires Medlock "
+        f"{activation['release']} or later"
+    )

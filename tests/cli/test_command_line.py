@@ -190,3 +190,10 @@ def test_usage_errors_come_before_the_passphrase_prompt(medlock: Terminal, comma
     connection = ("--api", "http://127.0.0.1:1", "--as", "locked.wallet", "--json")
     assert medlock.run("proxy", "list", *connection).error["code"] == "E031"
     assert medlock.run(*command.split(), *connection).error["code"] == "E070"
+
+
+def test_status_imports_neither_the_rules_nor_the_barcode_library() -> None:
+    code = "import sys, cli.node.status; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
+    assert "cli.node.status" in loaded
+    assert not {"biip", "ledger.rules"} & set(loaded)

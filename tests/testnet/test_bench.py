@@ -34,6 +34,6 @@ def test_plots_keep_every_point_inside_the_chart(tmp_path: Path) -> None:
     write_plots({"machine": {"native_library": True}, "curves": curves}, tmp_path)
     for name in curves:
         drawn = parse(tmp_path / f"{name}.svg").findall("{*}circle")
-        (left, low), (right, high) = ((float(it.attrib[at]) for at in ("cx", "cy")) for it in drawn)
+        (left, low), (right, high) = ([float(it.attrib[at]) for at in ("cx", "cy")] for it in drawn)
         assert 70 <= left < right <= 600
         assert 40 <= high < low <= 290
