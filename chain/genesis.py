@@ -48,7 +48,8 @@ class Parameters(Record, frozen=True):
     """The consortium's parameters, described in `PARAMETER_RANGES`.
 
     `state_buckets` is a power of 16 and never changes. `rules_version` changes only when the
-    members activate new rules.
+    members activate new rules. If `research_opt_out` is 1, an organization may use its own records
+    for research unless the patient denies it. Patients rely on that value, so it never changes.
     """
 
     rules_version: Positive = 1
@@ -71,6 +72,7 @@ class Parameters(Record, frozen=True):
     censorship_ms: Unsigned = 5_000
     timestamp_drift_ms_max: Unsigned = 10_000
     recovery_wait_ms: Unsigned = 259_200_000
+    research_opt_out: Annotated[int, Meta(ge=0, le=1)] = 0
 
 
 class Range(NamedTuple):

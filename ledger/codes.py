@@ -324,8 +324,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "permanent key to replace."
             ),
             (
-                "End the person's sessions at the identity provider. Their keys then expire "
-                "within five minutes."
+                "To end their access, disable their account at the identity provider and run "
+                "medlock principal block."
             ),
         ),
         "key.not_logged": Explanation(

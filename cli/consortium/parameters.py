@@ -33,6 +33,7 @@ async def show(session: Session) -> None:
     rows += [
         ("rules_version", values["rules_version"], "-", "-", "see medlock consortium rules show"),
         ("state_buckets", values["state_buckets"], "-", "-", "never changes"),
+        ("research_opt_out", values["research_opt_out"], "-", "-", "never changes"),
     ]
     ranges = {name: each._asdict() for name, each in PARAMETER_RANGES.items()}
     titles = ("parameter", "value", "lowest", "highest", "meaning")

@@ -174,7 +174,8 @@ async def block(session: Session, principal: bytes) -> None:
     """Immediately revoke the signing keys of a person, device or service.
 
     Requires an administrator. Use `rotate-key --card` to restore their access. A blocked
-    clinician's unreviewed emergencies no longer count against your organization's limit.
+    clinician's unreviewed emergencies no longer count against your organization's limit. If the
+    person signs in through an identity provider, first disable their account there.
     """
     check_not_self(session, principal)
     discarded_key = SigningKey(os.urandom(32)).public

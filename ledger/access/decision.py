@@ -24,6 +24,7 @@ from ledger.ids import (
     owner_of,
     restricted_category,
 )
+from ledger.queries import parameters_in
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
 from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST
 from ledger.schema.consent import ACTIVE_CONSENTS, APPOINTMENT, CONSENT, ConsentEntry
@@ -356,7 +357,7 @@ def author_right(
     """
     assert actor.organization is not None, "a staff member must belong to an organization"
     if not considered:
-        return "author" if purpose != RESEARCH or policies(state).research_opt_out else None
+        return "author" if purpose != RESEARCH or parameters_in(state).research_opt_out else None
     if permits(considered):
         return "author"
     names_clinician = considered[0].specificity.clinician

@@ -68,7 +68,8 @@ def rotate(request: Request, action: KeyRotate) -> None:
     if action.principal != request.sender:
         _check_administrator_of(request, entry)
     if entry.leased:
-        raise Rejected("key.leased", "principal")
+        _block_leased(request, action, entry)
+        return
     if action.overlap_ms > request.parameters.key_overlap_ms_max:
         raise Rejected("key.overlap_too_long", "overlap_ms")
     renewed = replace(entry, encryption_key=action.encryption_key or entry.encryption_key)
@@ -87,6 +88,16 @@ def rotate(request: Request, action: KeyRotate) -> None:
     PRINCIPAL.put(request.state, action.principal, entry=renewed)
     if entry.kind not in STAFF_KINDS and action.encryption_key is not None:
         key_changes.record_change(request, action.principal, entry.kind)
+
+
+def _block_leased(request: Request, action: KeyRotate, entry: PrincipalEntry) -> None:
+    """Ends a principal's leased keys. The new key is ignored, because it would outlast a lease."""
+    if action.signing_key is None or action.encryption_key is not None or action.overlap_ms:
+        raise Rejected("key.leased", "principal")
+    now_ms = request.block.timestamp_ms
+    BLOCKING.put(request.state, action.principal, entry=BlockingEntry(now_ms))
+    ended = (ValidKey(entry.signing_keys[-1].public_key, now_ms),)
+    PRINCIPAL.put(request.state, action.principal, entry=replace(entry, signing_keys=ended))
 
 
 def _check_not_just_replaced(request: Request) -> None:

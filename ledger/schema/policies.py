@@ -27,7 +27,6 @@ class Policies(Record, frozen=True):
 
     - `treating_roles`: the roles of organizations that treat patients and may open emergencies
     - `duty_to_treat`: such an organization may read its own records for treatment despite a denial
-    - `research_opt_out`: an organization may use its own records for research unless it is denied
     - `emergencies_max`: the limit on an organization's open or unreviewed emergencies
     - `clinician_emergencies_max`: each clinician's share of that limit
     - `emergency_surge`: this many emergencies within `emergency_surge_ms` alert the hospitals
@@ -37,7 +36,6 @@ class Policies(Record, frozen=True):
 
     treating_roles: Annotated[tuple[Role, ...], Meta(max_length=8)] = ("clinic", "hospital")
     duty_to_treat: bool = True
-    research_opt_out: bool = False
     emergency_ms: Positive = 4 * HOUR_MS
     emergency_review_ms: Positive = 7 * DAY_MS
     emergency_beyond_summary: bool = False

@@ -4,12 +4,14 @@ of docs/ledger.md)."""
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from chain.block import OK
 from ledger.access import patient_queries as queries
 from ledger.access.consents import overriding
 from ledger.ids import new_consent_id, organization_owner
 from ledger.schema.fields import Period, Purpose
+from ledger.schema.identity import PARAMETERS
 from ledger.schema.policies import Policies
 from ledger.schema.record import RecordPut
 from ledger.state import decoded
@@ -154,7 +156,8 @@ def test_research_needs_a_permission_that_names_it(harness: Harness, hospital: s
 
 
 def test_opt_out_policy_lets_only_the_author_do_research_until_denied(harness: Harness) -> None:
-    harness.set_policies(Policies(research_opt_out=True))
+    opted_out = replace(harness.parameters, research_opt_out=1)
+    harness.state.entries[PARAMETERS.key()] = PARAMETERS.encode(opted_out)
     assert harness.submit("anna", grant(consent_of("anna", "hospital-b"))) == OK
     assert may(harness, "doctor-a", "HRESCH")
     assert not decision(harness, "doctor-b", RECORD, "HRESCH").permit

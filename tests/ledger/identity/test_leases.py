@@ -7,7 +7,9 @@ from chain.errors import InvalidMessage
 from chain.keys import EncryptionKey
 from ledger import queries
 from ledger.identity.leases import LEASE_MS_MAX
+from ledger.queries import sender_keys
 from ledger.schema.identity import (
+    BLOCKING,
     SIGNING_KEYS_MAX,
     KeyLease,
     KeyRotate,
@@ -16,6 +18,7 @@ from ledger.schema.identity import (
     OrganizationRekey,
     PrincipalEnroll,
 )
+from ledger.state import decoded
 from tests.ledger.harness import BLOCK_MS, ENCRYPTION, Harness, key, person
 
 FOR_EVER = 2**47
@@ -75,9 +78,18 @@ def test_lease_cannot_take_over_an_existing_principal(harness: Harness) -> None:
 
 def test_leased_principal_cannot_get_a_permanent_key(harness: Harness) -> None:
     assert harness.submit("gateway-a", lease("ada")) == OK
-    lasting = KeyRotate(person("ada"), key("kept").public, None, 0)
+    lasting = KeyRotate(person("ada"), key("kept").public, None, 1)
     for sender, code in (("ada", "lease.needs_wallet"), ("admin-a", "key.leased")):
         assert harness.submit(sender, lasting, approvals=[("ada", key("kept"))]).code == code
+
+
+def test_administrator_can_block_a_leased_principal(harness: Harness) -> None:
+    assert harness.submit("gateway-a", lease("ada")) == OK
+    assert harness.submit("admin-a", KeyRotate(person("ada"), key("kept").public, None, 0)) == OK
+    view, now_ms = decoded(harness.state), harness.next_block.timestamp_ms
+    assert sender_keys(view, person("ada"), now_ms) == ()
+    assert BLOCKING.get(view, person("ada")) is not None, "this frees the emergency limit"
+    assert harness.submit("gateway-a", lease("ada")) == OK, "the provider decides who signs in"
 
 
 def test_leased_administrator_cannot_extend_their_privileges(harness: Harness) -> None:
