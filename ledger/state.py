@@ -62,12 +62,14 @@ class DecodedState:
     one instance and pass it wherever a `StateReader` is expected.
     """
 
-    __slots__ = ("_empty", "_entries", "_reader")
+    __slots__ = ("_empty", "_entries", "_reader", "sender_keys")
 
     def __init__(self, reader: StateReader) -> None:
         self._reader = reader
         self._entries: dict[bytes, Any] = {}
         self._empty: dict[bytes, bool] = {}
+        self.sender_keys: dict[tuple[bytes, int], tuple[bytes, ...]] = {}
+        """The valid signing keys by sender and block time, for `ledger.execute.admissible`."""
 
     def get(self, key: bytes) -> bytes | None:
         """Returns the encoded value under `key`, bypassing the cache."""
