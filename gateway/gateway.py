@@ -72,6 +72,8 @@ class GatewaySettings:
     time_zone: tzinfo = UTC
     """The time zone assumed for FHIR dates that do not specify one."""
     category_rules: CategoryRules = field(default_factory=CategoryRules)
+    identity_feeds: tuple[bytes, ...] = ()
+    """The services whose merges of patients without keys take effect at once."""
 
 
 DEFAULT_SETTINGS: Final = GatewaySettings()
@@ -106,9 +108,8 @@ class Gateway:
         self.record_index = RecordIndex(submitter, vault, self.keyring, self.time_zone)
         self.search_executor = FairExecutor()
         self.known_patients = KnownPatients(submitter.backend, vault, settings.patient_systems)
-        self.repairs = PatientRepairs(
-            submitter, vault, self.keyring, self.writer, self.record_index
-        )
+        self.repairs = PatientRepairs(submitter, vault, self.reader, self.writer)
+        self.identity_feeds = settings.identity_feeds
         self.eraser = Eraser(
             submitter.backend, submitter, [self.record_index.forget], self.database
         )
@@ -130,6 +131,7 @@ class Gateway:
             KeyResealer(submitter, self.keyring, self.key_rotator),
             self.inheritance,
             self.eraser,
+            self.repairs,
             ReaderIntroducer(submitter, self.staff_names),
         ]
         """The block consumers. More may be added before `run` is called."""

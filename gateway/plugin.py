@@ -99,6 +99,7 @@ def open_plugin(
                 database=config.gateway_database,
                 time_zone=time_zone_of(config),
                 category_rules=category_rules_of(config),
+                identity_feeds=tuple(map(bytes.fromhex, config.gateway_identity_feeds)),
             ),
         )
     if gateway is not None:

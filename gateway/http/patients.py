@@ -1,6 +1,8 @@
 """Patient identity routes for hospital staff and systems: matching, merging and separating."""
 
 import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Annotated, Final
 
 from aiohttp import web
@@ -10,13 +12,16 @@ from chain.codec import Record
 from chain.document import from_document
 from chain.types import PrincipalId, RecordId
 from client.fhir_json import parse
-from gateway.errors import ReadError, Unavailable
+from gateway.errors import ReadError
 from gateway.fhir.http.negotiation import JSON_TYPES
 from gateway.fhir.model.demographics import demographics_of
 from gateway.http.app_key import gateway_of
+from gateway.http.records import read_problem
 from gateway.records.known_patients import CONTRADICTED, AnotherPerson
-from gateway.records.patient_repairs import UnfinishedSeparation
+from gateway.records.permissions import Requester
 from gateway.submitter import NoQuorum
+from ledger.schema.fields import CaseId
+from ledger.schema.identity_change import ChangeStatus
 from node.api.auth.access import fhir
 from node.api.server.bodies import read_bounded, read_document
 from node.api.server.calls import JSON, Call
@@ -69,10 +74,18 @@ class Separate(Record, frozen=True):
     records: Annotated[tuple[RecordId, ...], Meta(max_length=CHOSEN_MAX)]
 
 
-class Separated(Record, frozen=True):
-    """The result of a separation: the other patient's pseudonym, the former IDs of the moved
-    records, and the records that could not be attributed to either patient."""
+class ProposedMerge(Record, frozen=True):
+    """The identity change for a merge. An admission feed's is in effect but `unconfirmed`."""
 
+    change: CaseId
+    status: ChangeStatus
+
+
+class ProposedSeparation(Record, frozen=True):
+    """The identity change for a separation, the other patient's pseudonym, the records that move
+    when the change is complete, and those that could not be attributed to either patient."""
+
+    change: CaseId
     other: PrincipalId
     moved: tuple[RecordId, ...]
     unclear: tuple[RecordId, ...]
@@ -103,6 +116,9 @@ async def recognize_patient(call: Call) -> web.Response:
     known = gateway.known_patients
     try:
         if claimed is not None:
+            if await call.backend.in_thread(lambda: _readable_patients(call, claimed)) is None:
+                fix = "ask the patient for permission, or leave this to a colleague"
+                raise Problem(403, "access.denied", "you may not read this patient", fix=fix)
             await call.backend.in_thread(lambda: known.check_matches_patient(claimed, person))
         found = await call.backend.in_thread(lambda: known.recognize(person))
     except AnotherPerson as other:
@@ -154,64 +170,78 @@ async def list_duplicates(call: Call) -> web.Response:
         )
     _log_search(call, "for duplicates of a patient")
     known = gateway_of(call).known_patients
-    found = await call.backend.in_thread(lambda: known.duplicates(patient or None))
-    return call.reply(Duplicates(tuple(DuplicateDocument(*each) for each in found)))
+
+    def readable() -> tuple[DuplicateDocument, ...]:
+        found = known.duplicates(patient or None)
+        return tuple(DuplicateDocument(*it) for it in found if _readable_patients(call, *it[:2]))
+
+    return call.reply(Duplicates(await call.backend.in_thread(readable)))
 
 
 @PATIENT_ROUTES.route(
     "POST /v1/gateway/patients/merge",
     fhir("u", "Patient"),
-    responds_with(Merge),
+    responds_with(ProposedMerge),
     body=(Media(JSON, Merge),),
     problems=(400, 404, 409, 413, 415, 422, 503),
 )
 async def merge_patients(call: Call) -> web.Response:
-    """Merges two patients who are the same person."""
+    """Proposes to merge two patients who are the same person.
+
+    A privacy officer must approve, unless an admission feed merges two patients without keys.
+    """
     body = from_document(Merge, await read_document(call.request))
-    gateway = gateway_of(call)
-    known = gateway.known_patients
-    try:
-        await call.backend.in_thread(lambda: known.check_mergeable(body.patient, body.into))
-        await gateway.repairs.merge(body.patient, body.into, call.authenticated.principal)
-    except AnotherPerson as other:
-        raise _identity_conflict(other) from None
-    except NoQuorum as no_quorum:
-        raise Busy(no_quorum.code, no_quorum.cause) from None
-    return call.reply(body)
+    gateway, caller = gateway_of(call), call.authenticated
+    is_feed = caller.kind == "service" and caller.principal in gateway.identity_feeds
+    pair = (body.patient, body.into)
+    await gateway.indexed()
+    with _as_problems():
+        # The comparison reveals content. For a denied caller it is skipped, and the ledger answers.
+        records = await call.backend.in_thread(lambda: _readable_patients(call, *pair))
+        if records is not None:
+            await gateway.reader.open(Requester(caller.principal, "TREAT"), records)
+            await call.backend.in_thread(lambda: gateway.known_patients.check_mergeable(*pair))
+        change = await gateway.repairs.merge(*pair, None if is_feed else caller.principal)
+    return call.reply(ProposedMerge(change, "unconfirmed" if is_feed else "proposed"))
 
 
 @PATIENT_ROUTES.route(
     "POST /v1/gateway/patients/separate",
     fhir("u", "Patient"),
-    responds_with(Separated),
+    responds_with(ProposedSeparation),
     body=(Media(JSON, Separate),),
-    problems=(400, 404, 409, 413, 415, 422, 503),
+    problems=(400, 404, 409, 410, 413, 415, 422, 503),
 )
 async def separate_patients(call: Call) -> web.Response:
-    """Separates two people who share a patient record, and moves the affected records."""
+    """Proposes to separate two people who share a patient record, and to move the other's records.
+
+    A privacy officer must approve. The gateway moves the records when the change is complete.
+    """
     body = from_document(Separate, await read_document(call.request))
-    gateway = gateway_of(call)
-    await gateway.indexed()
-    try:
-        done = await gateway.repairs.separate(
+    with _as_problems():
+        proposed = await gateway_of(call).repairs.separate(
             body.patient, body.other, body.records, call.authenticated.principal
         )
-    except UnfinishedSeparation as unfinished:
-        # Not 503: a client that retried the same request would register yet another patient.
-        raise Problem(
-            409,
-            "patient.separation_unfinished",
-            "the patients were separated on the ledger, but some records have not been moved yet",
-            fix=f"repeat the request with this ID as the other patient: {unfinished.other.hex()}",
-        ) from None
-    except (NoQuorum, Unavailable) as unavailable:
-        raise Busy(unavailable.code, unavailable.cause) from None
+    return call.reply(ProposedSeparation(*proposed))
+
+
+def _readable_patients(call: Call, *patients: bytes) -> list[bytes] | None:
+    """Returns the IDs of these patients' Patient records, or None if the caller may not read one of
+    them. Blocking."""
+    gateway = gateway_of(call)
+    records = [record for each in patients for record, _ in gateway.vault.patients_of(each)]
+    with gateway.reader.permissions_for(Requester(call.authenticated.principal, "TREAT")) as rules:
+        decisions = map(rules.decision, records)
+        return records if all(each is None or each.permit for each in decisions) else None
+
+
+@contextmanager
+def _as_problems() -> Iterator[None]:
+    try:
+        yield
+    except AnotherPerson as other:
+        raise _identity_conflict(other) from None
+    except NoQuorum as no_quorum:
+        raise Busy(no_quorum.code, no_quorum.cause) from None
     except ReadError as error:
-        raise Problem(
-            422,
-            error.code,
-            "one of the records cannot be moved because it cannot be read",
-            field="body.records",
-            fix="move only the readable records, and do not include a Patient resource",
-        ) from None
-    return call.reply(Separated(*done))
+        raise read_problem(error, "body") from None

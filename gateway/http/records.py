@@ -99,7 +99,7 @@ async def _read_record(call: Call) -> Opened:
         else:
             opened = await reader.open_version(requester, record, version)
     except ReadError as error:
-        raise _problem(error) from None
+        raise read_problem(error, "path.id") from None
     return opened
 
 
@@ -153,7 +153,7 @@ async def _is_care_plan_response(call: Call, patient: bytes, digest: bytes) -> b
     return is_response and await may_see(call, patient, author=organization_owner(wanted[0]))
 
 
-def _problem(error: ReadError) -> Problem:
+def read_problem(error: ReadError, field: str) -> Problem:
     """Converts a read error to a problem response with the same text that FHIR clients get."""
     found = errors.to_problem(error)
     # Not 503: clients retry that status, and every retry would log another access.
@@ -161,5 +161,5 @@ def _problem(error: ReadError) -> Problem:
     status = HTTPStatus.FAILED_DEPENDENCY if waits else HTTPStatus(found.status)
     first = found.issues[0]
     return Problem(
-        status, first.reason, first.text, field="path.id", fix=first.fix, headers=found.headers
+        status, first.reason, first.text, field=field, fix=first.fix, headers=found.headers
     )

@@ -1,69 +1,66 @@
-"""Merges duplicate patients, and separates two people who share one pseudonym.
+"""Proposes merges and separations of patients, and moves the records of a completed separation.
 
-A separation first retires the category keys that both people could use. This organization's records
-about the other person are then copied to that person's pseudonym, with all versions, and the
-originals are erased. An interrupted separation resumes when the call is repeated with the other
-pseudonym. New IDs are derived from the old ones, so references stay valid.
+The ledger decides when a change takes effect (`ledger.identity.changes`). The records that a
+separation lists are then copied to the other person's pseudonym, with all versions, and the
+originals are erased. Choosing and moving them are both logged reads by the proposer. New IDs are
+derived from the old ones, so references stay valid even if a move is interrupted.
 """
 
-import asyncio
 import hmac
-from collections import OrderedDict
+import logging
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
 from chain.errors import InvalidMessage, Rejected
-from client.crypto.category import CategoryKey, CategoryName
 from client.fhir_json import Value, parse
-from gateway.errors import ReadError, Unavailable
+from gateway.errors import Denied, Unavailable
 from gateway.fhir.model.separation import StoredRecord, separate_records, with_new_ids
-from gateway.keys.keyring import Keyring
+from gateway.follower import FollowedBlock
+from gateway.keys.rights import IDENTITY_ACTIONS, changes_in
 from gateway.keys.vault import Vault
-from gateway.records.contents import Contents, Sealed, name_of
-from gateway.records.record_index import RecordIndex
+from gateway.records.permissions import Requester
+from gateway.records.reading import AuditedReader, Opened
 from gateway.records.writing import Destination, Draft, RecordWriter
 from gateway.submitter import NoQuorum, Submitter
 from gateway.turns import Turns
 from ledger import queries
+from ledger.access.task_queries import identity_changes
+from ledger.actions import Action
 from ledger.identity.persons import are_separated
 from ledger.ids import derived_categories, new_record_id, owner_of
 from ledger.records.legal_holds import is_held
 from ledger.records.scopes import is_record_erased
-from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
+from ledger.schema.identity_change import IdentityChangeEntry
+from ledger.schema.person import MOVED_RECORDS_MAX, PatientMerge, PatientSeparate, RecordMove
 from ledger.schema.record import RECORD, RecordEntry
-from ledger.state import DecodedState
+from ledger.state import DecodedState, decoded
 from node.backend import Busy
 
+_LOG: Final = logging.getLogger("medlock.gateway")
 IDS_KEY: Final = b"moved"
-CACHED_RESULTS_MAX: Final = 64
-"""Number of separation results cached for clients that retry after losing the response."""
 RECORDS_MAX: Final = 65_536
 """Maximum number of records examined when separating two people who share a pseudonym."""
+CHANGES_MAX: Final = 4_096
+"""Maximum number of a patient's identity changes that are searched for related separations."""
 VERSIONS_MAX: Final = 1_024
 """Maximum number of versions that a record can have and still be moved to another patient."""
 _CHUNK_VERSIONS: Final = 128
 """The record versions to move per transaction. One record's versions are never split up."""
 
-
-_Request: TypeAlias = tuple[bytes, bytes | None, tuple[bytes, ...], bytes]
+_Contents: TypeAlias = dict[tuple[bytes, int], Opened]
+"""Decrypted versions, by record ID and version number."""
 
 
 class Separation(NamedTuple):
-    """The result of separating two people who shared a pseudonym. `other` received the `moved`
-    records. `unclear` records could not be attributed to either person and were not moved."""
+    """A proposed separation. `other` will receive the `moved` records. `unclear` records could not
+    be attributed to either person and will stay."""
 
+    change: bytes
     other: bytes
     moved: tuple[bytes, ...]
     unclear: tuple[bytes, ...]
-
-
-class UnfinishedSeparation(Exception):  # noqa: N818 - what it is
-    """Raised when two patients were separated, but some records are not yet moved to `other`."""
-
-    def __init__(self, other: bytes) -> None:
-        super().__init__("patient.separation_unfinished")
-        self.other = other
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -73,190 +70,182 @@ class _Record:
     id: bytes
     versions: tuple[RecordEntry, ...]
 
-    def sealed(self) -> Iterator[RecordEntry]:
-        """Yields the record's versions that have content, skipping retracted ones."""
-        return (each for each in self.versions if not each.retracted)
+    def sealed(self) -> list[tuple[bytes, int]]:
+        """Returns the ID and number of each version that has content."""
+        return [(self.id, each.version) for each in self.versions if not each.retracted]
 
 
 class PatientRepairs:
-    """Merges and separates patients on behalf of a staff member, the `actor`."""
+    """Proposes merges and separations for a staff member, the `actor`. It is also the block
+    consumer that moves records."""
+
+    name = "moves"
+    kinds: frozenset[type[Action]] = IDENTITY_ACTIONS
 
     def __init__(
-        self,
-        submitter: Submitter,
-        vault: Vault,
-        keyring: Keyring,
-        writer: RecordWriter,
-        record_index: RecordIndex,
+        self, submitter: Submitter, vault: Vault, reader: AuditedReader, writer: RecordWriter
     ) -> None:
         self._submitter = submitter
+        self._backend = submitter.backend
         self._vault = vault
-        self._keyring = keyring
+        self._reader = reader
         self._writer = writer
-        self._record_index = record_index
-        self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
         self._separating = Turns()
-        self._results: OrderedDict[_Request, asyncio.Task[Separation]] = OrderedDict()
 
-    async def merge(self, patient: bytes, into: bytes, actor: bytes) -> None:
-        """Merges `patient` into `into` on the chain. Raises `Rejected`, `NoQuorum` or `Busy`."""
-        await self._submitter.commit_actions(PatientMerge(self._change(patient), actor, into))
-        # After a merge, an identical separation request is a new request and not a retry.
-        for request in [each for each in self._results if {patient, into} & set(each[:2])]:
-            del self._results[request]
+    async def merge(self, patient: bytes, into: bytes, actor: bytes | None) -> bytes:
+        """Proposes to merge `patient` into `into`, and returns the ID of the change. `actor` is
+        None for an admission feed. Raises `Rejected`, `NoQuorum` or `Busy`."""
+        change = self._submitter.builder().new_case(patient)
+        await self._submitter.commit_actions(PatientMerge(change, actor, into))
+        return change
 
     async def separate(
         self, patient: bytes, other: bytes | None, chosen: Collection[bytes], actor: bytes
     ) -> Separation:
-        """Separates `patient` from `other` (None registers a new patient) and moves the `chosen`
-        records and related ones (`gateway.fhir.model.separation`) to `other`.
+        """Proposes to separate `patient` from `other` (None registers a new patient), and to move
+        the `chosen` records and related ones (`gateway.fhir.model.separation`) to `other`.
 
-        A repeated call returns the cached result instead of registering another patient. Raises
-        `Rejected`, `NoQuorum`, `Busy` or `ReadError`, or `UnfinishedSeparation` once committed.
+        If there are too many records for one change, further ones are proposed. Raises `Rejected`,
+        `NoQuorum`, `Busy` or `ReadError`.
         """
-        request = (patient, other, tuple(sorted(chosen)), actor)
-        if request not in self._results:
-            while len(self._results) >= CACHED_RESULTS_MAX:
-                self._results.popitem(last=False)
-            work = self._separate(patient, other, chosen, actor)
-            self._results[request] = asyncio.create_task(work)
-        task = self._results[request]
-        try:
-            return await asyncio.shield(task)
-        except Exception:
-            self._results.pop(request, None)
-            raise
-
-    async def _separate(
-        self, patient: bytes, other: bytes | None, chosen: Collection[bytes], actor: bytes
-    ) -> Separation:
+        records = await self._backend.in_thread(lambda: self._records(patient)) if chosen else []
+        if not set(chosen) <= {each.id for each in records}:
+            raise Rejected("record.unknown", "records")
+        if chosen:
+            await self._backend.in_thread(lambda: self._check_not_held(patient))
+        opened = await self._read(actor, [each.sealed()[-1] for each in records], chosen)
+        first = {each.id: each.versions[0].transaction for each in records}
+        stored = (StoredRecord(it, first[it], _resource(opened[it, n].content)) for it, n in opened)
+        division = await self._backend.in_thread(lambda: separate_records([*stored], chosen))
+        moved, changes = sorted(division.moved), []
         async with self._separating:
-            return await self._separate_now(patient, other, chosen, actor)
+            for start in range(0, len(moved) or 1, MOVED_RECORDS_MAX):
+                part = tuple(moved[start : start + MOVED_RECORDS_MAX])
+                change, other = await self._propose(patient, other, part, actor)
+                changes.append(change)
+        assert other is not None, "a proposed separation names the other patient"
+        return Separation(changes[0], other, division.moved, division.unclear)
 
-    async def _separate_now(
-        self, patient: bytes, other: bytes | None, chosen: Collection[bytes], actor: bytes
-    ) -> Separation:
-        in_thread = self._submitter.backend.in_thread
-        records = await in_thread(lambda: self._records(patient, chosen))
-        keys = await self._keys(records)
-        division = await in_thread(lambda: separate_records(self._held(records, keys), chosen))
-        other = await self._commit_separation(patient, other, actor)
-        ids = {each: self._new_id(other, each) for each in division.moved}
-        by_id = {each.id: each for each in records}
-        try:
-            # Patient records move last, so that a retry can still find the records that cite them.
-            for chunk in _chunks([by_id[each] for each in division.moved]):
-                await self._move(chunk, ids, keys)
-        except (Rejected, NoQuorum, Busy, ReadError) as error:
-            raise UnfinishedSeparation(other) from error
-        return Separation(other, division.moved, division.unclear)
+    async def _propose(
+        self, patient: bytes, other: bytes | None, records: tuple[bytes, ...], actor: bytes
+    ) -> tuple[bytes, bytes]:
+        """Returns the IDs of the change and the other patient. A client that repeats its request
+        gets the pending change, so that no further patient is registered."""
+        for change, entry in await self._backend.in_thread(lambda: self._separations(patient)):
+            is_same = (entry.proposer.principal, entry.records) == (actor, records)
+            if is_same and entry.status == "proposed" and other in {None, entry.patients[1]}:
+                return change, entry.patients[1]
+        new = [self._writer.new_patient()] if other is None else []
+        change = self._submitter.builder().new_case(patient)
+        proposal = PatientSeparate(change, actor, other or new[0].principal, records)
+        await self._writer.write([], lambda draft: draft.builder.add(proposal), patients=new)
+        return change, proposal.other
 
-    def _change(self, patient: bytes) -> bytes:
-        return self._submitter.builder().new_case(patient)
+    def wants(self, block: FollowedBlock) -> bool:
+        return any(type(each.action) in self.kinds for each in block.actions)
 
-    def _new_id(self, other: bytes, record: bytes) -> bytes:
+    async def consume(self, block: FollowedBlock) -> None:
+        """Moves the records that remain of this organization's separations completed in `block`."""
+        in_thread = self._backend.in_thread
+        changes = await in_thread(lambda: changes_in(decoded(self._backend.store.state), block))
+        for change, entry in changes.items():
+            if entry.status != "completed" or not entry.records:
+                continue
+            records, ids = await in_thread(partial(self._remaining, entry))
+            for chunk in _chunks(records):
+                try:
+                    await self._move(change, entry.proposer.principal, chunk, ids)
+                except Unavailable as unavailable:
+                    raise Busy(unavailable.code, unavailable.cause) from None
+
+    def _remaining(self, entry: IdentityChangeEntry) -> tuple[list[_Record], dict[bytes, bytes]]:
+        """Returns the records that a separation still has to move, and the new ID of each record
+        that any separation assigns to the same patient."""
+        patient, other = entry.patients[:2]
+        listed = set(entry.records)
+        records = [each for each in self._records(patient) if each.id in listed]
+        if not records or not are_separated(decoded(self._backend.store.state), patient, other):
+            return [], {}
+        self._check_not_held(patient)
         secret = self._vault.derive_for_ids(IDS_KEY)
-        return new_record_id(other, hmac.digest(secret, other + record, "sha256")[:16])
+        for _, each in self._separations(patient):
+            if each.patients[1] == other and each.status != "withdrawn":
+                listed.update(each.records)
+        digests = {each: hmac.digest(secret, other + each, "sha256") for each in listed}
+        return records, {each: new_record_id(other, it[:16]) for each, it in digests.items()}
 
-    def _records(self, patient: bytes, chosen: Collection[bytes]) -> list[_Record]:
+    def _separations(self, patient: bytes) -> list[tuple[bytes, IdentityChangeEntry]]:
+        with self._backend.store.snapshot() as state:
+            found = identity_changes(state, patient, CHANGES_MAX)
+        return [
+            (change, entry)
+            for _, change, entry in found
+            if entry.kind == "separation" and entry.patients[0] == patient
+        ]
+
+    def _check_not_held(self, patient: bytes) -> None:
+        if is_held(decoded(self._backend.store.state), patient, None):
+            raise Rejected("erasure.on_hold", "records")
+
+    def _records(self, patient: bytes) -> list[_Record]:
         """Returns the records that this organization wrote about `patient`, except erased ones."""
-        with self._submitter.backend.store.snapshot() as snapshot:
+        with self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
-            if chosen and is_held(state, patient, None):
-                raise Rejected("erasure.on_hold", "records")
-            ours = [
-                record
+            return [
+                _Record(record, queries.record_versions(state, record, VERSIONS_MAX))
                 for record, entry in RECORD.page(state, patient, RECORDS_MAX)
                 if entry.organization == self._submitter.member
                 and not is_record_erased(state, record)
             ]
-            if not set(chosen) <= set(ours):
-                raise Rejected("record.unknown", "records")
-            return [
-                _Record(each, queries.record_versions(state, each, VERSIONS_MAX)) for each in ours
-            ]
 
-    async def _keys(self, records: Iterable[_Record]) -> dict[CategoryName, CategoryKey]:
-        names = {name_of(record.id, entry) for record in records for entry in record.sealed()}
-        found = {name: await self._keyring.find(name) for name in names}
-        if None in found.values():
-            raise Unavailable(
-                "key.missing", "this node has not downloaded a key for these records yet"
-            )
-        return {name: key for name, key in found.items() if key is not None}
-
-    def _held(
-        self, records: Iterable[_Record], keys: Mapping[CategoryName, CategoryKey]
-    ) -> list[StoredRecord]:
-        held = []
-        for record in records:
-            last = [*record.sealed()][-1]
-            content = self._open(record.id, last, keys)
-            held.append(StoredRecord(record.id, record.versions[0].transaction, _resource(content)))
-        return held
-
-    def _open(
-        self, record: bytes, entry: RecordEntry, keys: Mapping[CategoryName, CategoryKey]
-    ) -> bytes:
-        return self._contents.open(Sealed(record, entry, keys[name_of(record, entry)]))
-
-    async def _commit_separation(self, patient: bytes, other: bytes | None, actor: bytes) -> bytes:
-        """Commits the separation if necessary and returns the other patient's pseudonym."""
-        if other is None:
-            new = self._writer.new_patient()
-            separation = PatientSeparate(self._change(patient), actor, new.principal, ())
-            await self._writer.write(
-                [], lambda draft: draft.builder.add(separation), patients=[new]
-            )
-            return new.principal
-        state = DecodedState(self._submitter.backend.store.state)
-        if not are_separated(state, patient, other):
-            await self._submitter.commit_actions(
-                PatientSeparate(self._change(patient), actor, other, ())
-            )
-        return other
+    async def _read(
+        self, actor: bytes, versions: Sequence[tuple[bytes, int]], required: Collection[bytes] = ()
+    ) -> _Contents:
+        """Reads `versions` in the name of `actor`, leaving out denied records unless they are
+        `required`. Raises `ReadError`."""
+        outcomes = await self._reader.versions(Requester(actor, "TREAT"), versions, any_total=True)
+        opened = {}
+        for version, outcome in zip(versions, outcomes, strict=True):
+            if isinstance(outcome, Opened):
+                opened[version] = outcome
+            elif not isinstance(outcome, Denied) or version[0] in required:
+                raise outcome
+        return opened
 
     async def _move(
-        self,
-        records: Sequence[_Record],
-        ids: Mapping[bytes, bytes],
-        keys: Mapping[CategoryName, CategoryKey],
+        self, change: bytes, actor: bytes, records: Sequence[_Record], ids: Mapping[bytes, bytes]
     ) -> None:
         """Copies all versions of `records` to their new IDs and erases the originals."""
-        destinations = await self._submitter.backend.in_thread(
+        opened = await self._read(actor, [one for each in records for one in each.sealed()])
+        readable = [each for each in records if opened.keys() >= set(each.sealed())]
+        if len(readable) < len(records):
+            _LOG.warning("some records were not moved because the proposer may no longer read them")
+        if not readable:
+            return
+        destinations = await self._backend.in_thread(
             lambda: {
-                entry.content.category: self._destination(
-                    ids[record.id], record.id, entry.content.category
-                )
-                for record in records
-                for entry in record.sealed()
-                if entry.content is not None
+                it.name.category: self._destination(ids[it.record], it.record, it.name.category)
+                for it in opened.values()
             }
         )
 
         def compose(draft: Draft) -> None:
-            for record in records:
-                new = ids[record.id]
-                for entry in record.versions:
-                    if entry.content is None:
-                        draft.retract(new, entry.version)
-                        continue
-                    destination = destinations[entry.content.category]
-                    content = with_new_ids(self._open(record.id, entry, keys), ids)
-                    if entry.version == 1:
+            for record in readable:
+                new, last = ids[record.id], record.versions[-1]
+                for version in (opened[each] for each in record.sealed()):
+                    destination = destinations[version.name.category]
+                    content = with_new_ids(version.content, ids)
+                    if version.entry.version == 1:
                         draft.put(destination, content, new)
                     else:
-                        draft.amend(destination, new, entry.version, content)
-                draft.builder.add(
-                    RecordMove(record.id, bytes(40), record.id, record.versions[-1].version, new)
-                )
+                        draft.amend(destination, new, version.entry.version, content)
+                if last.retracted:
+                    draft.retract(new, last.version)
+                if version.access is None:  # The read is only in the local log so far.
+                    raise NoQuorum(submitted=False)
+                draft.builder.add(RecordMove(change, version.access, record.id, last.version, new))
 
-        await self._writer.write(list(dict.fromkeys(destinations.values())), compose)
-        await self._record_index.index([ids[each.id] for each in records])
-        for each in records:
-            await self._submitter.backend.in_thread(
-                lambda record=each.id: self._record_index.forget(owner_of(record), record=record)  # type: ignore[misc]
-            )
+        await self._writer.write(list(dict.fromkeys(destinations.values())), compose, actor=actor)
 
     def _destination(self, new: bytes, old: bytes, category: bytes) -> Destination:
         """Returns the category into which records from `category` move when two patients are

@@ -137,16 +137,20 @@ class AuditedReader:
         return await self.versions(requester, [(record, None) for record in records])
 
     async def versions(
-        self, requester: Requester, versions: Sequence[tuple[bytes, int | None]]
+        self,
+        requester: Requester,
+        versions: Sequence[tuple[bytes, int | None]],
+        *,
+        any_total: bool = False,
     ) -> tuple[_Outcome, ...]:
         """Reads each (record, version), with None for the latest. Failures are returned, not
-        raised."""
+        raised. `any_total` lifts the limit on their total size."""
         wanted = tuple(dict.fromkeys(versions))
+        limit: Callable[[list[ReadPlan | ReadError]], list[ReadPlan | ReadError]]
+        limit = list if any_total else self._apply_size_limit
         plans = await self._evaluate(
             requester,
-            lambda permissions: self._apply_size_limit(
-                [_plan_or_error(permissions, *each) for each in wanted]
-            ),
+            lambda permissions: limit([_plan_or_error(permissions, *it) for it in wanted]),
         )
         found = dict(zip(wanted, await self._execute(requester, plans), strict=True))
         return tuple(found[each] for each in versions)

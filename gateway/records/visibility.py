@@ -22,6 +22,7 @@ from typing import Any, Final, TypeAlias, get_args
 
 from gateway.database import Database, Rows, Schema, cursors
 from gateway.follower import CHECKPOINT_BLOCKS, RETRY_S_MAX, RETRY_S_MIN, BlockReader, tip_height
+from gateway.keys.rights import IDENTITY_ACTIONS
 from gateway.records.permissions import Requester
 from gateway.records.permitted_periods import (
     ALWAYS,
@@ -42,7 +43,8 @@ from ledger.records.scopes import is_record_erased
 from ledger.schema.care import EmergencyClose, EmergencyOpen, ErasureApprove
 from ledger.schema.consent import ConsentGrant, ConsentRevoke
 from ledger.schema.fields import RESEARCH, Purpose
-from ledger.schema.person import PatientMerge, PatientSeparate, RecordMove
+from ledger.schema.identity_change import IDENTITY_CHANGE, ChangeStep
+from ledger.schema.person import RecordMove
 from ledger.schema.record import RecordAmend, RecordReseal, RecordRetract
 from ledger.state import DecodedState
 from node.backend import Busy
@@ -90,8 +92,8 @@ AFFECTED_PATIENTS: Final[Mapping[type[Action], Callable[[Any], tuple[bytes, ...]
             EmergencyOpen: lambda it: (owner_of(it.emergency),),
             EmergencyClose: lambda it: (owner_of(it.emergency),),
             ErasureApprove: lambda it: (owner_of(it.erasure),),
-            PatientMerge: lambda it: (it.patient, it.into),
-            PatientSeparate: lambda it: (it.patient, it.other),
+            # Several steps can complete an identity change, whose entry lists its other patients.
+            **dict.fromkeys(IDENTITY_ACTIONS, lambda it: (owner_of(it.change),)),
             RecordMove: lambda it: (owner_of(it.record),),
             RecordReseal: lambda it: (owner_of(it.record),),
         }
@@ -493,6 +495,10 @@ def _schedule_affected(rows: Rows, state: DecodedState, actions: Sequence[Action
     indexed.
     """
     named = {patient for each in actions for patient in AFFECTED_PATIENTS[type(each)](each)}
+    changes = (
+        IDENTITY_CHANGE.get(state, it.change) for it in actions if isinstance(it, ChangeStep)
+    )
+    named.update(patient for each in changes if each is not None for patient in each.patients)
     indexed = [
         each
         for each in sorted({each for patient in named for each in same_person(state, patient)})

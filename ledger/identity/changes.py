@@ -14,7 +14,7 @@ from chain.genesis import TESTNET_PARAMETERS
 from chain.types import MILLISECONDS_MAX
 from ledger.access.consents import copy_denials, denials
 from ledger.access.decision import Actor, is_suspended
-from ledger.authority import PRIVACY_OFFICER_KINDS, may_review, organization_of
+from ledger.authority import PRIVACY_OFFICER_KINDS, may_review, organization_of, treats_patients
 from ledger.governance.decisions import was_suspended_since
 from ledger.governance.succession import acting_for
 from ledger.identity import persons, recoveries
@@ -94,8 +94,11 @@ def _new(
 ) -> IdentityChangeEntry:
     """Returns a new proposal by the person `actor`, or by the sending service if that is None."""
     state, named, member = request.state, (owner_of(change), *other), request.member
-    for patient in named:
-        check_hospital(state, request.principal, patient)
+    # Once their hospital has separated two patients, other hospitals can move what they wrote.
+    is_move = kind == "separation" and persons.are_separated(state, *named)
+    if not (is_move and treats_patients(state, member)):
+        for patient in named:
+            check_hospital(state, request.principal, patient)
     if named[0] in other:
         raise Rejected("patient.same", "change")
     if actor != request.sender and request.principal.kind != "service":
@@ -161,8 +164,8 @@ def complete(request: Request, action: IdentityComplete) -> None:
     """Completes a change that is due, or records that the holder of a patient's keys agrees."""
     entry = _with_agreement(request, _entry(request, action.change, "proposed", "waiting"))
     is_holder = request.sender in _holders(request.state, entry)
-    if not is_holder:
-        check_hospital(request.state, request.principal, entry.patients[0])
+    if not is_holder and request.organization != acting_for(request.state, entry.organization):
+        raise Rejected("identity.not_hospital", "change")
     _check_grounds(request, entry)
     is_due = entry.due_ms <= request.block.timestamp_ms
     if entry.status == "waiting" and (is_due or _all_agree(request.state, entry)):

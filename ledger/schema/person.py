@@ -33,7 +33,7 @@ class PatientSeparate(Record, frozen=True, tag="patient.separate"):
 
     The hospital must have written these records, and `actor` must be permitted to read them for
     treatment. If records move, the patient's denials are copied to `other`. A further separation
-    of the same two patients can move more records.
+    of the same two patients can move more records, and any hospital that wrote some can propose it.
 
     Sender: an administrator, clinician or service of the hospital that registered both.
     """

@@ -199,6 +199,13 @@ def _codes(value: Any) -> tuple[str, ...]:
     return codes
 
 
+def _principal_ids(value: Any) -> tuple[str, ...]:
+    ids = _strings(value)
+    if not all(re.fullmatch("[0-9a-f]{32}", each) for each in ids):
+        raise ValueError("a list of principal IDs, each with 32 hex digits")
+    return ids
+
+
 def _webhook(value: Any) -> str:
     expected = "an https URL without user or password; http only for 127.0.0.1 or [::1]"
     try:
@@ -416,6 +423,14 @@ class NodeConfig:
             "gateway.patient_systems",
             _strings,
             "identifier systems of the record numbers by which patients are matched",
+        ),
+    ] = ()
+    gateway_identity_feeds: Annotated[
+        tuple[str, ...],
+        Setting(
+            "gateway.identity_feeds",
+            _principal_ids,
+            "IDs of the services that may merge patients without keys at once",
         ),
     ] = ()
     gateway_patient_webhook: Annotated[

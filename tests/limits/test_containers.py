@@ -249,7 +249,6 @@ GROWING = {
     },
     "gateway/records/permissions.py": {"Permissions._groups": CALL},
     "gateway/records/known_patients.py": {"KnownPatients._claimed": CALL},
-    "gateway/records/patient_repairs.py": {"PatientRepairs._results": "CACHED_RESULTS_MAX"},
     "gateway/records/staff_names.py": {"StaffNames._names": SETTINGS},
     "gateway/records/visibility.py": {"_Decisions.permitted": CALL},
     "gateway/records/writing.py": {

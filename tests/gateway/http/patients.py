@@ -2,6 +2,14 @@
 
 from typing import Any
 
+from ledger.identity.persons import has_keys
+from ledger.schema.identity_change import (
+    IDENTITY_CHANGE,
+    IdentityApprove,
+    IdentityChangeEntry,
+    IdentityComplete,
+)
+from ledger.state import decoded
 from tests.gateway.http.harness import Harness, Hospital, Reply, patient
 
 POLICY = {"system": "http://insurer.example/policy", "value": "P1"}
@@ -32,6 +40,37 @@ async def repair(
     headers = {"Content-Type": "application/json"}
     url = f"{site.runner.url}{ROUTES}/{action}"
     return await site.post(url, body, who=who, headers=headers)
+
+
+def change_of(harness: Harness, change: str) -> IdentityChangeEntry:
+    entry = IDENTITY_CHANGE.get(decoded(harness.solo.store.state), bytes.fromhex(change))
+    assert entry is not None
+    return entry
+
+
+async def approve(harness: Harness, change: str) -> None:
+    officer = harness.hospitals.staff[change_of(harness, change).organization]["auditor"]
+    await harness.submit(officer, IdentityApprove(bytes.fromhex(change), officer.principal))
+
+
+async def agree(harness: Harness, change: str) -> None:
+    """Has everyone who holds keys agree to an approved change, which ends its waiting period."""
+    for each in change_of(harness, change).patients:
+        is_open = change_of(harness, change).status != "completed"
+        if is_open and has_keys(decoded(harness.solo.store.state), each):
+            await harness.submit(harness.wallet(each), IdentityComplete(bytes.fromhex(change)))
+
+
+async def repaired(
+    harness: Harness, action: str, body: Any, hospital: Hospital | None = None
+) -> Reply:
+    """Proposes a merge or separation and, unless that fails, sees it through to the end."""
+    reply = await repair(harness, action, body, hospital=hospital)
+    if reply.status == 200:
+        await approve(harness, reply.document["change"])
+        await agree(harness, reply.document["change"])
+        await harness.settled()
+    return reply
 
 
 async def duplicates(harness: Harness, *, number: bool = True) -> Any:

@@ -23,7 +23,7 @@ from client.transport import Request, Response
 from client.wallets.wallet import save_wallet
 from tests.client.harness import FAST
 from tests.gateway.http.harness import Harness, Hospital, observation, patient, transaction
-from tests.gateway.http.patients import duplicates, repair
+from tests.gateway.http.patients import duplicates, repaired
 
 PASSPHRASE = b"correct horse"
 PEOPLE = 7
@@ -269,11 +269,11 @@ class History:
             pair = {"patient": offered[0]["patient"], "into": offered[0]["other"]}
             whose = [name for name, ids in expected.items() if set(pair.values()) <= ids]
             assert len(whose) == 1, "two people are listed as duplicates"
-            merged = await repair(self.harness, "merge", pair)
+            merged = await repaired(self.harness, "merge", pair)
             if merged.status != 200:  # the id that has keys must remain
                 assert merged.document["code"] == "patient.merge_loses_keys"
                 reverse = {"patient": pair["into"], "into": pair["patient"]}
-                assert (await repair(self.harness, "merge", reverse)).status == 200
+                assert (await repaired(self.harness, "merge", reverse)).status == 200
 
     async def found(self, record: str) -> set[str]:
         reply = await self.harness.a.get(f"/Observation?patient={record}&_count=500")
@@ -292,7 +292,7 @@ class History:
         mixed = made.document["id"]
         assert mixed in await self.found(first)
         asked = {"patient": first[:32], "other": None, "records": [wrong]}
-        done = await repair(self.harness, "separate", asked)
+        done = await repaired(self.harness, "separate", asked)
         assert done.status == 200, done.body
         assert set(done.document["moved"]) == {wrong, mixed}
         assert await self.found(first) == before

@@ -1,20 +1,33 @@
 """Merging two pseudonyms of one person, and separating two people who share one."""
 
 import asyncio
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from client.crypto.category import CategoryName
 from client.fhir_json import canonical
+from gateway.epcis.service.supply import DEFAULTS
 from gateway.records import patient_repairs
-from gateway.submitter import NoQuorum
 from ledger import queries
+from ledger.access.task_queries import identity_changes_open
 from ledger.identity.persons import are_separated
+from ledger.schema.record import RECORD
 from ledger.state import decoded
 from storage.errors import AttachmentErased
-from tests.gateway.http.harness import Harness, observation, transaction
-from tests.gateway.http.patients import ROUTES, duplicates, person, pseudonym, repair
+from tests.gateway.http.harness import Harness, hospital, observation, settled, transaction
+from tests.gateway.http.patients import (
+    ROUTES,
+    agree,
+    approve,
+    change_of,
+    duplicates,
+    person,
+    pseudonym,
+    repair,
+    repaired,
+)
 
 
 async def shared(harness: Harness) -> tuple[str, str, dict[str, Any]]:
@@ -51,7 +64,7 @@ async def test_later_match_is_listed_as_a_duplicate_and_merged(harness: Harness)
     assert (await harness.a.put(f"/Patient/{second['id']}", numbered)).status == 200
     (found,) = await duplicates(harness)
     assert ({found["patient"], found["other"]}, found["differs"]) == (set(ids), [])
-    merged = await repair(harness, "merge", {"patient": ids[0], "into": ids[1]})
+    merged = await repaired(harness, "merge", {"patient": ids[0], "into": ids[1]})
     assert merged.status == 200, merged.body
     assert await duplicates(harness) == await duplicates(harness, number=False) == []
     assert pseudonym(await harness.a.post("/Patient", person("Ames", "7"))) == ids[1]
@@ -60,7 +73,7 @@ async def test_later_match_is_listed_as_a_duplicate_and_merged(harness: Harness)
 async def test_separates_two_people_who_share_a_pseudonym(harness: Harness) -> None:
     father, son, observations = await shared(harness)
     body = {"patient": father[:32], "other": None, "records": [son]}
-    done = (await repair(harness, "separate", body)).document
+    done = (await repaired(harness, "separate", body)).document
     assert set(done["moved"]) == {son, observations["son"]}
     assert done["unclear"] == []
     other = done["other"]
@@ -83,7 +96,7 @@ async def merged(harness: Harness) -> tuple[str, str]:
     numbered = person("Ames", "7") | {"id": second}
     assert (await harness.a.put(f"/Patient/{second}", numbered)).status == 200
     pair = {"patient": first[:32], "into": second[:32]}
-    assert (await repair(harness, "merge", pair)).status == 200
+    assert (await repaired(harness, "merge", pair)).status == 200
     return first, second
 
 
@@ -140,7 +153,7 @@ async def test_after_a_separation_readers_lose_access_to_the_other_person(harnes
     before = {name: epoch(harness, name.owner, name) for name in names(harness, father)}
 
     body = {"patient": father[:32], "other": None, "records": [son]}
-    other = (await repair(harness, "separate", body)).document["other"]
+    other = (await repaired(harness, "separate", body)).document["other"]
     await harness.settled()
     after = {name: epoch(harness, name.owner, name) for name in before}
     assert len(before) == 2, "each hospital has its own key"
@@ -163,7 +176,7 @@ async def test_separated_person_sees_earlier_accesses_to_their_records(harness: 
     assert (await harness.b.get(f"/Patient/{father[:32]}/$everything")).status == 200
     logged = harness.accesses(bytes.fromhex(father[:32]))
     body = {"patient": father[:32], "other": None, "records": [son]}
-    other = bytes.fromhex((await repair(harness, "separate", body)).document["other"])
+    other = bytes.fromhex((await repaired(harness, "separate", body)).document["other"])
     theirs = [each for each in harness.accesses(other) if each.organization == "hospital-b"]
     (moved,) = (await harness.a.get(f"/Observation?patient={other.hex()}")).resources
     assert [len(each.records) for each in theirs] == [1, 2], (
@@ -183,10 +196,10 @@ async def test_another_hospital_moves_the_records_it_wrote(harness: Harness) -> 
     theirs = (await harness.b.post("/Observation", observation(f"Patient/{father[:32]}"))).document
     body = {"patient": father[:32], "other": None, "records": []}
     refused = await repair(harness, "separate", body, hospital=harness.b)
-    assert (refused.status, refused.document["code"]) == (422, "patient.other_hospital")
-    other = (await repair(harness, "separate", body)).document["other"]
+    assert (refused.status, refused.document["code"]) == (422, "identity.not_hospital")
+    other = (await repaired(harness, "separate", body)).document["other"]
     body = {"patient": father[:32], "other": other, "records": [theirs["id"]]}
-    done = await repair(harness, "separate", body, hospital=harness.b)
+    done = await repaired(harness, "separate", body, hospital=harness.b)
     assert done.document["moved"] == [theirs["id"]]
     (moved,) = (await harness.b.get(f"/Observation?patient={other}")).resources
     assert moved["subject"]["reference"] == f"Patient/{other}"
@@ -197,11 +210,11 @@ async def test_rejects_merging_people_who_differ(harness: Harness) -> None:
         pseudonym(await harness.a.post("/Patient", each))
         for each in (person("Father", "7"), person("Son", "8", "2001-01-01"))
     ]
-    refused = await repair(harness, "merge", {"patient": ids[0], "into": ids[1]})
+    refused = await repaired(harness, "merge", {"patient": ids[0], "into": ids[1]})
     assert (refused.status, refused.document["code"]) == (409, "patient.another_person")
-    unknown = await repair(harness, "merge", {"patient": ids[0], "into": "0" * 32})
+    unknown = await repaired(harness, "merge", {"patient": ids[0], "into": "0" * 32})
     assert unknown.status == 422
-    assert (await repair(harness, "merge", {"patient": ids[0]})).status == 400
+    assert (await repaired(harness, "merge", {"patient": ids[0]})).status == 400
     denied = await repair(harness, "merge", {"patient": ids[0], "into": ids[1]}, who="auditor")
     assert denied.status == 403
 
@@ -226,6 +239,7 @@ async def test_repeated_separation_request_runs_once(harness: Harness) -> None:
     both = await asyncio.gather(*(repair(harness, "separate", body) for _ in range(2)))
     again = await repair(harness, "separate", body)
     assert both[0].document == both[1].document == again.document
+    await repaired(harness, "separate", body)
     assert len((await harness.a.get("/Patient?family=Son")).resources) == 1
 
 
@@ -234,46 +248,96 @@ async def test_separation_after_another_merge_runs_again(harness: Harness) -> No
         pseudonym(await harness.a.post("/Patient", person("Ames", each))) for each in ("7", "8")
     ]
     for _ in range(2):
-        assert (await repair(harness, "merge", {"patient": other, "into": one})).status == 200
+        assert (await repaired(harness, "merge", {"patient": other, "into": one})).status == 200
         body = {"patient": one, "other": other, "records": []}
-        assert (await repair(harness, "separate", body)).status == 200
+        assert (await repaired(harness, "separate", body)).status == 200
         state = decoded(harness.solo.store.state)
         assert are_separated(state, bytes.fromhex(one), bytes.fromhex(other))
 
 
-async def test_interrupted_separation_can_be_resumed(
-    harness: Harness, monkeypatch: pytest.MonkeyPatch
+async def test_records_move_only_once_the_separation_is_complete_as_logged_reads(
+    harness: Harness,
+) -> None:
+    father, son, made = await shared(harness)
+    await harness.a.put(
+        f"/Observation/{made['son']}",
+        observation(f"Patient/{son}", id=made["son"], status="amended"),
+    )
+    await harness.a.delete(f"/Observation/{made['son']}")
+    old, clinician = bytes.fromhex(father[:32]), harness.a.staff["clinician"].principal
+    before = len(harness.accesses(old))
+    body = {"patient": father[:32], "other": None, "records": [son]}
+    proposed = (await repair(harness, "separate", body)).document
+    await approve(harness, proposed["change"])
+    await harness.settled()
+    other = bytes.fromhex(proposed["other"])
+    assert change_of(harness, proposed["change"]).status == "waiting"
+    assert not RECORD.page(harness.solo.store.state, other, 9)
+
+    await agree(harness, proposed["change"])
+    await harness.settled()
+    moved = RECORD.page(harness.solo.store.state, other, 9)
+    assert sorted((each.version, each.retracted) for _, each in moved) == [(1, False), (3, True)]
+    choosing, moving = harness.accesses(old)[before:]
+    assert (choosing.actor, len(choosing.records)) == (clinician, 4)
+    assert (moving.actor, {each.hex() for each in moving.records}) == (
+        clinician,
+        {son, made["son"]},
+    )
+
+
+async def test_interrupted_move_resumes_after_a_restart(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     father, son, made = await shared(harness)
     monkeypatch.setattr(patient_repairs, "_CHUNK_VERSIONS", 1)
-    writer = harness.a.gateway.writer
-    write, calls = writer.write, iter(range(9))
-
-    async def interrupted(*arguments: Any, **more: Any) -> Any:
-        if next(calls) == 2:
-            raise NoQuorum(submitted=False)
-        return await write(*arguments, **more)
-
-    monkeypatch.setattr(writer, "write", interrupted)
     body = {"patient": father[:32], "other": None, "records": [son]}
-    refused = await repair(harness, "separate", body)
-    assert (refused.status, refused.document["code"]) == (409, "patient.separation_unfinished")
-    other = refused.document["fix"].split()[-1]
-    done = await repair(harness, "separate", body | {"other": other})
-    assert done.document["moved"] == [son]
+    proposed = (await repair(harness, "separate", body)).document
+    writer, stuck = harness.a.gateway.writer, asyncio.Event()
+    write = writer.write
+
+    async def once(*arguments: Any, **more: Any) -> None:
+        await write(*arguments, **more)
+        stuck.set()
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(writer, "write", once)
+    await approve(harness, proposed["change"])
+    await agree(harness, proposed["change"])
+    await stuck.wait()
+    await harness.a.stop()
+    assert len(RECORD.page(harness.solo.store.state, bytes.fromhex(proposed["other"]), 9)) == 1
+    restart = (harness.hospitals, tmp_path, harness.solo, "hospital-a", harness.a.session, DEFAULTS)
+    async with hospital(*restart) as restarted:
+        await settled(restarted)
+        (moved,) = (await restarted.get(f"/Observation?patient={proposed['other']}")).resources
+        assert (await restarted.get(f"/{moved['subject']['reference']}")).status == 200
+        assert (await restarted.get(f"/Observation/{made['son']}")).status == 410
+
+
+async def test_large_separation_becomes_several_changes_and_keeps_its_references(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    father, son, _ = await shared(harness)
+    monkeypatch.setattr(patient_repairs, "MOVED_RECORDS_MAX", 1)
+    body = {"patient": father[:32], "other": None, "records": [son]}
+    other = (await repaired(harness, "separate", body)).document["other"]
+    ((_, second, _),) = identity_changes_open(harness.solo.store.state, "hospital-a", 9)
+    await approve(harness, second.hex())
+    await agree(harness, second.hex())
+    await harness.settled()
     (moved,) = (await harness.a.get(f"/Observation?patient={other}")).resources
     assert (await harness.a.get(f"/{moved['subject']['reference']}")).status == 200
-    assert (await harness.a.get(f"/Observation/{made['son']}")).status == 410
 
 
 async def test_wrongly_merged_twins_get_their_own_records_back(harness: Harness) -> None:
     ids = [pseudonym(await harness.a.post("/Patient", person("Ames", each))) for each in "78"]
-    assert (await repair(harness, "merge", {"patient": ids[1], "into": ids[0]})).status == 200
+    assert (await repaired(harness, "merge", {"patient": ids[1], "into": ids[0]})).status == 200
     mistaken = (await harness.a.post("/Patient", person("Ames", "8"))).document["id"]
     assert mistaken[:32] == ids[0]
     made = await harness.a.post("/Observation", observation(f"Patient/{mistaken}"))
     body = {"patient": ids[0], "other": ids[1], "records": [mistaken]}
-    assert (await repair(harness, "separate", body)).status == 200
+    assert (await repaired(harness, "separate", body)).status == 200
     assert (await harness.a.get(f"/Observation?patient={ids[0]}")).resources == []
     assert len((await harness.a.get(f"/Observation?patient={ids[1]}")).resources) == 1
     assert (await harness.a.get(f"/Observation/{made.document['id']}")).status == 410
@@ -286,7 +350,7 @@ async def test_moved_records_are_erased_at_their_old_location(harness: Harness) 
     state = harness.solo.store.state
     entries = [queries.record(state, bytes.fromhex(each)) for each in (son, made["son"])]
     body = {"patient": father[:32], "other": None, "records": [son]}
-    assert (await repair(harness, "separate", body)).status == 200
+    assert (await repaired(harness, "separate", body)).status == 200
     await harness.settled()
     for entry in entries:
         assert entry is not None

@@ -10,6 +10,7 @@ import pytest
 
 from gateway.database import Database, Rows, Schema, cursors
 from gateway.follower import FollowedAction, FollowedBlock
+from gateway.keys.rights import IDENTITY_ACTIONS
 from gateway.records import permitted_periods, visibility
 from gateway.records.permissions import Requester
 from gateway.records.visibility import AFFECTED_PATIENTS, ID_SHIFT, RETRY_MS, Visibility
@@ -355,13 +356,13 @@ def grounds(state: DictState) -> set[object]:
             found.add((name, value))
         elif name.startswith(b"emergency/"):
             entry = EMERGENCY.decode(value)
-            found.add((key, entry.opened_ms, entry.ends_ms, entry.categories))
-        elif key.startswith(b"scope/"):
+            found.add((name, entry.opened_ms, entry.ends_ms, entry.categories))
+        elif name.startswith(b"scope/"):
             scope = SCOPE.decode(value)
-            found |= {(key, each.category) for each in scope.categories if each.erased}
-            found |= {key} if scope.erased else set()
-        elif key.startswith(b"organization/"):
-            found.add((key, ORGANIZATION.decode(value).role))
+            found |= {(name, each.category) for each in scope.categories if each.erased}
+            found |= {name} if scope.erased else set()
+        elif name.startswith(b"organization/"):
+            found.add((name, ORGANIZATION.decode(value).role))
     return found
 
 
@@ -382,4 +383,6 @@ def test_follows_exactly_the_actions_that_change_a_decision() -> None:
     assert tried == set(get_args(Action)), (
         "add an example of each new action to SCENARIOS in tests/ledger/edge_cases/scenarios.py"
     )
+    # Which step completes an identity change depends on who has signed, so all steps are followed.
+    changing |= IDENTITY_ACTIONS
     assert changing == set(AFFECTED_PATIENTS), "update gateway.records.visibility.AFFECTED_PATIENTS"
