@@ -9,7 +9,7 @@ from itertools import pairwise
 from typing import Final, NamedTuple, TypeAlias
 
 from ledger import queries
-from ledger.access.decision import Actor, Target, decide_for_staff
+from ledger.access.decision import Actor, Target, decide_for_staff, keys_cover
 from ledger.identity.persons import same_person
 from ledger.ids import emergency_summary, organization_owner, restricted_category
 from ledger.records.scopes import is_erased, scope_of
@@ -100,13 +100,15 @@ class PermittedPeriods:
             for end in (each.data_period.start_ms, each.data_period.end_ms)
         }
         self._ends = sorted({0, END_MS, *ends})
-        # Categories that no consent or emergency names share a decision, as do all other authors.
-        alike: dict[tuple[bytes | None, bool], list[GroupKey]] = {}
+        # Categories that no consent or emergency names share a decision, as do all other authors
+        # that the patient's keys cover.
+        alike: dict[tuple[bytes | None, bool, bool], list[GroupKey]] = {}
         scope = scope_of(state, patient)
         for group in groups:
             if not is_erased(scope, group.category):
                 category = group.category if group.category in named else None
-                alike.setdefault((category, group.author == own), []).append(group)
+                covered = keys_cover(state, Target(*group, None, None))
+                alike.setdefault((category, group.author == own, covered), []).append(group)
         self._alike = tuple(alike.values())
         each_period = max(1, len(alike)) * (_DECISION_COST + len(consents)) + len(groups)
         self.cost = (len(self._ends) - 1) * each_period

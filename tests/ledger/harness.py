@@ -246,7 +246,7 @@ class Harness:
         found = (name for name in names if queries.principal(self.state, person(name)))
         return next(found, "auditor-r")
 
-    def change(self, sender: str, proposal: ChangeStep, *signers: str) -> Result:
+    def approved(self, sender: str, proposal: ChangeStep, *signers: str) -> Result:
         """Proposes an identity change, co-signed by the hospital's officer and by `signers`. The
         patients who co-sign agree to it, so that it needs no waiting period."""
         officer = self.officer_of(sender)

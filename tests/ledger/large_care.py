@@ -146,7 +146,7 @@ class LargeCare:
             self.submit(name, [build.grant(it, "deny", data_period=ever, **scope) for it in ids])
         for number, name in enumerate(DUPLICATES):
             merge, agreeing = merger(name, "anna", nurse), ["anna", *DUPLICATES[: number + 1]]
-            assert self.chain.change(nurse, merge, *agreeing[1:APPROVALS_MAX]).ok
+            assert self.chain.approved(nurse, merge, *agreeing[1:APPROVALS_MAX]).ok
             for each in (agreeing[0], *agreeing[APPROVALS_MAX:]):
                 self.submit(each, [IdentityComplete(merge.change)])
 
@@ -202,6 +202,7 @@ class LargeCare:
             "/v1/patients/": [[anna, GENERAL.hex(), AUTHOR.hex()]],
             "/v1/records/": [[RECORDS[0].hex()]],
             "/v1/consents/": [[PERMIT.hex()]],
+            "/v1/identity-changes/": [[merger(DUPLICATES[-1], "anna").change.hex()]],
             "/v1/careplans/": [[PLAN.hex()]],
             "/v1/principals/": [[person("proxy").hex()], [person(READER).hex()]],
             "/v1/organizations": [[HOME], [CLINIC]],

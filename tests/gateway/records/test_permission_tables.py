@@ -13,11 +13,12 @@ from gateway.follower import FollowedAction, FollowedBlock
 from gateway.keys.rights import IDENTITY_ACTIONS
 from gateway.records import permitted_periods, visibility
 from gateway.records.permissions import Requester
+from gateway.records.permitted_periods import ALWAYS, ANY_STAFF, GroupKey, PermittedPeriods
 from gateway.records.visibility import AFFECTED_PATIENTS, ID_SHIFT, RETRY_MS, Visibility
 from ledger.access.decision import Target, decide_for_staff, target_of
 from ledger.actions import Action
 from ledger.execute import Execution
-from ledger.ids import emergency_summary, owner_of
+from ledger.ids import emergency_summary, organization_owner, owner_of
 from ledger.prepare import Prepared
 from ledger.schema.care import EMERGENCY, EmergencyClose, ErasureApprove
 from ledger.schema.fields import Period, Purpose
@@ -43,12 +44,14 @@ from tests.ledger.harness import (
     START_MS,
     DictState,
     Harness,
+    first_keys,
     key,
     merger,
     opening,
     person,
     put,
     record_of,
+    registration,
     separation,
 )
 
@@ -364,6 +367,17 @@ def grounds(state: DictState) -> set[object]:
         elif name.startswith(b"organization/"):
             found.add((name, ORGANIZATION.decode(value).role))
     return found
+
+
+def test_permission_by_provisional_keys_finds_only_the_issuing_hospitals_records() -> None:
+    harness, authors = Harness(), [organization_owner(f"hospital-{each}") for each in "ab"]
+    assert harness.submit("gateway-a", registration("anna")).ok
+    assert harness.give_keys("doctor-a", first_keys("anna"), "anna").ok
+    assert harness.submit("anna", grant(ANNA + organization_owner("wholesaler") + bytes(16))).ok
+    groups = [GroupKey(ANNA, GENERAL, each) for each in authors]
+    state, now_ms = DecodedState(harness.state), harness.timestamp_ms
+    found = PermittedPeriods(state, "wholesaler", ANY_STAFF, groups, now_ms).of("TREAT")
+    assert [found[each] for each in groups] == [ALWAYS, ()]
 
 
 def test_follows_exactly_the_actions_that_change_a_decision() -> None:

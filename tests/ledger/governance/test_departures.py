@@ -397,7 +397,7 @@ def test_successor_handles_recoveries_and_merges(
     assert harness.submit("gateway-b", IdentityComplete(own.change)) == OK
     assert pending() == 0
     harness.register("anna again", "doctor-b")
-    assert harness.change("doctor-b", merger("anna", "anna again", "doctor-b")) == OK
+    assert harness.approved("doctor-b", merger("anna", "anna again", "doctor-b")) == OK
 
 
 def test_erasure_needs_no_attestation_from_former_or_later_members(

@@ -231,7 +231,7 @@ def test_waiting_change_ends_when_its_proposer_is_denied(change: Change) -> None
 
 def test_change_does_not_extend_to_an_id_that_was_merged_in_later(change: Change) -> None:
     change.start()
-    assert change.harness.change("nurse-a", merger("bert", "anna", "nurse-a"), "anna", "bert").ok
+    assert change.harness.approved("nurse-a", merger("bert", "anna", "nurse-a"), "anna", "bert").ok
     assert change.finish() == "identity.void"
 
 

@@ -57,12 +57,12 @@ def harness() -> Harness:
 def merge(harness: Harness, patient: str, into: str) -> str:
     """Merges two patients with everyone's agreement, and returns the result code."""
     proposal = merger(patient, into, name=str(harness.height))
-    return harness.change("doctor-a", proposal, *_patients(harness)).code
+    return harness.approved("doctor-a", proposal, *_patients(harness)).code
 
 
 def separate(harness: Harness, patient: str, other: str) -> str:
     proposal = separation(patient, other, name=str(harness.height))
-    return harness.change("doctor-a", proposal, *_patients(harness)).code
+    return harness.approved("doctor-a", proposal, *_patients(harness)).code
 
 
 def _patients(harness: Harness) -> list[str]:
@@ -128,7 +128,7 @@ def test_rejects_merging_another_hospitals_patient(harness: Harness) -> None:
 def test_links_are_limited(harness: Harness) -> None:
     for number in range(LINKS_MAX + 1):
         assert harness.submit("gateway-a", registration(f"patient {number}")).ok
-        outcome = harness.change("doctor-a", merger(f"patient {number}", "anna"), "anna")
+        outcome = harness.approved("doctor-a", merger(f"patient {number}", "anna"), "anna")
         expected = OK if number < LINKS_MAX else "patient.too_many_links"
         assert outcome.code == expected
 
@@ -215,7 +215,7 @@ def test_merge_is_no_shortcut_to_other_authors_records(harness: Harness) -> None
     carl = person("carl")
     assert harness.submit("gateway-a", registration("carl")).ok
     assert harness.submit("gateway-b", opening(carl)).ok
-    assert harness.change("doctor-a", merger("carl", "anna"), "anna").ok
+    assert harness.approved("doctor-a", merger("carl", "anna"), "anna").ok
     claim = access("read", actor="anna", patient="carl", author=HOSPITAL_B, basis="proxy")
     assert harness.submit("anna", claim).code == "access.basis_not_in_force"
     harness.pass_time(harness.parameters.recovery_wait_ms)
@@ -225,7 +225,9 @@ def test_merge_is_no_shortcut_to_other_authors_records(harness: Harness) -> None
 def test_merge_gives_no_keys_to_an_unconfirmed_merge(harness: Harness) -> None:
     feed = (registration("carl"), registration("dora"), merger("carl", "dora", None))
     assert harness.submit("gateway-a", *feed).ok
-    assert harness.change("doctor-a", merger("dora", "anna"), "anna").code == "identity.unconfirmed"
+    assert (
+        harness.approved("doctor-a", merger("dora", "anna"), "anna").code == "identity.unconfirmed"
+    )
 
 
 OLD, NEW, OTHER = record_of("anna", "x-ray"), record_of("bert", "x-ray"), record_of("anna", "other")
@@ -250,7 +252,7 @@ def read(harness: Harness, record: bytes, actor: str = "doctor-a") -> bytes:
 
 def test_move_copies_all_versions_and_erases_the_original(harness: Harness) -> None:
     move = moving(harness)
-    assert harness.change("doctor-a", SEPARATION, "anna", "bert").code == OK
+    assert harness.approved("doctor-a", SEPARATION, "anna", "bert").code == OK
     assert harness.bars(move, "doctor-a", "admin-a", "auditor-a")
     assert harness.submit("gateway-b", move).code == "record.not_author"
     assert harness.submit("gateway-a", replace(move, version=1)).code == "record.not_copied"
@@ -268,7 +270,7 @@ def test_move_needs_a_completed_separation_that_lists_the_record(harness: Harnes
     assert harness.submit("gateway-a", put(for_carl)).ok
     assert separate(harness, "anna", "bert") == separate(harness, "anna", "carl") == OK
     assert harness.submit("gateway-a", move).code == "record.not_separated"
-    assert harness.change("doctor-a", SEPARATION).code == OK
+    assert harness.approved("doctor-a", SEPARATION).code == OK
     assert harness.submit("gateway-a", move).code == "record.not_separated"
     harness.pass_time(harness.parameters.recovery_wait_ms)
     assert harness.submit("gateway-a", IdentityComplete(SEPARATION.change)).ok
@@ -283,7 +285,7 @@ def test_move_is_a_logged_read_by_the_proposer(harness: Harness) -> None:
     move = moving(harness)
     by_admin = separation("anna", "bert", OLD, actor="admin-a")
     assert harness.submit("admin-a", by_admin).code == "record.not_readable"
-    assert harness.change("doctor-a", SEPARATION, "anna", "bert").code == OK
+    assert harness.approved("doctor-a", SEPARATION, "anna", "bert").code == OK
     for cited in (bytes(40), read(harness, OTHER), read(harness, OLD, "nurse-a")):
         unlogged = harness.submit("gateway-a", replace(move, access=cited))
         assert unlogged.code == "record.move_not_logged"
@@ -295,7 +297,7 @@ def test_denials_follow_moved_records_and_permissions_do_not(harness: Harness) -
     move = moving(harness)
     denial = grant(consent_of("anna", "nurse-a"), "deny", categories=[IMAGING])
     assert harness.submit("anna", denial, grant(consent_of("anna", "hospital-b"))).code == OK
-    assert harness.change("doctor-a", SEPARATION, "anna", "bert").code == OK
+    assert harness.approved("doctor-a", SEPARATION, "anna", "bert").code == OK
     assert harness.submit("gateway-a", move).code == OK
     claim = access("read", NEW, actor="nurse-a", patient="bert", basis="author")
     assert harness.submit("nurse-a", claim).code == "access.basis_not_in_force"
@@ -307,7 +309,7 @@ def test_separation_is_withdrawn_if_its_denials_cannot_be_copied(harness: Harnes
     for number in range(COPIED_CONSENTS_MAX + 1):
         grantee = ("doctor-b", "nurse-b")[number % 2]
         assert harness.submit("anna", grant(consent_of("anna", grantee, str(number)), "deny")).ok
-    assert harness.change("doctor-a", SEPARATION).code == OK
+    assert harness.approved("doctor-a", SEPARATION).code == OK
     harness.pass_time(harness.parameters.recovery_wait_ms)
     refused = harness.submit("gateway-a", IdentityComplete(SEPARATION.change))
     assert refused.code == "identity.too_many_consents"
@@ -316,7 +318,7 @@ def test_separation_is_withdrawn_if_its_denials_cannot_be_copied(harness: Harnes
 
 def test_one_copy_replaces_one_record(harness: Harness) -> None:
     move = moving(harness)
-    assert harness.change("doctor-a", separation("anna", "bert", OLD, OTHER), "anna", "bert").ok
+    assert harness.approved("doctor-a", separation("anna", "bert", OLD, OTHER), "anna", "bert").ok
     assert harness.submit("gateway-a", move).code == OK
     again = replace(move, record=OTHER, access=read(harness, OTHER))
     assert harness.submit("gateway-a", again).code == "record.not_copied"
@@ -326,7 +328,7 @@ def test_move_does_not_lift_a_restriction(harness: Harness) -> None:
     restricted = restricted_category(ANNA)
     written = (opening(ANNA, restricted), put(OLD, "old", restricted), put(NEW, "new"))
     assert harness.submit("gateway-a", *written).code == OK
-    assert harness.change("doctor-a", SEPARATION, "anna", "bert").code == OK
+    assert harness.approved("doctor-a", SEPARATION, "anna", "bert").code == OK
     move = RecordMove(SEPARATION.change, read(harness, OLD), OLD, 1, NEW)
     assert harness.submit("gateway-a", move).code == "record.restricted"
 
@@ -334,5 +336,5 @@ def test_move_does_not_lift_a_restriction(harness: Harness) -> None:
 def test_legal_hold_blocks_a_move(harness: Harness) -> None:
     move = moving(harness)
     assert harness.submit("admin-a", hold()).code == OK
-    assert harness.change("doctor-a", SEPARATION, "anna", "bert").code == OK
+    assert harness.approved("doctor-a", SEPARATION, "anna", "bert").code == OK
     assert harness.submit("gateway-a", move).code == "erasure.on_hold"

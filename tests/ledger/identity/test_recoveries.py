@@ -169,8 +169,8 @@ def test_only_a_test_networks_service_gives_demo_keys_and_only_to_a_new_patient(
 def test_rejects_merging_a_patient_with_keys_into_one_without(harness: Harness) -> None:
     harness.register("bert")
     assert harness.submit("gateway-a", registration("anna")).ok
-    assert harness.change("doctor-a", merger("bert", "anna")).code == "patient.merge_loses_keys"
-    assert harness.change("doctor-a", merger("anna", "bert"), "bert").ok
+    assert harness.approved("doctor-a", merger("bert", "anna")).code == "patient.merge_loses_keys"
+    assert harness.approved("doctor-a", merger("anna", "bert"), "bert").ok
     assert readable(harness, "bert") == [HOSPITAL_A, HOSPITAL_B]
 
 

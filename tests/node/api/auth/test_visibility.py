@@ -14,6 +14,7 @@ from client.builder import Provision, ProxyScope
 from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.access import patient_queries
 from ledger.access.decision import Actor
+from ledger.access.task_queries import identity_changes
 from ledger.ids import organization_owner
 from ledger.schema.care import EMERGENCY
 from ledger.schema.fields import Purpose
@@ -23,7 +24,7 @@ from node.api.server.routing import Route
 from tests.node.api.conftest import Node, Reply
 from tests.node.api.helpers import committed, with_a_record
 
-ABOUT_PATIENTS = {"patients", "records", "consents", "careplans"}
+ABOUT_PATIENTS = {"patients", "records", "consents", "careplans", "identity-changes"}
 ABOUT_OTHER_THINGS = {
     "cosignings",
     "genesis",
@@ -111,8 +112,10 @@ async def test_caller_without_access_cannot_detect_the_patient(
     node.clock.now_s += 1
     with node.solo.store.snapshot() as state:
         target = patient_queries.target(state, record)
+        ((_, change, _),) = identity_changes(state, patient.principal, 1)
     assert target is not None
     ids = {"records": record.hex(), "consents": consent.hex(), "careplans": plan.hex()}
+    ids["identity-changes"] = change.hex()
     parts = {
         "owner": owner,
         "category": target.category.hex(),
