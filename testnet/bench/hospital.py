@@ -13,6 +13,7 @@ from random import Random
 from types import SimpleNamespace
 from typing import Final, cast
 
+from chain.genesis import Parameters
 from chain.keys import EncryptionKey, Suite
 from client.fhir_json import Number, Value
 from gateway.database.engines import open_database
@@ -23,7 +24,7 @@ from gateway.records.record_index import IndexItem, RecordIndex
 from gateway.submitter import Submitter
 from ledger.ids import new_consent_id, organization_owner
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry, ConsentsEntry
-from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
+from ledger.schema.identity import PARAMETERS, PRINCIPAL, PrincipalEntry, ValidKey
 from ledger.schema.record import RECORD, RecordContent, RecordEntry
 
 PATIENT_RESOURCES: Final = 68
@@ -118,6 +119,7 @@ class Hospital:
         key = EncryptionKey(Suite.X25519.value, b"e" * 32)
         reader = PrincipalEntry(_OURS, "service", (ValidKey(b"k" * 32, None),), key)
         self._staff = {PRINCIPAL.key(READER.principal): PRINCIPAL.encode(reader)}
+        self._staff[PARAMETERS.key()] = PARAMETERS.encode(Parameters())
         self._state = _State(self._staff)
         store = SimpleNamespace(
             snapshot=lambda: nullcontext(self._state),
