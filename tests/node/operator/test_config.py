@@ -100,6 +100,8 @@ def test_unrelated_variables_are_ignored(tmp_path: Path) -> None:
         '[gateway]\npatient_webhook = "https://user:secret@messages.example.org"',
         '[gateway]\npatient_webhook = "https://"',
         "[gateway]\npatient_webhook = 1",
+        '[gateway]\nsensitive_drugs = ["6813"]',
+        '[gateway]\nrestricted_labels = ["urn:ward|"]',
         '[api]\ncors_origins = ["*"]',
         '[api]\ncors_origins = ["http://app.example"]',
         '[api]\ncors_origins = ["https://app.example/path"]',

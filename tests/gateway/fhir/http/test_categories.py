@@ -7,13 +7,17 @@ from typing import Any
 import pytest
 
 from client.builder import Provision
+from gateway.fhir.model.categories import CategoryRules
 from gateway.fhir.model.identity import provenance_id
 from gateway.fhir.model.names import ACT_CODE
+from gateway.plugin import category_rules_of
 from ledger import queries
 from ledger.access.decision import target_of
 from ledger.ids import derived_categories, emergency_summary, new_case_id, restricted_category
 from ledger.schema.care import ErasureApprove, ErasureRequest, HoldPlace, HoldRelease
 from ledger.state import decoded
+from node.operator.config import NodeConfig
+from node.operator.errors import InvalidSetting
 from storage.errors import AttachmentErased
 from tests.gateway.fhir.http.subjects import SENSITIVE, TAGGED, about, entry, to, write
 from tests.gateway.http.harness import Harness, Reply, patient, transaction
@@ -163,6 +167,17 @@ async def test_operator_chooses_the_types_the_sensitive_drugs_and_more_labels(
     assert categories(harness, written[1]) == [GENERAL]
 
 
+def test_settings_become_rules_and_a_misspelled_type_stops_the_node() -> None:
+    assert category_rules_of(NodeConfig()) == CategoryRules()
+    config = NodeConfig(gateway_sensitive_drugs=("a|1",), gateway_restricted_labels=("b|2",))
+    assert category_rules_of(config) == CategoryRules(
+        sensitive_drugs=("a|1",), restricted_labels=("b|2",)
+    )
+    with pytest.raises(InvalidSetting) as caught:
+        category_rules_of(NodeConfig(gateway_emergency_types=("AllergyIntolerence",)))
+    assert "AllergyIntolerence" in caught.value.cause
+
+
 async def test_allergy_is_still_stored_after_the_patient_erased_the_summary(
     harness: Harness,
 ) -> None:
@@ -274,10 +289,15 @@ async def test_later_label_reseals_every_version_and_erases_the_old_ciphertext(
     assert (await harness.b.get(search)).document["total"] == 0
     assert (await harness.b.get(f"/{allergy}/_history/1")).status == 404
     assert not (await harness.b.get("/AllergyIntolerance/_history", who="service")).resources
-    await harness.grant(wallet, categories=(restricted_category(pseudonym),))
+    consent = await harness.grant(wallet, categories=(restricted_category(pseudonym),))
     for hospital in (harness.a, harness.b):
         history = await hospital.get(f"/{allergy}/_history")
         assert [each["criticality"] for each in history.resources] == ["high", "high", "low"]
+    everything = f"/Patient/{pseudonym.hex()}/$everything"
+    assert (await harness.b.get(everything)).document["total"] == 3
+    await harness.revoke(wallet, consent)
+    assert (await harness.b.get(f"{search}&_summary=count")).document["total"] == 0
+    assert (await harness.b.get(everything)).document["total"] == 2
 
 
 async def test_legal_hold_postpones_the_erasure_but_not_the_restriction(harness: Harness) -> None:
