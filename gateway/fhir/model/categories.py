@@ -58,13 +58,13 @@ class Stored(Protocol):
 
 def tagged_category(owner: bytes, resource: Resource) -> bytes | None:
     """Returns the category that the author chose with a tag, which has its name or hex id."""
-    for _, tag in objects_at(resource, ("meta.tag",)):
-        code = tag.get("code") if tag.get("system") == CATEGORY else None
-        if isinstance(code, str) and (
-            found := derived_categories(owner).get(code, to_pseudonym(code))
-        ):
-            return found
-    return None
+    found = (derived_categories(owner).get(code, to_pseudonym(code)) for code in _tags(resource))
+    return next(filter(None, found), None)
+
+
+def _tags(resource: Resource) -> list[str]:
+    tags = objects_at(resource, ("meta.tag",))
+    return [str(tag.get("code")) for _, tag in tags if tag.get("system") == CATEGORY]
 
 
 def parts_of(content: bytes) -> dict[bytes, str]:
@@ -138,7 +138,7 @@ def _own_category(
     if labeled or in_labeled_bundle or stored.was_restricted(step):
         return restricted
     summary = stored.summary(owner)
-    is_chosen = tagged is not None or current not in {None, summary}
+    is_chosen = tagged or "general" in _tags(resource) or current not in {None, summary}
     if is_chosen or step.type not in rules.emergency_types:
         return current
     if not step.type.startswith("Medication"):

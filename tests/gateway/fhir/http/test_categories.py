@@ -9,7 +9,7 @@ import pytest
 from client.builder import Provision
 from gateway.fhir.model.categories import CategoryRules
 from gateway.fhir.model.identity import provenance_id
-from gateway.fhir.model.names import ACT_CODE
+from gateway.fhir.model.names import ACT_CODE, CATEGORY
 from gateway.plugin import category_rules_of
 from ledger import queries
 from ledger.access.decision import target_of
@@ -117,6 +117,13 @@ async def test_allergies_and_active_medication_reach_the_emergency_summary(
         f"{it['resourceType']}/{it['id']}" for it in (await harness.b.get(everything)).resources
     ]
     assert [found.count(each) for each in written] == [1] * 7 + [0]
+
+
+async def test_writer_can_keep_an_allergy_in_the_general_category(harness: Harness) -> None:
+    _, _, liz = await liz_of(harness)
+    chosen = {"tag": [{"system": CATEGORY, "code": "general"}]}
+    written = await write(harness, about("AllergyIntolerance", liz, meta=chosen))
+    assert categories(harness, *written) == [GENERAL]
 
 
 async def test_medication_enters_the_summary_when_it_becomes_active_and_stays(
