@@ -255,14 +255,10 @@ class PatientRepairs:
         general = self._vault.current_key(patient)
         if general is not None and general.name.category == category:
             return Destination(other)
-        theirs = dict(
-            zip(
-                derived_categories(patient).values(),
-                derived_categories(other).values(),
-                strict=True,
-            )
-        )
-        return Destination(other, theirs.get(category, category))
+        for name, derived in derived_categories(patient).items():
+            if category == derived:
+                return Destination(other, derived_categories(other)[name])
+        return Destination(other, category)
 
 
 def _chunks(records: Iterable[_Record]) -> Iterator[list[_Record]]:

@@ -11,6 +11,7 @@ from client.fhir_json import canonical
 from gateway.epcis.service.supply import DEFAULTS
 from gateway.records import patient_repairs
 from ledger import queries
+from ledger.access.decision import is_restricted
 from ledger.access.task_queries import identity_changes_open
 from ledger.identity.persons import are_separated
 from ledger.schema.record import RECORD
@@ -87,6 +88,17 @@ async def test_separates_two_people_who_share_a_pseudonym(harness: Harness) -> N
     assert gone.status == 410
     assert pseudonym(await harness.a.post("/Patient", person("Son", "8", "2001-01-01"))) == other
     assert pseudonym(await harness.a.post("/Patient", person("Father", "7"))) == father[:32]
+
+
+async def test_restricted_record_stays_restricted_when_it_moves(harness: Harness) -> None:
+    father, son, observations = await shared(harness)
+    label = {"meta": {"security": [{"code": "R"}]}}
+    labeled = await harness.a.ask("PATCH", f"/Observation/{observations['son']}", resource=label)
+    assert labeled.status == 200
+    body = {"patient": father[:32], "other": None, "records": [son]}
+    other = (await repaired(harness, "separate", body)).document["other"]
+    (moved,) = (await harness.a.get(f"/Observation?patient={other}")).resources
+    assert is_restricted(decoded(harness.solo.store.state), bytes.fromhex(moved["id"]))
 
 
 async def merged(harness: Harness) -> tuple[str, str]:
