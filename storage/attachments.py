@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Container, Iterable, Iterator,
 from hashlib import sha256
 from itertools import islice
 from pathlib import Path
-from threading import RLock
+from threading import Lock, RLock
 from typing import Final
 
 from limits.usage import Producer, Usage
@@ -73,7 +73,8 @@ class AttachmentStore:
         self._disk = disk
         self._clock_ms = clock_ms
         self.lock = RLock()
-        """Held during every change, including a sync or an erasure, which can take seconds."""
+        """Held during every change and sync, but not while an erasure overwrites content."""
+        self._erasing = Lock()
         self._unsynced: dict[bytes, bytes] = {}
         """The locations of new attachments, which the next `sync` will write to the index."""
         self._unsynced_files: set[int] = set()
@@ -91,7 +92,7 @@ class AttachmentStore:
         self._packs: dict[int, _Pack] = {}
         self._failed = False
         self._read_index()
-        self._finish_overwriting()
+        self._overwrite([Location.decode(key) for key, _ in self._scan(keyspace.DOOMED)])
         self._recover()
 
     @staticmethod
@@ -279,10 +280,9 @@ class AttachmentStore:
             self._arrived = set()
             self._unsynced_bytes = 0
 
-    @property
-    def is_synced(self) -> bool:
-        """Whether `sync` would have nothing to do."""
-        return not self._unsynced
+    def needs_sync(self, hashes: Iterable[bytes]) -> bool:
+        """Returns whether any of these attachments is stored but not durable. Takes no lock."""
+        return not self._unsynced.keys().isdisjoint(hashes)
 
     def may_sync(self, size: int) -> bool:
         """Returns whether storing `size` more bytes can cause a sync."""
@@ -295,7 +295,7 @@ class AttachmentStore:
         """
         with self.lock:
             named = dict.fromkeys(hashes)
-            if not self._unsynced.keys().isdisjoint(named):
+            if self.needs_sync(named):
                 self.sync()
             settled = self._pending.remove(named)
             changes = self._pending.departures(settled)
@@ -359,15 +359,17 @@ class AttachmentStore:
         """Wipes the given attachments if they are uncommitted. They can be stored again later."""
         with self.lock:
             pending = [each for each in dict.fromkeys(hashes) if each in self._pending]
-            self._destroy(pending, marker=None)
+            self._overwrite(self._unlist(pending, marker=None))
 
     def erase(self, hashes: Iterable[bytes]) -> None:
         """Durably overwrites attachments and prevents them from ever being stored, even if they are
         not here yet. If a crash interrupts this, `open` finishes it."""
-        with self.lock:
-            self._destroy(
-                [each for each in dict.fromkeys(hashes) if not self.erased(each)], marker=_ERASED
-            )
+        with self._erasing:
+            with self.lock:
+                fresh = [each for each in dict.fromkeys(hashes) if not self.erased(each)]
+                locations = self._unlist(fresh, marker=_ERASED)
+            # This can take seconds. It needs no lock, because nothing can store them again.
+            self._overwrite(locations)
 
     def close(self) -> None:
         """Syncs, closes the files and releases the lock."""
@@ -485,11 +487,11 @@ class AttachmentStore:
         with self.lock:
             self._pending.release(owner, reserved)
 
-    def _destroy(self, hashes: Sequence[bytes], marker: bytes | None) -> None:
-        """Removes attachments from the index and overwrites their content. They are first durably
-        marked for wiping, so that a crash cannot leave ciphertext behind."""
+    def _unlist(self, hashes: Sequence[bytes], marker: bytes | None) -> list[Location]:
+        """Removes attachments from the index and returns the locations to pass to `_overwrite`.
+        These are durably marked for wiping, so that a crash cannot leave ciphertext behind."""
         if not hashes:
-            return
+            return []
         self.sync()
         changes: Changes = []
         locations: list[Location] = []
@@ -503,19 +505,25 @@ class AttachmentStore:
             changes.append((keyspace.AWAITED + digest, None))
         changes += self._pending.departures(self._pending.remove(hashes))
         self._index.write_batch(changes)
-        self._overwrite(locations)
+        return locations
 
     def _overwrite(self, locations: list[Location]) -> None:
-        self._failed = True
-        self._files.overwrite(locations)
+        if not locations:
+            return
         changes: Changes = [(keyspace.DOOMED + location.encode(), None) for location in locations]
-        for number in sorted({location.pack for location in locations} - {OWN_FILE}):
-            pack = self._packs[number]
-            pack.live -= sum(location.pack == number for location in locations)
-            changes.append((keyspace.pack(number), pack.encode()))
-        self._index.write_batch(changes)
-        self._failed = False
-        self._remove_dead_packs()
+        try:
+            self._files.overwrite(locations)
+            with self.lock:
+                for number in sorted({location.pack for location in locations} - {OWN_FILE}):
+                    pack = self._packs[number]
+                    pack.live -= sum(location.pack == number for location in locations)
+                    changes.append((keyspace.pack(number), pack.encode()))
+                self._index.write_batch(changes)
+                self._remove_dead_packs()
+        except OSError:
+            with self.lock:
+                self._failed = True
+            raise
 
     def _remove_dead_packs(self) -> None:
         for number, pack in sorted(self._packs.items()):
@@ -534,7 +542,7 @@ class AttachmentStore:
             except (AttachmentMissing, AttachmentErased) as gone:
                 return gone
             committed = digest not in self._pending
-            self._destroy([digest], marker=None)
+            self._overwrite(self._unlist([digest], marker=None))
             if committed:
                 self.mark_committed([digest])
             return AttachmentDamaged(digest.hex())
@@ -560,11 +568,6 @@ class AttachmentStore:
     def _scan(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
         pairs = self._index.scan(prefix, keyspace.after_prefix(prefix))
         return ((key[len(prefix) :], raw) for key, raw in pairs)
-
-    def _finish_overwriting(self) -> None:
-        doomed = [Location.decode(key) for key, _ in self._scan(keyspace.DOOMED)]
-        if doomed:
-            self._overwrite(doomed)
 
     def _recover(self) -> None:
         """Makes the index and the attachment files consistent after a shutdown or crash."""

@@ -176,6 +176,9 @@ class EngineHost(Protocol):
     async def build(self, *, empty_allowed: bool) -> Executed | None:
         """Builds a proposal on the tip. Returns None if there is nothing to propose."""
 
+    def sync_attachments(self, executed: Executed | None) -> None:
+        """Makes a block's attachments durable, or all if it is None. Called in a thread."""
+
     async def commit(self, executed: Executed, certificate: Certificate) -> Tip:
         """Makes the block durable, notifies waiting clients and returns the new tip."""
 
@@ -529,6 +532,8 @@ class Engine:
         if self._votes.lost:
             # An abstaining replica persists nothing, so the abstention must be over.
             self._votes.renew()
+        if (accepted := effect.record.accepted) is not None:
+            self._host.sync_attachments(self._executed.get(accepted.block_hash))
         blocks = {block.header.hash: BLOCK.encode(block) for block in effect.blocks}
         self._votes.save(VOTE_RECORD.encode(effect.record), blocks, effect.keep)
 

@@ -1,7 +1,8 @@
 """Builds this node's block proposals and validates those of other nodes.
 
-A backup votes for a block only after it has admitted every transaction, synced every attachment to
-disk, and executed the block to the same roots (rule 3 of docs/consensus.md).
+A backup votes for a block only after it has admitted every transaction, stored every attachment,
+and executed the block to the same roots (rule 3 of docs/consensus.md). The engine syncs the
+attachments together with the vote.
 """
 
 import contextlib
@@ -167,7 +168,6 @@ class Proposals:
         timestamp_ms: int,
     ) -> tuple[Executed, list[Entry]]:
         self._restore_attachments(entries)
-        self._attachments.sync()
         reusing = self._reusing_attachments(entries)
         entries = [entry for entry in entries if entry not in reusing]
         with self._metrics.execution.time():
@@ -213,11 +213,12 @@ class Proposals:
 
     async def _run(self, entries: Sequence[Entry], work: Callable[[], T]) -> T:
         """Builds or validates a block of `entries`, in a thread unless that takes little time."""
-        is_small = self._attachments.is_synced and is_light([each.prepared for each in entries])
+        is_small = is_light([each.prepared for each in entries])
+        # Storing a missing attachment again can cause a sync.
+        is_small = is_small and not self._attachments.lacking(_named_by(entries))
         return await run_sized(self._workers, work, is_small=is_small, lock=self._attachments.lock)
 
     def _execute(self, tip: Tip, block: Block, entries: Sequence[Entry]) -> Executed:
-        self._attachments.sync()
         if self._reusing_attachments(entries):
             raise InvalidBlock("block.attachment_committed")
         with self._metrics.execution.time():

@@ -519,7 +519,7 @@ async def test_missing_attachment_is_unavailable(harness: Harness) -> None:
     (record,) = await harness.register(TEXT)
     entry = (await harness.a.reader.open(harness.a.requester(), [record]))[0].entry
     assert entry.content is not None
-    harness.solo.attachments._destroy([entry.content.ciphertext], marker=None)
+    harness.solo.attachments._unlist([entry.content.ciphertext], marker=None)
     with pytest.raises(Unavailable) as missing:
         await harness.a.reader.open(harness.a.requester(), [record])
     assert missing.value.code == "attachment.missing"

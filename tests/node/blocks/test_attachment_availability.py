@@ -1,6 +1,8 @@
 """An attachment belongs to the transaction that committed it, so a member cannot get someone else's
 attachment erased by naming it in its own record."""
 
+import asyncio
+import threading
 from collections.abc import Sequence
 from hashlib import sha256
 from pathlib import Path
@@ -11,6 +13,8 @@ from chain.block import Result
 from chain.errors import InvalidMessage
 from chain.genesis import Parameters
 from chain.transaction import BODY, SIGNED, AttachmentRef, Transaction
+from consensus.effects import Persist
+from consensus.votes import VoteRecord
 from ledger.actions import ACTION, Action
 from ledger.ids import organization_owner
 from ledger.prepare import prepare
@@ -20,6 +24,7 @@ from node.blocks.execution import Executed, InvalidBlock
 from node.blocks.mempool import Entry, Mempool, MempoolLimits
 from node.member import MemberNode
 from tests.node.cluster import NAMES, Cluster, cluster
+from tests.support.waiting import TIMEOUT_S
 
 SEALS = b"the victim's sealed key"
 DIGEST = sha256(SEALS).digest()
@@ -228,3 +233,30 @@ async def test_mempool_rejects_an_attachment_that_a_block_just_committed(tmp_pat
         with pytest.raises(InvalidMessage) as refused:
             pool.add(entry(four, raw))
         assert refused.value.code == "attachment.committed_already"
+
+
+async def test_blocks_are_decided_while_an_erasure_overwrites_its_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with cluster(tmp_path) as four:
+        store = four.nodes["hospital-b"].node.parts.attachments
+        store.put(DIGEST, SEALS)
+        begun, may_end = threading.Event(), threading.Event()
+        monkeypatch.setattr(store._files, "overwrite", lambda _: (begun.set(), may_end.wait()))
+        erasure = asyncio.create_task(asyncio.to_thread(store.erase, [DIGEST]))
+        try:
+            await asyncio.to_thread(begun.wait)
+            async with asyncio.timeout(TIMEOUT_S):
+                assert (await committed(four, "hospital-b", four.sealed(b"other"), b"other")).ok
+        finally:
+            may_end.set()
+            await erasure
+
+
+async def test_view_change_does_not_wait_for_the_attachment_store(tmp_path: Path) -> None:
+    async with cluster(tmp_path) as four:
+        node = four.nodes["hospital-b"].node
+        node.parts.attachments.put(DIGEST, SEALS)
+        with node.parts.attachments.lock:
+            saving = asyncio.to_thread(node.engine._save, Persist(VoteRecord(1, 1), (), ()))
+            await asyncio.wait_for(saving, TIMEOUT_S)
