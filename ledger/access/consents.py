@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.access.decision import covers_category, specificity
 from ledger.identity.persons import same_person
-from ledger.identity.proxies import check_end, check_registered, check_start, require_patient
+from ledger.identity.proxies import check_end, check_provisional_limit, check_start, require_patient
 from ledger.ids import OWNER_BYTES, grantee_of, organization_owner, owner_of
 from ledger.records.scopes import check_open, end_epochs
 from ledger.request import Request
@@ -41,7 +41,7 @@ def grant(request: Request, action: ConsentGrant) -> None:
     new keys for future records in its categories."""
     patient, grantee = owner_of(action.consent), grantee_of(action.consent)
     require_patient(request, patient, "consent", action.categories, "consent")
-    check_registered(request.state, patient, "consent")
+    check_provisional_limit(request, patient, "consent")
     check_open(request.state, patient, action.categories, "categories")
     organization = _organization_of(request.state, grantee)
     is_former = FORMER_MEMBER.get(request.state, organization) is not None
@@ -229,6 +229,15 @@ def revoke(request: Request, action: ConsentRevoke) -> None:
     _end(request, action.consent, entry)
     if entry.effect == "permit":
         end_epochs(request, patient, entry.categories)
+
+
+def revoke_permissions(request: Request, patient: bytes) -> None:
+    """Revokes all permissions of a patient whose provisional keys are being withdrawn."""
+    listed = request.state.scan(ACTIVE_CONSENTS.prefix_for(patient), ACTIVE_CONSENTS)
+    for consent in [each for _, entry in listed for each in entry.consents]:
+        entry = CONSENT.get(request.state, consent)
+        if entry is not None and entry.effect == "permit":
+            _end(request, consent, entry)
 
 
 def _end(request: Request, consent: bytes, entry: ConsentEntry) -> None:

@@ -10,6 +10,7 @@ from chain.types import PrincipalKind
 from ledger.identity.principals import check_new
 from ledger.request import Request
 from ledger.schema.consent import (
+    ACTIVE_CONSENTS,
     APPOINTMENT,
     PROXY_FOR,
     AppointmentEntry,
@@ -24,6 +25,9 @@ from ledger.state import EntryReader
 
 PROXY_KINDS: Final[tuple[PrincipalKind, ...]] = ("patient", "proxy")
 """The kinds of principal that can be appointed as proxies. Staff cannot be."""
+PROVISIONAL_GRANTS_MAX: Final = 32
+"""The most consents and proxies that a patient can add while their first keys are provisional.
+Withdrawing the keys must be able to revoke them all in one action."""
 
 
 def appoint(request: Request, action: ProxyAppoint) -> None:
@@ -33,6 +37,7 @@ def appoint(request: Request, action: ProxyAppoint) -> None:
     now_ms = request.block.timestamp_ms
     start_ms = check_start(request, action.valid_from_ms, "valid_from_ms")
     check_end(start_ms, action.valid_until_ms, "valid_until_ms")
+    check_provisional_limit(request, request.sender, "proxy")
     _require_cosignature(request, action.proxy, action.keys)
     entry = AppointmentEntry(
         action.powers,
@@ -51,6 +56,24 @@ def store_appointment(
 ) -> None:
     APPOINTMENT.put(request.state, patient, proxy, entry=entry)
     PROXY_FOR.put(request.state, proxy, patient, entry=ProxyForEntry(patient))
+
+
+def check_provisional_limit(request: Request, patient: bytes, field: str) -> None:
+    """Rejects another consent or proxy for a patient at `PROVISIONAL_GRANTS_MAX`."""
+    state = request.state
+    if check_registered(state, patient, field).provisional:
+        listed = state.scan(ACTIVE_CONSENTS.prefix_for(patient), ACTIVE_CONSENTS)
+        proxies = state.scan(APPOINTMENT.prefix_for(patient), APPOINTMENT)
+        if sum(len(it.consents) for _, it in listed) + len([*proxies]) >= PROVISIONAL_GRANTS_MAX:
+            raise Rejected("identity.too_many_grants", field)
+
+
+def revoke_proxies(request: Request, patient: bytes) -> None:
+    """Ends all appointments of a patient whose provisional keys are being withdrawn."""
+    for key, entry in list(request.state.scan(APPOINTMENT.prefix_for(patient), APPOINTMENT)):
+        if entry.revoked_ms is None:
+            ended = replace(entry, revoked_ms=request.block.timestamp_ms)
+            request.state.write(key, APPOINTMENT, ended)
 
 
 def check_start(request: Request, valid_from_ms: int | None, field: str) -> int:

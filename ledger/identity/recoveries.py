@@ -5,8 +5,9 @@
 from msgspec.structs import replace
 
 from chain.errors import Rejected
+from ledger.access.consents import revoke_permissions
 from ledger.identity import key_changes, persons
-from ledger.identity.proxies import check_registered
+from ledger.identity.proxies import check_registered, revoke_proxies
 from ledger.records.scopes import check_open
 from ledger.request import Request
 from ledger.schema.identity import PRINCIPAL, ValidKey
@@ -50,7 +51,9 @@ def confirm_keys(request: Request, change: IdentityChangeEntry) -> None:
 
 
 def remove_keys(request: Request, patient: bytes) -> None:
-    """Takes back provisional keys. Their consents and proxies cover nothing from then on."""
+    """Takes back provisional keys, and revokes the permissions and proxies that they granted."""
+    revoke_permissions(request, patient)
+    revoke_proxies(request, patient)
     _update(request, patient, signing_keys=(), encryption_key=None)
 
 

@@ -88,6 +88,11 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "along with the moved records.",
             "Ask the patient to revoke the consents that they no longer need.",
         ),
+        "identity.too_many_grants": Explanation(
+            "A patient can have 32 consents and proxies during the waiting period of their first "
+            "keys.",
+            "Revoke a consent that is no longer needed, or wait until that period has ended.",
+        ),
         "identity.unconfirmed": Explanation(
             "An admission feed merged this patient with another, and the merge is not confirmed "
             "yet.",

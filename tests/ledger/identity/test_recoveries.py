@@ -152,6 +152,23 @@ def test_only_an_officer_takes_back_provisional_keys(provisional: Harness) -> No
     assert not any(readable(provisional, *each) for each in READERS)
 
 
+def test_grants_by_withdrawn_keys_do_not_return_with_later_keys(provisional: Harness) -> None:
+    share(provisional)
+    assert provisional.submit("auditor-a", IdentityCancel(FIRST.change)).ok
+    genuine = replace(FIRST, change=new_change("anna", "again"), signing_key=key("phone").public)
+    assert provisional.give_keys("doctor-a", genuine, "phone").ok
+    assert [readable(provisional, *each) for each in READERS] == [[HOSPITAL_A], [], []]
+
+
+def test_provisional_keys_grant_no_more_than_a_withdrawal_can_revoke(provisional: Harness) -> None:
+    named = ANNA + organization_owner("wholesaler")
+    codes = [provisional.submit("anna", grant(named + bytes([n]) * 16)).code for n in range(33)]
+    assert codes == ["ok"] * 32 + ["identity.too_many_grants"]
+    more = appointment("carol", new=True)
+    refused = provisional.submit("anna", more, approvals=[("carol", key("carol"))])
+    assert refused.code == "identity.too_many_grants"
+
+
 def test_only_a_test_networks_service_gives_demo_keys_and_only_to_a_new_patient() -> None:
     demo, real = Harness(Parameters(**TESTNET_PARAMETERS)), Harness()
     own = first_keys("anna", "gateway-a")
