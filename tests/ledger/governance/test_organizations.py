@@ -49,7 +49,9 @@ from tests.ledger.harness import (
     principal,
 )
 
-LABORATORY = card_of("laboratory")
+LABORATORY = sign_card(
+    replace(card_of("laboratory").member, gs1_prefixes=("7654321",)), keys_of("laboratory")
+)
 THREE = ("admin-a", "admin-b", "admin-w")
 CARD = "actions[0].subject.card"
 
