@@ -36,7 +36,7 @@ from gateway.records.deferred import DeferredAccesses
 from gateway.records.erasure import Eraser
 from gateway.records.index_status import EVENTS_FIRST_LIVE, FIRST_LIVE, IndexStatus
 from gateway.records.known_patients import KnownPatients
-from gateway.records.local_log import LocalLog, LocalLogBroken
+from gateway.records.local_log import LocalLog
 from gateway.records.patient_repairs import PatientRepairs
 from gateway.records.patient_webhook import PatientWebhook
 from gateway.records.reading import AuditedReader
@@ -102,7 +102,7 @@ class Gateway:
         self.reader = AuditedReader(submitter, self.keyring, local_log)
         self.key_rotator = KeyRotator(submitter, vault, self.keyring)
         self.writer = RecordWriter(submitter, vault, self.keyring, self.key_rotator, wallets)
-        self.deferred = DeferredAccesses(submitter, local_log, LocalLogBroken)
+        self.deferred = DeferredAccesses(submitter, local_log)
         self.time_zone = settings.time_zone
         self.category_rules = settings.category_rules
         self.record_index = RecordIndex(submitter, vault, self.keyring, self.time_zone)

@@ -14,6 +14,7 @@ from client.wallets.key_replacement import activate_pending_keys
 from client.wallets.wallet import Wallet
 from gateway.turns import Turns
 from ledger import queries
+from ledger.access.decision import Actor, is_suspended
 from ledger.actions import Action
 from ledger.authority import organization_of
 from ledger.ids import organization_owner
@@ -91,6 +92,13 @@ class Submitter:
 
     def parameters(self) -> Parameters:
         return queries.parameters(self.backend.store.state)
+
+    def may_send(self) -> bool:
+        """Returns False if the gateway's service is suspended or its key is blocked. Blocking."""
+        state, service = decoded(self.backend.store.state), self.wallet.principal
+        keys = queries.sender_keys(self.backend.store.state, service, self.next_block_ms())
+        is_valid = self.wallet.signing_key.public in keys
+        return is_valid and not is_suspended(state, Actor(service, self.member))
 
     def sign(self, builder: TransactionBuilder) -> BuiltTransaction:
         """Signs the transaction in `builder`, making it valid for `VALIDITY_MS`."""

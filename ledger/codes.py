@@ -51,9 +51,10 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "access.not_deferrable": Explanation(
             (
                 "Without a quorum, an organization can read only its own records and those "
-                "covered by an emergency."
+                "covered by an emergency. A repeated read must match an access of the five minutes "
+                "before it."
             ),
-            "Wait for a quorum, then log the access before reading.",
+            "Log the access on the chain before reading.",
         ),
         "access.not_disputed": Explanation("This access is not disputed.", "Check the access id."),
         "access.not_reader": Explanation(

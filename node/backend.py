@@ -89,6 +89,10 @@ class Backend(Protocol):
     def pending(self, transaction_id: bytes) -> bool:
         """Returns whether the transaction is in the mempool."""
 
+    def is_restriction_pending(self) -> bool:
+        """Returns whether a transaction in the mempool may end someone's permission to read.
+        Another node may have committed it already."""
+
     async def receipt(self, transaction_id: bytes) -> bytes | None:
         """Returns the encoded receipt, or None if the transaction is not committed."""
 

@@ -150,6 +150,9 @@ class NodeBackend:
         assert results is not None, "the results of a committed block are missing"
         return Committed(height, index, results[index])
 
+    def is_restriction_pending(self) -> bool:
+        return bool(self._node.parts.mempool.restricting)
+
     def pending(self, transaction_id: bytes) -> bool:
         return transaction_id in self._node.parts.mempool
 

@@ -266,7 +266,8 @@ async def _document(
         name=name,
         kind=each.reader.kind,
         what=f"{count} record{'s' if count > 1 else ''}" if count else f"all of {categories[0]}",
-        deferred=entry.deferred is not None,
+        deferred=entry.had_no_quorum,
+        reads=entry.reads,
         dispute=None if each.dispute is None else await _dispute(session, patient, each.dispute),
     )
 

@@ -6,7 +6,7 @@ access and then waits here.
 
 import asyncio
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -47,12 +47,10 @@ class AwaitedKeys:
         self._keyring = keyring
         self._grant_timeout_s = grant_timeout_s
 
-    async def has_all(self, names: Sequence[CategoryName]) -> bool:
-        """Returns whether all the given category keys are available without waiting."""
-        for name in dict.fromkeys(names):
-            if not isinstance(await self._find(name), CategoryKey):
-                return False
-        return True
+    def at_hand(self, names: Iterable[CategoryName]) -> dict[CategoryName, CategoryKey]:
+        """Returns those of the category keys that are available without waiting. Blocking."""
+        found = {name: self._search(name) for name in set(names)}
+        return {name: key for name, key in found.items() if isinstance(key, CategoryKey)}
 
     async def keys(self, wanted: Sequence[WantedKey]) -> Found:
         """Returns each wanted category key by its key name, or the error that explains why it is
@@ -79,8 +77,11 @@ class AwaitedKeys:
         return found
 
     async def _find(self, name: CategoryName) -> CategoryKey | ReadError | None:
+        return await self._backend.in_thread(lambda: self._search(name))
+
+    def _search(self, name: CategoryName) -> CategoryKey | ReadError | None:
         try:
-            return await self._keyring.find(name)
+            return self._keyring.search(name)
         except Tampered as error:
             return Unreadable(error.code)
 

@@ -30,6 +30,8 @@ BATCH_WEIGHT_SHARE: Final = 2
 """A batch of accesses may use at most 1/`BATCH_WEIGHT_SHARE` of a transaction's weight limit."""
 BATCH_WEIGHT_MAX: Final = 1_024
 """The most state writes in one batch of accesses. Other readers wait until it is on the chain."""
+SMALL_WEIGHT_MAX: Final = 64
+"""Up to this weight, signing a batch takes less time than a trip to a thread."""
 _FRAME_BYTES: Final = 1_024
 """The bytes reserved in a transaction for everything other than its actions."""
 
@@ -160,7 +162,10 @@ class AccessLogger:
         builder = submitter.builder()
         cases = [builder.log_access(entry.claim) for entry in batch]
         try:
-            built = await submitter.backend.in_thread(lambda: submitter.sign(builder))
+            if sum(entry.weight for entry in batch) <= SMALL_WEIGHT_MAX:
+                built = submitter.sign(builder)
+            else:
+                built = await submitter.backend.in_thread(lambda: submitter.sign(builder))
             committed = await submitter.send(built, self._commit_s)
         except (Rejected, InvalidMessage) as error:
             return error

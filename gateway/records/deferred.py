@@ -1,4 +1,5 @@
-"""Commits, in order, the record reads that were logged locally while there was no quorum.
+"""Commits, in order, the record reads that were logged locally: repeated reads, and those that
+were made without a quorum.
 
 Each read is one line of the local log, and none is ever skipped. If the ledger rejects one, the
 error is logged and shown by `medlock status`, and all later lines wait.
@@ -7,14 +8,19 @@ error is logged and shown by `medlock status`, and all later lines wait.
 import asyncio
 import logging
 from collections.abc import Iterator, Sequence
-from typing import Any, Final, Protocol
+from itertools import groupby
+from typing import Any, Final
+
+from msgspec.structs import replace
 
 from chain.errors import InvalidMessage, Rejected
+from gateway.records.local_log import LocalLog, LocalLogBroken
 from gateway.submitter import NoQuorum, Submitter
 from ledger.access import patient_queries
 from ledger.actions import ACTION
 from ledger.rules import weight_of
 from ledger.schema.consent import AccessLog, LocalLogEntry
+from ledger.schema.fields import ACCESSED_RECORDS_MAX, Deferred
 from node.backend import Busy
 from node.containment import in_short, is_local
 
@@ -23,26 +29,9 @@ TRANSACTION_ACCESSES_MAX: Final = 64
 TRANSACTION_BYTES_MAX: Final = 131_072
 POLL_S: Final = 2.0
 """How often to check the local log for new lines."""
+GATHER_MS: Final = 5_000
+"""How long a repeated read waits for others, with which it shares an entry on the chain."""
 RETRY_S_MAX: Final = 10.0
-
-
-class Lines(Protocol):
-    """The interface of the local access log that is needed to commit its lines to the chain."""
-
-    @property
-    def problem(self) -> Exception | None:
-        """The error that makes the log unusable, if any."""
-        ...
-
-    def pending(self, known: LocalLogEntry) -> tuple[AccessLog, ...]:
-        """Returns the reads that are not yet on the chain, in order. Raises on tampering."""
-        ...
-
-    def committed(self, head: bytes) -> None:
-        """Records that the local log's lines up to the one with the hash `head` are on the
-        chain.
-        """
-        ...
 
 
 class LineRejectedError(Exception):
@@ -54,18 +43,16 @@ class LineRejectedError(Exception):
 
 
 class DeferredAccesses:
-    """A background task that commits the reads that were logged locally without a quorum."""
+    """A background task that commits the reads that were logged locally."""
 
-    def __init__(self, submitter: Submitter, lines: Lines, broken: type[Exception]) -> None:
+    def __init__(self, submitter: Submitter, lines: LocalLog) -> None:
         self._submitter = submitter
         self._lines = lines
-        self._broken = broken
-        self._waiting = 0
         self._problem: str | None = None
 
     def document(self) -> dict[str, Any]:
         """Returns the `gateway.deferred` section of the node status."""
-        return {"waiting": self._waiting, "problem": self._problem}
+        return {"waiting": self._lines.waiting, "problem": self._problem}
 
     async def run(self) -> None:
         """Commits locally logged reads whenever there is a quorum, until canceled."""
@@ -73,7 +60,7 @@ class DeferredAccesses:
         while True:
             try:
                 if self._submitter.backend.can_commit():
-                    await self.commit_all()
+                    await self.commit_all(GATHER_MS)
                     self._report(None)
                 pause_s = POLL_S
             except (NoQuorum, Busy):
@@ -81,7 +68,7 @@ class DeferredAccesses:
             except LineRejectedError as error:
                 self._report(f"the ledger rejected a line of the local log: {error.code}")
                 pause_s = RETRY_S_MAX
-            except self._broken as broken:
+            except LocalLogBroken as broken:
                 self._report(f"the local log was modified: {broken}")
                 pause_s = RETRY_S_MAX
             except Exception as defect:
@@ -91,15 +78,22 @@ class DeferredAccesses:
                 pause_s = RETRY_S_MAX
             await asyncio.sleep(pause_s)
 
-    async def commit_all(self) -> None:
-        """Commits all locally logged reads to the chain. Raises `LineRejectedError`, `NoQuorum`,
-        `Busy`, or the local log's own exception if it was tampered with."""
+    async def commit_all(self, gather_ms: int = 0) -> None:
+        """Commits all locally logged reads to the chain, unless they are only a few repeated reads
+        of the last `gather_ms`. Raises `LineRejectedError`, `NoQuorum`, `Busy`, or the local log's
+        own exception if it was tampered with."""
         known: LocalLogEntry | None = None
         parameters = await self._submitter.backend.in_thread(self._submitter.parameters)
         while True:
             before, known = known, await self._committed_state()
             waiting = await self._pending(known)
-            if not waiting:
+            now_ms = self._submitter.next_block_ms()
+            if len(waiting) < TRANSACTION_ACCESSES_MAX and all(
+                each.repeats
+                and not self._lines.problem
+                and abs(now_ms - each.accessed_ms) < gather_ms
+                for each in map(_deferred, waiting)
+            ):
                 return
             stuck = before == known
             try:
@@ -118,22 +112,56 @@ class DeferredAccesses:
         )
 
     async def _pending(self, known: LocalLogEntry) -> tuple[AccessLog, ...]:
-        waiting = await self._submitter.backend.in_thread(lambda: self._lines.pending(known))
-        self._waiting = len(waiting)
-        return waiting
+        return await self._submitter.backend.in_thread(lambda: self._lines.pending(known))
 
     async def _commit(self, part: Sequence[AccessLog]) -> None:
-        committed = await self._submitter.commit_actions(*part)
-        last = part[-1].deferred
-        assert last is not None, "every line of the local log must be a deferred access"
-        await self._submitter.backend.in_thread(lambda: self._lines.committed(last.head))
-        self._waiting -= len(part)
+        committed = await self._submitter.commit_actions(*_merged(part))
+        await self._submitter.backend.in_thread(
+            lambda: self._lines.committed(_deferred(part[-1]).head)
+        )
         _LOG.info("committed %d deferred accesses at height %d", len(part), committed.height)
 
     def _report(self, problem: str | None) -> None:
         if problem is not None and problem != self._problem:
             _LOG.error("cannot commit deferred accesses: %s", problem)
         self._problem = problem
+
+
+def _deferred(line: AccessLog) -> Deferred:
+    assert line.deferred is not None, "every line of the local log must be a deferred access"
+    return line.deferred
+
+
+def _merged(part: Sequence[AccessLog]) -> Iterator[AccessLog]:
+    """Merges the repeated reads among the lines of one transaction into as few actions as fit."""
+    for is_repeated, lines in groupby(part, lambda line: bool(_deferred(line).repeats)):
+        run = list(lines)
+        if not is_repeated:
+            yield from run
+            continue
+        # The groups interleave, so each takes the hashes of as many lines as it has. The
+        # transaction is atomic, and ends at the hash of the last line.
+        start = 0
+        for group, records in _groups(run):
+            first, last = _deferred(run[start]), _deferred(run[start + len(group) - 1])
+            deferred = replace(
+                _deferred(group[0]), previous=first.previous, head=last.head, lines=len(group)
+            )
+            yield replace(group[0], records=tuple(sorted(records)), deferred=deferred)
+            start += len(group)
+
+
+def _groups(run: Sequence[AccessLog]) -> Iterator[tuple[list[AccessLog], set[bytes]]]:
+    """Yields the lines that can share an action, with all of their records."""
+    groups: dict[object, tuple[list[AccessLog], set[bytes]]] = {}
+    for line in run:
+        key = (_deferred(line).repeats, line.category, line.author)
+        if key in groups and len(groups[key][1].union(line.records)) > ACCESSED_RECORDS_MAX:
+            yield groups.pop(key)
+        lines, records = groups.setdefault(key, ([], set()))
+        lines.append(line)
+        records.update(line.records)
+    yield from groups.values()
 
 
 def _batches(

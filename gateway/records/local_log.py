@@ -1,4 +1,4 @@
-"""A tamper-evident local log of the accesses made while the network has no quorum.
+"""A tamper-evident local log of repeated reads and of the accesses made without a quorum.
 
  file = magic ‖ version ‖ previous entry count ‖ previous head ‖ line …
  line = size ‖ access ‖ new head
@@ -39,6 +39,8 @@ FILE_BYTES_MAX: Final = 64 << 20
 """Maximum size of the local log file, which is emptied only when all its lines are committed."""
 LINE_BYTES_MIN: Final = 1_024
 """The least space that one line of the local access log counts toward a reader's quota."""
+REPEATED_LINES_MAX: Final = 8_192
+"""With this many lines waiting, repeated reads are refused, which leaves room for an outage."""
 LOG_FILE: Final = "local.log"
 MARK_FILE: Final = "local.mark"
 _NEW: Final = "local.new"
@@ -78,7 +80,7 @@ def _size(line: _Line) -> int:
 
 
 class LocalLog:
-    """A thread-safe file that logs record reads while there is no quorum. Once corruption is
+    """A thread-safe file that logs record reads before they are on the chain. Once corruption is
     detected, the error is stored in `problem` and raised by `append` and `pending`."""
 
     def __init__(self, folder: Path, key: bytes, disk: Disk | None = None) -> None:
@@ -96,22 +98,29 @@ class LocalLog:
         self._committed = 0
         self._mark: HighWaterMark | None = None
         self.problem: LocalLogBroken | None = None
+        self._is_file_damaged = False
+        """True if `problem` concerns only the file, so the lines in memory can be committed."""
         try:
             self._open()
         except LocalLogBroken as broken:
             self._mark_broken(broken)
 
-    def append(self, actions: Sequence[AccessLog], accessed_ms: int) -> None:
+    def append(
+        self, actions: Sequence[AccessLog], accessed_ms: int, repeats: bytes | None = None
+    ) -> None:
         """Durably logs accesses that were authorized at `accessed_ms` and are about to happen.
+        `repeats` is the access on the chain that they rely on, if any.
 
         Raises `LocalLogBroken`, `LocalLogFull` or `OSError`.
         """
         with self._changing:
             self._raise_problem()
+            if repeats and self.waiting >= REPEATED_LINES_MAX:
+                raise LocalLogFull
             lines: list[_Line] = []
             head = self._head
             for action in actions:
-                lines.append(_line(action, accessed_ms, head))
+                lines.append(_line(action, accessed_ms, head, repeats))
                 head = lines[-1].head
             raw = b"".join(line.raw for line in lines)
             self._check_quota(lines)
@@ -119,7 +128,7 @@ class LocalLog:
             for line in lines:
                 self._add(line)
             self._bytes += len(raw)
-            self._advance_mark()
+            self._advance_mark(sync=repeats is None)
 
     def _check_quota(self, lines: Sequence[_Line]) -> None:
         more: Counter[bytes] = Counter()
@@ -132,6 +141,11 @@ class LocalLog:
         self._lines.append(line)
         self._quota.take((line.action.actor,), _size(line))
 
+    @property
+    def waiting(self) -> int:
+        """The number of lines that are not known to be on the chain."""
+        return len(self._lines) - self._committed
+
     def usage(self) -> Usage:
         return self._quota.usage("local log", Producer.CALLERS)
 
@@ -139,19 +153,23 @@ class LocalLog:
         """Returns the logged reads that are not yet on the chain, which must be committed unchanged
         and in order. `known` is the chain's position in this log. Raises `LocalLogBroken`."""
         with self._changing:
-            self._check_file()
+            if self.problem is None:
+                self._check_file()
+                self._is_file_damaged = self.problem is not None
             self.follow(known)
-            self._raise_problem()
+            if not (self._is_file_damaged and self.waiting):
+                self._raise_problem()
             return tuple(line.action for line in self._lines[self._committed :])
 
     def follow(self, known: LocalLogEntry) -> None:
         """Checks the local log against the last line on the chain, and marks committed lines."""
         with self._changing:
-            if self.problem is not None:
+            if self.problem is not None and not self._is_file_damaged:
                 return
             try:
                 self._follow(known)
             except LocalLogBroken as broken:
+                self._is_file_damaged = False
                 self._mark_broken(broken)
 
     def committed(self, head: bytes) -> None:
@@ -194,14 +212,20 @@ class LocalLog:
         self._reset_if_committed()
 
     def _reset_if_committed(self) -> None:
-        """Starts a new local log file once all of its lines are on the chain."""
-        if self.problem is None and self._lines and self._committed == len(self._lines):
-            self._rebase(LocalLogEntry(self._head, self._entries))
+        """Starts a new local log file once at least half of its lines are on the chain."""
+        done = self._committed
+        if self.problem is None and done and 2 * done >= len(self._lines):
+            self._advance_mark()  # The file must never start after the synced mark.
+            self._rebase(LocalLogEntry(self._lines[done - 1].head, self._base.entries + done))
 
     def _rebase(self, base: LocalLogEntry) -> None:
-        self._write_header(base)
+        waiting = self._lines[self._committed :]
+        raw = b"".join(line.raw for line in waiting)
+        self._write_header(base, raw)
         self._base, self._lines, self._quota = base, [], FairBudget(FILE_BYTES_MAX)
-        self._bytes, self._committed = _HEADER.size, 0
+        self._bytes, self._committed = _HEADER.size + len(raw), 0
+        for line in waiting:
+            self._add(line)
         self._advance_mark()
 
     # File access.
@@ -280,8 +304,6 @@ class LocalLog:
 
     def _check_file(self) -> None:
         """Marks the local log as broken if the file differs from what this process wrote."""
-        if self.problem is not None:
-            return
         raw = self._raw_file()
         end = _HEADER.size
         if raw[:end] != _HEADER.pack(_MAGIC, self._base.entries, self._base.head):
@@ -327,12 +349,12 @@ class LocalLog:
         finally:
             file.close()
 
-    def _write_header(self, base: LocalLogEntry) -> None:
+    def _write_header(self, base: LocalLogEntry, lines: bytes = b"") -> None:
         fresh = self._folder / _NEW
         file = self._disk.open(fresh, create=True)
         try:
             file.truncate(0)
-            file.write_at(0, _HEADER.pack(_MAGIC, base.entries, base.head))
+            file.write_at(0, _HEADER.pack(_MAGIC, base.entries, base.head) + lines)
             file.sync()
         finally:
             file.close()
@@ -347,9 +369,10 @@ class LocalLog:
         finally:
             file.close()
 
-    def _advance_mark(self) -> None:
+    def _advance_mark(self, *, sync: bool = True) -> None:
         assert self._mark is not None, "opened"
-        self._mark.advance(Mark(self._entries, self._mac(self._entries, self._head)))
+        write = self._mark.advance if sync else self._mark.note
+        write(Mark(self._entries, self._mac(self._entries, self._head)))
 
     def _current_mark(self) -> Mark:
         assert self._mark is not None, "opened"
@@ -365,15 +388,17 @@ class LocalLog:
     def _mark_broken(self, broken: LocalLogBroken) -> None:
         self.problem = broken
         _LOG.error(
-            "the local access log was modified, so reads without a quorum are disabled: %s",
+            "the local access log was modified, so every read must wait for a block: %s",
             str(broken),
         )
 
 
-def _line(action: AccessLog, accessed_ms: int, previous: bytes) -> _Line:
-    blank = Deferred(accessed_ms, previous, _BLANK)
+def _line(
+    action: AccessLog, accessed_ms: int, previous: bytes, repeats: bytes | None = None
+) -> _Line:
+    blank = Deferred(accessed_ms, previous, _BLANK, repeats)
     head = next_head(action, blank)
-    deferred = Deferred(accessed_ms, previous, head)
+    deferred = replace(blank, head=head)
     whole = replace(action, deferred=deferred)
     access = LOCAL_ACCESS.encode(local_access(whole, deferred))
     return _Line(whole, head, len(access).to_bytes(_SIZE_BYTES, "big") + access + head)
@@ -403,5 +428,5 @@ def _read_line(raw: bytes, start: int, previous: bytes) -> _Line | None:
         access.cited,
         None,
     )
-    line = _line(action, access.accessed_ms, previous)
+    line = _line(action, access.accessed_ms, previous, access.repeats)
     return line if line.raw == raw[start:end] else None

@@ -203,7 +203,7 @@ class PatientRepairs:
     ) -> _Contents:
         """Reads `versions` in the name of `actor`, leaving out denied records unless they are
         `required`. Raises `ReadError`."""
-        outcomes = await self._reader.versions(Requester(actor, "TREAT"), versions, any_total=True)
+        outcomes = await self._reader.versions(Requester(actor, "TREAT"), versions, to_move=True)
         opened = {}
         for version, outcome in zip(versions, outcomes, strict=True):
             if isinstance(outcome, Opened):

@@ -1,15 +1,16 @@
 """Reads records by checking access, logging it on the chain, and only then decrypting.
 
-This is the only path from a requester to plaintext. Without a quorum, staff can read only their
-organization's own records and, during break-glass access, emergency summaries. These reads are
-written to a local log and committed later.
+This is the only path from a requester to plaintext. Two kinds of reads are written to a local log
+and committed later. A repeated read relies on the reader's recent access to the same category.
+Without a quorum, staff can read only their organization's own records and, during break-glass
+access, emergency summaries.
 """
 
 import hashlib
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import astuple, dataclass
-from typing import Final, TypeVar
+from dataclasses import dataclass
+from typing import Final, NamedTuple, TypeVar
 
 from chain.errors import InvalidMessage, Rejected
 from client.builder import AccessClaim
@@ -20,16 +21,17 @@ from gateway.keys.keyring import Keyring
 from gateway.records.access_log import COMMIT_S, AccessLogger, Logged, action_of
 from gateway.records.contents import WHOLE_BYTES_MAX, Contents, Sealed, name_of
 from gateway.records.local_log import LocalLog, LocalLogBroken, LocalLogFull
-from gateway.records.permissions import Group, Permissions, ReadPlan, Requester
+from gateway.records.permissions import Basis, Group, Permissions, ReadPlan, Requester
 from gateway.records.permitted_periods import GroupKey
 from gateway.submitter import NoQuorum, Submitter
 from ledger.access import patient_queries
-from ledger.access.accesses import DEFERRABLE
-from ledger.access.decision import Decision
+from ledger.access.accesses import DEFERRABLE, REPEAT_MS, repeatable
+from ledger.access.decision import Actor, Decision
 from ledger.ids import owner_of
-from ledger.schema.consent import AccessLog, LocalLogEntry
+from ledger.schema.consent import AccessedContent, LocalLogEntry
 from ledger.schema.fields import ACCESSED_RECORDS_MAX
 from ledger.schema.record import RecordEntry
+from ledger.state import decoded
 from limits.table import FairTable
 from node.backend import Busy
 
@@ -38,18 +40,16 @@ TRIES_MAX: Final = 3
 """Maximum attempts to log a read, which is reauthorized if its consent ends before the commit."""
 STREAM_CHUNK_BYTES: Final = 1 << 20
 """Approximate size of each decrypted chunk of a stream."""
-RELOG_MS: Final = 5 * 60_000
-"""How long an access log entry also covers the same reader's later searches."""
-RECENT_MAX: Final = 16_384
-"""The most access log entries that are remembered for that purpose."""
+RECENT_MAX: Final = 32_768
+"""The most recent accesses that are remembered for repeated reads and searches."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Opened:
     """A decrypted record version.
 
-    `access` and `transaction` identify the on-chain access. They are None for an organization's own
-    record and for an access that is only in the local log so far.
+    `access` and `transaction` identify the on-chain access, which for a repeated read is the first
+    one. They are None for an organization's own record and for a read without a quorum.
     """
 
     record: bytes
@@ -74,14 +74,21 @@ class OpenedStream:
 
 @dataclass(frozen=True, slots=True)
 class _Permitted:
-    """A permitted read and its access log entry, which is None if it is logged later or not at
-    all."""
+    """A permitted read and the access log entry that it relies on, which is None if it is logged
+    later or not at all. A repeated read already has its `key`."""
 
     plan: ReadPlan
+    logged: Logged | None
+    key: CategoryKey | None = None
+
+
+class _Recent(NamedTuple):
+    logged_ms: int
     logged: Logged | None
 
 
 _Outcome = Opened | ReadError
+_Planner = Callable[[Permissions], Sequence[ReadPlan | ReadError]]
 
 
 class AuditedReader:
@@ -101,7 +108,8 @@ class AuditedReader:
         self._local_log = local_log
         self._awaited_keys = AwaitedKeys(submitter, keyring, grant_timeout_s)
         self.access_logger = AccessLogger(submitter, commit_s)
-        self._logged_ms = FairTable[bytes, bytes, int](RECENT_MAX)
+        self._recent = FairTable[bytes, Hashable, _Recent](RECENT_MAX)
+        """Each reader's latest accesses, by their digest and by each group and purpose."""
         self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
         local_log.follow(self._committed_local_log())
 
@@ -141,28 +149,37 @@ class AuditedReader:
         requester: Requester,
         versions: Sequence[tuple[bytes, int | None]],
         *,
-        any_total: bool = False,
+        to_move: bool = False,
     ) -> tuple[_Outcome, ...]:
         """Reads each (record, version), with None for the latest. Failures are returned, not
-        raised. `any_total` lifts the limit on their total size."""
+        raised. `to_move` lifts the limit on their total size, and logs every read on the chain,
+        because a move must cite it."""
         wanted = tuple(dict.fromkeys(versions))
         limit: Callable[[list[ReadPlan | ReadError]], list[ReadPlan | ReadError]]
-        limit = list if any_total else self._apply_size_limit
-        plans = await self._evaluate(
+        limit = list if to_move else self._apply_size_limit
+        outcomes = await self._execute(
             requester,
             lambda permissions: limit([_plan_or_error(permissions, *it) for it in wanted]),
+            list,
+            may_repeat=not to_move,
         )
-        found = dict(zip(wanted, await self._execute(requester, plans), strict=True))
+        found = dict(zip(wanted, outcomes, strict=True))
         return tuple(found[each] for each in versions)
 
     async def open_version(self, requester: Requester, record: bytes, version: int) -> Opened:
         """Logs an access and decrypts one version of `record`. Raises `ReadError`."""
-        plans = await self._evaluate(
+        return await self.open_with(requester, record, version, lambda opened: opened)
+
+    async def open_with(
+        self, requester: Requester, record: bytes, version: int | None, use: Callable[[Opened], T]
+    ) -> T:
+        """Reads like `open_version`, and returns the result of `use`, which runs in the thread that
+        decrypted the record."""
+        return await self._execute(
             requester,
             lambda permissions: self._apply_size_limit([permissions.plan(record, version)]),
+            lambda outcomes: use(*_all_opened(outcomes)),
         )
-        (opened,) = _all_opened(await self._execute(requester, plans))
-        return opened
 
     async def open_groups(self, requester: Requester, owner: bytes) -> dict[bytes, _Outcome]:
         """Reads every record of `owner` that `requester` may see, except retracted and erased ones,
@@ -171,10 +188,15 @@ class AuditedReader:
         Maps each record to its current version or its `ReadError`. Raises `Unknown`, `Erased`, or
         `Denied` if there are records but none is permitted.
         """
-        plans = await self._evaluate(requester, lambda permissions: permissions.plans_of(owner))
-        fitting = await self._backend.in_thread(lambda: self._apply_size_limit(plans))
-        outcomes = await self._execute(requester, fitting)
-        return {plan.record: outcome for plan, outcome in zip(plans, outcomes, strict=True)}
+        records: list[bytes] = []
+
+        def plan(permissions: Permissions) -> list[ReadPlan | ReadError]:
+            plans = permissions.plans_of(owner)
+            records.extend(each.record for each in plans)
+            return self._apply_size_limit(plans)
+
+        outcomes = await self._execute(requester, plan, list)
+        return dict(zip(records, outcomes, strict=True))
 
     async def log_search(
         self, requester: Requester, patients: Iterable[bytes]
@@ -184,25 +206,24 @@ class AuditedReader:
         Returns the groups of records that may now be searched, and the error for each record whose
         access could not be logged.
         """
+        groups: set[GroupKey] = set()
+        due: list[ReadPlan] = []
+        since_ms = self._submitter.clock.wall_ms() - REPEAT_MS
 
-        def plan(permissions: Permissions) -> list[tuple[AccessClaim, Sequence[ReadPlan]]]:
+        def plan(permissions: Permissions) -> list[ReadPlan]:
             plans: list[ReadPlan] = []
             for patient in patients:
                 with suppress(Denied, Erased, Unknown):
                     plans += permissions.plans_of(patient)
-            return _claims(requester, [each for each in plans if each.basis is not None])
+            for claim, covered in _claims(requester, [each for each in plans if each.basis]):
+                groups.update(map(_group_of, covered))
+                recent = self._recent.get(claim.actor, _digest(claim))
+                if recent is None or recent.logged_ms <= since_ms:
+                    due.extend(covered)
+            return due
 
-        claims = await self._evaluate(requester, plan)
-        since_ms = self._submitter.clock.wall_ms() - RELOG_MS
-        due = [
-            each
-            for claim, plans in claims
-            if (self._logged_ms.get(claim.actor, _digest(claim)) or 0) <= since_ms
-            for each in plans
-        ]
-        outcomes = zip(due, await self._log(requester, due), strict=True)
-        failed = {each: error for each, error in outcomes if isinstance(error, ReadError)}
-        groups = {_group_of(each) for _, plans in claims for each in plans}
+        outcomes = zip(await self._log(requester, plan), due, strict=True)
+        failed = {each: error for error, each in outcomes if isinstance(error, ReadError)}
         errors = {each.record: error for each, error in failed.items()}
         return frozenset(groups - set(map(_group_of, failed))), errors
 
@@ -210,10 +231,9 @@ class AuditedReader:
         self, requester: Requester, record: bytes, version: int | None = None
     ) -> OpenedStream:
         """Opens a record version of any size as a stream of chunks. Raises `ReadError`."""
-        plan = await self._evaluate(
-            requester, lambda permissions: permissions.plan(record, version)
+        (permitted,) = await self._log(
+            requester, lambda permissions: [permissions.plan(record, version)]
         )
-        (permitted,) = await self._log(requester, [plan])
         if isinstance(permitted, ReadError):
             raise permitted
         name = name_of(record, permitted.plan.entry)
@@ -242,18 +262,31 @@ class AuditedReader:
         return await self._backend.in_thread(work)
 
     async def _execute(
-        self, requester: Requester, plans: Sequence[ReadPlan | ReadError]
-    ) -> tuple[_Outcome, ...]:
-        logged = await self._log(requester, plans)
-        keys = await self._awaited_keys.keys(
-            [_wanted(each) for each in logged if isinstance(each, _Permitted)]
-        )
-        return await self._backend.in_thread(
-            lambda: tuple(
-                each if isinstance(each, ReadError) else self._decrypt(each, keys)
-                for each in logged
+        self,
+        requester: Requester,
+        planner: _Planner,
+        use: Callable[[Sequence[_Outcome]], T],
+        *,
+        may_repeat: bool = True,
+    ) -> T:
+        """Takes one trip to a thread before the log entry and one after it, unless a key is
+        missing."""
+        logged = await self._log(requester, planner, may_repeat=may_repeat)
+        wanted = [_wanted(it) for it in logged if isinstance(it, _Permitted) and it.key is None]
+
+        def finish(keys: Mapping[CategoryName, CategoryKey | ReadError]) -> T:
+            return use(
+                [it if isinstance(it, ReadError) else self._decrypt(it, keys) for it in logged]
             )
-        )
+
+        def finish_if_possible() -> list[T]:
+            keys = self._awaited_keys.at_hand(each.name for each in wanted)
+            return [finish(keys)] if all(each.name in keys for each in wanted) else []
+
+        if finished := await self._backend.in_thread(finish_if_possible):
+            return finished[0]
+        granted = await self._awaited_keys.keys(wanted)
+        return await self._backend.in_thread(lambda: finish(granted))
 
     def _apply_size_limit(
         self, plans: Sequence[ReadPlan | ReadError]
@@ -273,11 +306,11 @@ class AuditedReader:
         return fitting
 
     def _decrypt(
-        self, permitted: _Permitted, keys: dict[CategoryName, CategoryKey | ReadError]
+        self, permitted: _Permitted, keys: Mapping[CategoryName, CategoryKey | ReadError]
     ) -> _Outcome:
         plan = permitted.plan
         name = name_of(plan.record, plan.entry)
-        key = keys[name]
+        key = permitted.key or keys[name]
         if isinstance(key, ReadError):
             return key
         try:
@@ -289,13 +322,21 @@ class AuditedReader:
     # Access logging, which always precedes decryption.
 
     async def _log(
-        self, requester: Requester, plans: Sequence[ReadPlan | ReadError]
+        self, requester: Requester, planner: _Planner, *, may_repeat: bool = True
     ) -> list[_Permitted | ReadError]:
-        """Logs the planned reads and returns each with its log entry, or else an error."""
-        outcomes: list[ReadPlan | _Permitted | ReadError] = [
-            _Permitted(plan, None) if isinstance(plan, ReadPlan) and plan.basis is None else plan
-            for plan in plans
-        ]
+        """Plans and logs reads, and returns each with its log entry, or else an error."""
+        # A node that is cut off, or about to commit a revocation, lets the ledger decide.
+        may_repeat &= self._backend.can_commit() and not self._backend.is_restriction_pending()
+
+        def decide(permissions: Permissions) -> list[ReadPlan | _Permitted | ReadError]:
+            plans = planner(permissions)
+            valid = [each for each in plans if isinstance(each, ReadPlan)]
+            settled = {each: _Permitted(each, None) for each in valid if each.basis is None}
+            if may_repeat:
+                settled |= self._repeat(requester, [each for each in valid if each.basis])
+            return [settled.get(it, it) if isinstance(it, ReadPlan) else it for it in plans]
+
+        outcomes = await self._evaluate(requester, decide)
         for _ in range(TRIES_MAX):
             open_plans = [each for each in outcomes if isinstance(each, ReadPlan)]
             if not open_plans:
@@ -304,15 +345,45 @@ class AuditedReader:
             again = [plan for plan in open_plans if plan not in settled]
             settled |= zip(again, await self._replan(requester, again), strict=True)
             outcomes = [settled[each] if isinstance(each, ReadPlan) else each for each in outcomes]
-        logged = [
-            each.plan for each in outcomes if isinstance(each, _Permitted) and each.plan.basis
-        ]
-        for claim, _ in _claims(requester, logged):
-            self._logged_ms.put(claim.actor, _digest(claim), self._submitter.clock.wall_ms())
+        self._remember(
+            requester, [it for it in outcomes if isinstance(it, _Permitted) and it.plan.basis]
+        )
         unsettled = Unavailable(
             "access.unsettled", "the patient's consents changed during the read; try again"
         )
         return [unsettled if isinstance(each, ReadPlan) else each for each in outcomes]
+
+    def _remember(self, requester: Requester, reads: Sequence[_Permitted]) -> None:
+        now_ms, reader = self._submitter.clock.wall_ms(), requester.principal
+        for claim, _ in _claims(requester, [each.plan for each in reads]):
+            self._recent.put(reader, _digest(claim), _Recent(now_ms, None))
+        for group, logged in {_group_of(each.plan): each.logged for each in reads}.items():
+            self._recent.put(reader, (group, requester.purpose), _Recent(now_ms, logged))
+
+    def _repeat(
+        self, requester: Requester, plans: Sequence[ReadPlan]
+    ) -> dict[ReadPlan, _Permitted]:
+        """Logs locally, and returns, the reads that can rely on a recent access. A read whose key
+        is missing cannot, because keys are granted only for accesses on the chain. Blocking."""
+        groups: dict[tuple[Logged, Basis | None], list[ReadPlan]] = {}
+        for plan in plans:
+            recent = self._recent.get(requester.principal, (_group_of(plan), requester.purpose))
+            if recent is not None and recent.logged is not None:
+                groups.setdefault((recent.logged, plan.basis), []).append(plan)
+        state, at_ms = decoded(self._backend.store.state), self._submitter.next_block_ms()
+        if not groups or not self._submitter.may_send():
+            return {}
+        actor = Actor(requester.principal, self._submitter.member)
+        repeated: dict[ReadPlan, _Permitted] = {}
+        for (first, _), group in groups.items():
+            contents = repeatable(state, first.access, actor, _claim(requester, group), at_ms)
+            covered = [it for it in group if AccessedContent(it.category, it.author) in contents]
+            keys = self._awaited_keys.at_hand(map(_key_name, covered))
+            ready = [each for each in covered if _key_name(each) in keys]
+            claims = [claim for claim, _ in _claims(requester, ready)]
+            if ready and self._write_lines(claims, at_ms, first.access) is None:
+                repeated |= {it: _Permitted(it, first, keys[_key_name(it)]) for it in ready}
+        return repeated
 
     async def _log_once(
         self, requester: Requester, plans: Sequence[ReadPlan]
@@ -364,22 +435,27 @@ class AuditedReader:
                 settled |= dict.fromkeys(plans, no_quorum)
         if not lines:
             return settled
-        error = await self._write_lines([claim for claim, _ in lines])
+        error = await self._backend.in_thread(
+            lambda: self._write_lines([it for it, _ in lines], self._submitter.next_block_ms())
+        )
         for _, plans in lines:
             settled |= {plan: error or _Permitted(plan, None) for plan in plans}
         return settled
 
     async def _has_keys(self, plans: Sequence[ReadPlan]) -> bool:
-        return await self._awaited_keys.has_all(
-            [name_of(plan.record, plan.entry) for plan in plans]
+        names = set(map(_key_name, plans))
+        return names == set(
+            await self._backend.in_thread(lambda: self._awaited_keys.at_hand(names))
         )
 
-    async def _write_lines(self, claims: Sequence[AccessClaim]) -> Unavailable | None:
+    def _write_lines(
+        self, claims: Sequence[AccessClaim], accessed_ms: int, repeats: bytes | None = None
+    ) -> Unavailable | None:
         builder = self._submitter.builder()
         actions = [action_of(claim, builder.new_case(claim.patient)) for claim in claims]
-        accessed_ms = self._submitter.next_block_ms()
         try:
-            await self._backend.in_thread(lambda: self._append(actions, accessed_ms))
+            self._local_log.follow(self._committed_local_log())
+            self._local_log.append(actions, accessed_ms, repeats)
         except LocalLogBroken as broken:
             return Unavailable(broken.code, f"the local access log was modified at {broken}")
         except LocalLogFull as full:
@@ -388,18 +464,17 @@ class AuditedReader:
             return Unavailable("local_log.unwritable", "cannot write the local access log")
         return None
 
-    def _append(self, actions: Sequence[AccessLog], accessed_ms: int) -> None:
-        self._local_log.follow(self._committed_local_log())
-        self._local_log.append(actions, accessed_ms)
-
     def _committed_local_log(self) -> LocalLogEntry:
         """Returns the on-chain state of this organization's local log."""
         return patient_queries.local_log(self._backend.store.state, self._submitter.member)
 
 
+def _key_name(plan: ReadPlan) -> CategoryName:
+    return name_of(plan.record, plan.entry)
+
+
 def _wanted(permitted: _Permitted) -> WantedKey:
-    plan = permitted.plan
-    return WantedKey(name_of(plan.record, plan.entry), is_logged=permitted.logged is not None)
+    return WantedKey(_key_name(permitted.plan), is_logged=permitted.logged is not None)
 
 
 def _plan_or_error(
@@ -448,7 +523,7 @@ def _claim(requester: Requester, part: Sequence[ReadPlan]) -> AccessClaim:
 
 
 def _digest(claim: AccessClaim) -> bytes:
-    return hashlib.sha256(repr(astuple(claim)).encode()).digest()
+    return hashlib.sha256(repr(claim).encode()).digest()
 
 
 def _group_of(plan: ReadPlan) -> GroupKey:

@@ -23,7 +23,7 @@ from ledger.access.decision import (
 )
 from ledger.authority import may_review, reviewer_of, reviewer_owner, sender_suspended
 from ledger.identity.proxies import PROXY_KINDS, check_end, check_registered, require_patient
-from ledger.ids import access_id, grantee_of, organization_owner, owner_of
+from ledger.ids import access_id, grantee_of, logged_ms, organization_owner, owner_of
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open
 from ledger.request import Request
@@ -64,6 +64,8 @@ DEFERRABLE: Final[tuple[BasisKind, ...]] = ("author", "emergency")
 """The grounds for access that let an organization read while the network has no quorum, and log the
 read later: it wrote the records, or it already has the keys for an emergency that it opened.
 """
+REPEAT_MS: Final = 5 * 60_000
+"""How long after an access the same reader's further reads may be logged locally first."""
 
 
 def request_access(request: Request, action: AccessRequest) -> None:
@@ -285,11 +287,23 @@ def _check_deferred(
     action: AccessLog,
     deferred: Deferred,
 ) -> None:
-    """Checks that a read made without a quorum was permitted at the time it was made.
+    """Checks that a read from the node's local log was permitted at the time it was made.
 
-    A later expiry or erasure is ignored. The read has already happened, and rejecting it would also
-    keep all later lines of the node's local log off the chain.
+    A later expiry, revocation or erasure is ignored. The read has already happened, and rejecting
+    it would also keep all later lines of the node's local log off the chain.
     """
+    if request.principal.kind == "service" and deferred.repeats is not None:
+        first, at_ms = deferred.repeats, deferred.accessed_ms
+        contents = repeatable(request.state, first, actor, action, at_ms)
+        for target in targets:
+            # A record that has changed since the first access may be in another category now.
+            is_changed = (target.recorded_ms or 0) >= logged_ms(first)
+            if target.patient != owner_of(first) or not any(
+                each.author == target.author and (is_changed or each.category == target.category)
+                for each in contents
+            ):
+                raise Rejected("access.not_deferrable", "deferred.repeats")
+        return
     if actor.organization is None or action.basis not in DEFERRABLE:
         raise Rejected("access.not_deferrable", "deferred")
     at_ms = min(deferred.accessed_ms, request.block.timestamp_ms)
@@ -306,6 +320,23 @@ def _check_deferred(
             permitted = _was_open(request.state, actor, target, action, at_ms)
         if not permitted:
             raise Rejected("access.basis_not_in_force", "basis")
+
+
+def repeatable(
+    state: EntryReader, first: bytes, actor: Actor, claim: Claim, at_ms: int
+) -> tuple[AccessedContent, ...]:
+    """Returns the categories and authors that `actor` may read again at `at_ms`, for the purpose
+    and on the basis in `claim`, by relying on the logged access `first`."""
+    entry = ACCESS.get(state, first)
+    if (
+        entry is None
+        or entry.deferred is not None
+        or Actor(entry.actor, entry.organization) != actor
+        or (entry.purpose, entry.basis, entry.cited) != (claim.purpose, claim.basis, claim.cited)
+        or not 0 <= at_ms - logged_ms(first) < REPEAT_MS
+    ):
+        return ()
+    return entry.contents
 
 
 def _was_open(
@@ -325,14 +356,21 @@ def _was_open(
 
 
 def _follow_local_log(request: Request, action: AccessLog, deferred: Deferred) -> None:
-    """Checks that a read made without a quorum continues the hash chain of its local log."""
+    """Checks that a deferred access continues the hash chain of its local log."""
     key = LOCAL_LOG.key(request.author)
     known = request.state.read(key, LOCAL_LOG) or local_log.EMPTY
     if deferred.previous != known.head:
         raise Rejected("access.local_log_broken", "deferred.previous")
-    if deferred.head != local_log.next_head(action, deferred):
+    # The hash of merged lines cannot be recomputed. The gateway compares it with its own file.
+    is_merged = deferred.repeats is not None
+    if not is_merged and (deferred.lines, deferred.head) != (
+        1,
+        local_log.next_head(action, deferred),
+    ):
         raise Rejected("access.local_log_broken", "deferred.head")
-    request.state.write(key, LOCAL_LOG, LocalLogEntry(deferred.head, known.entries + 1))
+    request.state.write(
+        key, LOCAL_LOG, LocalLogEntry(deferred.head, known.entries + deferred.lines)
+    )
 
 
 def dispute(request: Request, action: AccessDispute) -> None:

@@ -1,4 +1,4 @@
-"""The hash-chained log of accesses that a node makes without a quorum and commits later.
+"""The hash-chained log of accesses that a node makes first and commits later.
 
 Each hash covers the previous one, so the ledger detects a changed, omitted or inserted line.
 """
@@ -10,7 +10,7 @@ from chain.block import ZERO_HASH
 from chain.codec import Codec, Record
 from chain.types import CategoryId, Hash, Milliseconds, PrincipalId, RecordId
 from ledger.schema.consent import AccessLog, LocalLogEntry
-from ledger.schema.fields import BasisKind, CaseId, Cited, Deferred, Purpose
+from ledger.schema.fields import AccessId, BasisKind, CaseId, Cited, Deferred, Purpose
 
 EMPTY: Final = LocalLogEntry(ZERO_HASH, 0)
 """The state of an organization's local access log before its first line."""
@@ -32,13 +32,14 @@ class LocalAccess(Record, frozen=True):
     purpose: Purpose
     basis: BasisKind
     cited: Cited | None
+    repeats: AccessId | None
 
 
 LOCAL_ACCESS: Final = Codec[LocalAccess](LocalAccess, name="local_access", bytes_max=16_384)
 
 
 def local_access(action: AccessLog, deferred: Deferred) -> LocalAccess:
-    """Builds the local log line for a read made without a quorum, omitting the line's own hash."""
+    """Builds the local log line for a read, omitting the line's own hash."""
     return LocalAccess(
         deferred.previous,
         deferred.accessed_ms,
@@ -50,6 +51,7 @@ def local_access(action: AccessLog, deferred: Deferred) -> LocalAccess:
         action.purpose,
         action.basis,
         action.cited,
+        deferred.repeats,
     )
 
 

@@ -276,10 +276,10 @@ def staff_accesses(
 
 
 def access_counts(page: StaffAccesses) -> tuple[AccessCount, ...]:
-    """Counts the reads in `page`, grouped by purpose, grounds and whether they were logged late."""
-    counted = Counter(
-        (entry.purpose, entry.basis, entry.deferred is not None) for _, entry in page.accesses
-    )
+    """Counts the reads in `page`, grouped by purpose, grounds and whether there was a quorum."""
+    counted = Counter[tuple[Purpose, BasisKind, bool]]()
+    for _, entry in page.accesses:
+        counted[entry.purpose, entry.basis, entry.had_no_quorum] += entry.reads
     return tuple(AccessCount(*group, count) for group, count in sorted(counted.items()))
 
 

@@ -321,6 +321,16 @@ class AccessEntry(Record, frozen=True):
     cited: Cited | None
     deferred: Deferred | None
 
+    @property
+    def reads(self) -> int:
+        """How many reads the entry stands for."""
+        return 1 if self.deferred is None else self.deferred.lines
+
+    @property
+    def had_no_quorum(self) -> bool:
+        """Whether the read was made while the network had no quorum."""
+        return self.deferred is not None and self.deferred.repeats is None
+
 
 class DisputedEntry(Record, frozen=True):
     """An index entry that points to a disputed access."""
@@ -350,7 +360,7 @@ class ReaderEntry(Record, frozen=True):
 
 
 class LocalLogEntry(Record, frozen=True):
-    """The last hash and the count of the reads that an organization logged without a quorum."""
+    """The last hash and the count of the committed lines of an organization's local log."""
 
     head: Hash
     entries: Unsigned
@@ -378,7 +388,7 @@ DISPUTE_OPEN: Final = Table(
 """Unresolved disputes, by the hospital that must resolve them. If the patient's hospital cannot,
 the dispute is listed under an all-zero id, for any outside reviewer."""
 LOCAL_LOG: Final = Table("local-log/", LocalLogEntry, binary("organization"))
-"""The last hash and the count of the reads that each organization logged without a quorum."""
+"""The last hash and the count of the committed lines of each organization's local log."""
 READER: Final = Table("reader/", ReaderEntry, binary("patient") + binary("reader"))
 """The names of the people who read a patient's records, encrypted for the patient."""
 STAFF_ACCESS: Final = Table(

@@ -14,6 +14,7 @@ from chain.types import HEX, CategoryId, Hash, Milliseconds, PrincipalId
 CATEGORIES_MAX: Final = 16
 """The maximum number of categories in a consent, appointment, request or emergency."""
 STANDING_KEYS_MAX: Final = 16
+MERGED_LINES_MAX: Final = 256
 ACCESSED_RECORDS_MAX: Final = 128
 
 Version = Annotated[int, Meta(ge=1, le=2**32 - 1)]
@@ -90,12 +91,16 @@ class StandingKey(Record, frozen=True):
 
 
 class Deferred(Record, frozen=True):
-    """Marks an access that a node wrote to its local log first, because it had no quorum.
+    """Marks an access that a node wrote to its local log first, because it had no quorum or
+    because the access `repeats` one that is on the chain.
 
     `previous` and `head` are the log's hashes before and after this access (see
     `ledger.access.local_log.next_head`). `accessed_ms` comes from the node's own clock.
+    Repeated reads are merged: the access stands for that many `lines`, and has the earliest time.
     """
 
     accessed_ms: Milliseconds
     previous: Hash
     head: Hash
+    repeats: AccessId | None = None
+    lines: Annotated[int, Meta(ge=1, le=MERGED_LINES_MAX)] = 1

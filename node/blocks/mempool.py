@@ -19,6 +19,7 @@ from itertools import islice
 from typing import Final
 
 from chain.errors import InvalidMessage
+from ledger.actions import RESTRICTING
 from ledger.execute import defect_error
 from ledger.prepare import Prepared
 from ledger.rules import Lane
@@ -286,6 +287,8 @@ class Mempool:
         size, which also limits their number.
         """
         self.bytes = 0
+        self.restricting: set[bytes] = set()
+        """The IDs of the transactions that may end someone's permission to read."""
         self._attachment_index = _AttachmentIndex()
         self._settled = _Settled()
         self.banned = Seen(BANNED_MAX)
@@ -397,6 +400,8 @@ class Mempool:
         self._by_id[entry.id] = entry
         if entry.is_own:
             self._own[entry.id] = entry
+        if not RESTRICTING.isdisjoint(map(type, entry.prepared.actions)):
+            self.restricting.add(entry.id)
         self._attachment_index.add(entry)
         self.budget.take(_path(entry), self._size(entry))
         self.bytes += entry.bytes
@@ -411,6 +416,7 @@ class Mempool:
                 continue
             removed.append(entry)
             self._own.pop(entry.id, None)
+            self.restricting.discard(entry.id)
             del self._by_raw[entry.prepared.raw]
             parked = self._unready.pop(entry.id, None) or self._unexamined.pop(entry.id, None)
             if parked is None:

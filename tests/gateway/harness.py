@@ -6,11 +6,11 @@ node had caught up with every block.
 
 import asyncio
 import random
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any, ClassVar, cast
 
 from msgspec.structs import replace
 
@@ -31,8 +31,8 @@ from gateway.submitter import Submitter
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.actions import Action
-from ledger.ids import emergency_summary
-from ledger.schema.consent import AccessEntry, ConsentRevoke
+from ledger.ids import emergency_summary, logged_ms, owner_of
+from ledger.schema.consent import AccessedContent, AccessEntry, AccessLog, ConsentRevoke
 from ledger.schema.fields import Period, Purpose
 from testnet.goods.names import PREFIXES
 from tests.node.api.solo import Clock, Solo
@@ -104,6 +104,51 @@ class WallClock:
         return self.clock.now_ms
 
 
+class RecordingLog(LocalLog):
+    """A local log that keeps a list of all repeated reads, also after they are committed."""
+
+    def __init__(self, folder: Path, key: bytes) -> None:
+        super().__init__(folder, key)
+        self.repeated: list[AccessLog] = []
+
+    def append(
+        self, actions: Sequence[AccessLog], accessed_ms: int, repeats: bytes | None = None
+    ) -> None:
+        with self._changing:
+            super().append(actions, accessed_ms, repeats)
+            if repeats is not None:
+                self.repeated += [each.action for each in self._lines[-len(actions) :]]
+
+
+def repeated_entry(solo: Solo, line: AccessLog) -> AccessEntry:
+    """Returns the entry that a repeated read's line would become if it were committed alone."""
+    state = solo.store.state
+    assert line.deferred is not None
+    first = patient_queries.access(state, line.deferred.repeats or b"")
+    assert first is not None
+    assert (first.actor, first.purpose, first.cited) == (line.actor, line.purpose, line.cited)
+    read: list[Any] = [patient_queries.target(state, it) for it in line.records] or [line]
+    contents = tuple(dict.fromkeys(AccessedContent(it.category, it.author) for it in read))
+    return replace(first, contents=contents, records=line.records, deferred=line.deferred)
+
+
+def logged_accesses(solo: Solo, patient: bytes, *logs: LocalLog) -> list[AccessEntry]:
+    """Returns a patient's accesses in order. Each repeated read in `logs` is listed as an entry of
+    its own, so the result does not depend on when the gateway merges and commits them."""
+    state = solo.store.state
+    found = dict(patient_queries.accesses_of(state, patient, 10_000))
+    timed = [
+        (line.deferred.accessed_ms, repeated_entry(solo, line))
+        for log in logs
+        for line in cast("RecordingLog", log).repeated
+        if line.deferred is not None and owner_of(line.access) == patient
+    ]
+    for access, entry in found.items():
+        if owner_of(access) != patient or entry.deferred is None or entry.had_no_quorum:
+            timed.append((logged_ms(access), entry))
+    return [entry for _, entry in sorted(timed, key=lambda each: each[0])]
+
+
 @dataclass
 class Hospital:
     """The components of one hospital's gateway."""
@@ -151,7 +196,7 @@ class Harness:
         vault = Vault(new_database(self.engine, folder), submitter.owner)
         self.vaults.append(vault)
         keyring = Keyring(submitter, vault)
-        log = LocalLog(folder, vault.derive(b"local log"))
+        log = RecordingLog(folder, vault.derive(b"local log"))
         reader = AuditedReader(
             submitter, keyring, log, grant_timeout_s=grant_timeout_s, commit_s=commit_s
         )
@@ -262,9 +307,7 @@ class Harness:
 
     def accesses(self) -> list[AccessEntry]:
         """Returns the logged accesses to Anna's data."""
-        state = self.solo.store.state
-        found = patient_queries.accesses_of(state, self.anna.principal, 1_000)
-        return [entry for _, entry in found]
+        return logged_accesses(self.solo, self.anna.principal, self.a.local_log, self.b.local_log)
 
     def height(self) -> int:
         tip = self.solo.store.tip()

@@ -7,6 +7,7 @@ the rules for searches apply to them.
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from client.fhir_json import Number, Value
@@ -86,14 +87,14 @@ async def instance_history(context: RequestContext) -> Resource:
         Version(record, each, resource_type, each > last_readable) for each in rest[: wanted.count]
     ]
     outcomes = await _opened(context, page)
+    parsed = partial(opened_resource, context, resource_type)
     if not outcomes:
         # Only a caller who may read a version may learn that the history exists.
-        last = await reader.open_version(context.requester, record, last_readable)
-        await opened_resource(context, resource_type, last)
+        await reader.open_with(context.requester, record, last_readable, parsed)
     for each in outcomes.values():
         if isinstance(each, ReadError):
             raise each
-        await opened_resource(context, resource_type, each)
+        await context.in_thread(partial(parsed, each))
     following = Position(0, page[-1].version, record) if len(rest) > len(page) else None
     bundle = await context.in_thread(lambda: _bundle(context, page, outcomes))
     return {**bundle, "total": Number(str(len(numbers))), "link": inputs.links(following)}

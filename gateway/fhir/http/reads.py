@@ -1,7 +1,7 @@
 """The read and versioned read interactions (FHIR R4 §3.1.0.2, §3.1.0.3).
 
 Nothing is returned, not even 304 Not Modified, until the ledger has permitted the access and it is
-logged on the chain.
+logged.
 """
 
 from contextlib import suppress
@@ -17,7 +17,7 @@ from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.http.negotiation import if_none_match
 from gateway.fhir.http.resources import to_response_resource
-from gateway.fhir.http.search_results import index_opened, open_missing
+from gateway.fhir.http.search_results import index_batch, open_missing
 from gateway.fhir.model.identity import ID, to_pseudonym, to_record, to_version
 from gateway.fhir.model.outcome import FhirProblem, problem
 from gateway.fhir.model.search.query import Query, parse_query
@@ -108,16 +108,15 @@ async def read_version(
             raise unknown("http.version")
         return FoundVersion(built.resource, built.version, built.updated_ms)
     record = await resolve_record(context, resource_type, fhir_id)
-    reader = context.gateway.reader
-    if number is not None:
-        opened = await reader.open_version(context.requester, record, number)
-        resource = await opened_resource(context, resource_type, opened)
-    else:
-        (opened,) = await reader.open(context.requester, [record])
-        resource = await opened_resource(context, resource_type, opened)
-        with suppress(DatabaseProblem):  # The next search for this patient will index it.
-            await index_opened(context, [opened])
-    return FoundVersion(resource, opened.entry.version, opened.entry.timestamp_ms)
+
+    def parsed(opened: Opened) -> FoundVersion:
+        resource = opened_resource(context, resource_type, opened)
+        if number is None:
+            with suppress(DatabaseProblem):  # The next search for this patient will index it.
+                index_batch(context, [opened])
+        return FoundVersion(resource, opened.entry.version, opened.entry.timestamp_ms)
+
+    return await context.gateway.reader.open_with(context.requester, record, number, parsed)
 
 
 async def resolved_id(context: RequestContext, resource_type: str, fhir_id: str) -> str:
@@ -165,9 +164,10 @@ async def patient_record(context: RequestContext, owner: bytes, *, own: bool = F
     return read_version[0]
 
 
-async def opened_resource(context: RequestContext, resource_type: str, opened: Opened) -> Resource:
-    """Parses a decrypted record. Raises `FhirProblem` (404) if it is not a `resource_type`."""
-    resource = await context.in_thread(lambda: to_response_resource(context.gateway, opened))
+def opened_resource(context: RequestContext, resource_type: str, opened: Opened) -> Resource:
+    """Parses a decrypted record. Raises `FhirProblem` (404) if it is not a `resource_type`.
+    Blocking."""
+    resource = to_response_resource(context.gateway, opened)
     if resource["resourceType"] != resource_type:
         raise unknown()
     return resource

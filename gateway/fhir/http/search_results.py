@@ -142,23 +142,25 @@ async def open_and_index(context: RequestContext, records: Sequence[bytes]) -> d
 
 async def index_opened(context: RequestContext, opened: Sequence[Opened]) -> bool:
     """Adds decrypted records to the record index. Returns False if all were already indexed."""
-    record_index = context.gateway.record_index
-
-    def work(part: Sequence[Opened]) -> bool:
-        known = record_index.known([each.record for each in part])
-        items = [
-            index_item(each.record, each.entry, each.content)
-            for each in part
-            if each.record not in known or known[each.record].version != each.entry.version
-        ]
-        record_index.add(items)
-        return bool(items)
-
     # Work in batches, so that writers can use the database and threads in between.
     added = False
     for start in range(0, len(opened), BATCH_RECORDS_MAX):
-        added |= await context.in_thread(partial(work, opened[start : start + BATCH_RECORDS_MAX]))
+        part = opened[start : start + BATCH_RECORDS_MAX]
+        added |= await context.in_thread(partial(index_batch, context, part))
     return added
+
+
+def index_batch(context: RequestContext, part: Sequence[Opened]) -> bool:
+    """Does the work of `index_opened` for a few records. Blocking."""
+    record_index = context.gateway.record_index
+    known = record_index.known([each.record for each in part])
+    items = [
+        index_item(each.record, each.entry, each.content)
+        for each in part
+        if each.record not in known or known[each.record].version != each.entry.version
+    ]
+    record_index.add(items)
+    return bool(items)
 
 
 async def find(context: RequestContext, query: Query, position: Position | None) -> Page:

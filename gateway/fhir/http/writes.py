@@ -187,7 +187,7 @@ async def _existing(context: RequestContext, result: StepResult) -> web.Response
         return web.Response(status=200, headers={"Location": url})
     record = await resolve_record(context, result.step.type, result.fhir_id)
     (opened,) = await context.gateway.reader.open(context.requester, [record])
-    resource = await opened_resource(context, result.step.type, opened)
+    resource = await context.in_thread(lambda: opened_resource(context, result.step.type, opened))
     version, updated_ms = opened.entry.version, opened.entry.timestamp_ms
     place = location(result.step.type, result.fhir_id, version)
     headers = {**version_headers(version, updated_ms), "Location": f"{context.base}/{place}"}

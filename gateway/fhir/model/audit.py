@@ -76,8 +76,13 @@ def audit_event(
     extended = list[Value]()
     if entry.deferred is not None:
         accessed = instant(entry.deferred.accessed_ms)
-        found["period"] = {"start": accessed, "end": accessed}
-        extended.append(extension("deferred", valueInstant=accessed))
+        if entry.deferred.repeats is None:
+            found["period"] = {"start": accessed, "end": accessed}
+            extended.append(extension("deferred", valueInstant=accessed))
+        else:
+            found["period"] = {"start": accessed}
+            first: Resource = {"reference": f"AuditEvent/{access_id(entry.deferred.repeats)}"}
+            extended.append(extension("repeats", valueReference=first))
     if dispute is not None:
         extended.append(_dispute(dispute))
     return {**found, "extension": extended} if extended else found

@@ -200,6 +200,8 @@ def _attempted(actions: Mapping[int, Action], result: Result) -> Iterator[_Detai
 def subjects_of(action: Action, timestamp_ms: int, state: StateReader) -> tuple[bytes, ...]:
     """Returns the ID of the consent, access or other entry that an action affects, or the IDs of
     all patients concerned by an identity change. Each begins with a patient's ID."""
+    if isinstance(action, AccessLog) and action.deferred and action.deferred.repeats:
+        return ()  # The patient was told about the first access.
     if not isinstance(action, ChangeStep | RecordMove):
         return (_subject_of(action, timestamp_ms),)
     change = IDENTITY_CHANGE.get(decoded(state), action.change)

@@ -1,6 +1,7 @@
 """A set of callers, and the ledger's decisions on what each may read about one patient."""
 
 from dataclasses import dataclass
+from typing import cast
 
 from client.builder import Provision
 from client.wallets.wallet import Wallet
@@ -9,6 +10,7 @@ from ledger.access.decision import Actor, Decision
 from ledger.ids import organization_owner
 from ledger.schema.consent import AccessedContent, AccessEntry
 from ledger.schema.fields import Purpose
+from tests.gateway.harness import RecordingLog, repeated_entry
 from tests.gateway.http.harness import Harness, Hospital, transaction
 from tests.gateway.http.sample_resources import resources
 
@@ -45,7 +47,12 @@ class Table:
         found = patient_queries.accesses_of(state, self.liz, 10_000, self.seen)
         if found:
             self.seen = found[-1][0]
-        return [entry for _, entry in found]
+        new = [entry for _, entry in found if entry.deferred is None or entry.had_no_quorum]
+        for each in (self.harness.a, self.harness.b):
+            lines = cast("RecordingLog", each.gateway.local_log).repeated
+            new += [repeated_entry(self.harness.solo, line) for line in lines]
+            lines.clear()
+        return new
 
     def decision(self, person: Person, record: bytes, purpose: Purpose) -> Decision:
         """Returns the ledger's decision for this read."""

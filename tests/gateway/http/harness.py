@@ -23,16 +23,14 @@ from gateway.gateway import Gateway, GatewaySettings
 from gateway.http.extension import extension_of
 from gateway.keys.vault import Vault
 from gateway.oidc.provider import OidcSettings
-from gateway.records.local_log import LocalLog
 from gateway.records.writing import DemoWallets
 from gateway.submitter import Submitter
-from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.schema.consent import AccessEntry, ConsentRevoke
 from node.api.server.app import make_app
 from node.api.server.listener import Runner
 from storage.errors import AttachmentMissing
-from tests.gateway.harness import HOUR_MS, Hospitals, WallClock
+from tests.gateway.harness import HOUR_MS, Hospitals, RecordingLog, WallClock, logged_accesses
 from tests.node.api.conftest import open_port
 from tests.node.api.solo import Clock, Solo
 from tests.support.databases import new_database
@@ -217,9 +215,14 @@ class Harness:
         """Waits until the consumers of both hospitals have processed the tip."""
         await settled(self.a, self.b)
 
+    async def commit_reads(self) -> None:
+        """Commits the repeated reads that both hospitals have logged locally."""
+        for each in (self.a, self.b):
+            await each.gateway.deferred.commit_all()
+
     def accesses(self, pseudonym: bytes) -> list[AccessEntry]:
-        found = patient_queries.accesses_of(self.solo.store.state, pseudonym, 1_000)
-        return [entry for _, entry in found]
+        logs = (self.a.gateway.local_log, self.b.gateway.local_log)
+        return logged_accesses(self.solo, pseudonym, *logs)
 
     def builder(self, sender: Wallet) -> TransactionBuilder:
         return TransactionBuilder(self.hospitals.network, sender, self.hospitals.random)
@@ -316,7 +319,7 @@ def open_gateway(
     folder = path / member / "gateway"
     folder.mkdir(parents=True, exist_ok=True)
     vault = Vault(new_database(engine, folder), submitter.owner)
-    log = LocalLog(folder, vault.derive(b"local log"))
+    log = RecordingLog(folder, vault.derive(b"local log"))
     wallets = DemoWallets(path / member / "patients", SECRET, submitter.random)
     settings = GatewaySettings(patient_systems=("urn:hospital-a",), epcis=epcis, oidc=oidc)
     return Gateway(

@@ -189,8 +189,11 @@ async def test_separated_person_sees_earlier_accesses_to_their_records(harness: 
     logged = harness.accesses(bytes.fromhex(father[:32]))
     body = {"patient": father[:32], "other": None, "records": [son]}
     other = bytes.fromhex((await repaired(harness, "separate", body)).document["other"])
+    # The repeated reads reach the chain only after the records have moved.
+    await harness.commit_reads()
     theirs = [each for each in harness.accesses(other) if each.organization == "hospital-b"]
     (moved,) = (await harness.a.get(f"/Observation?patient={other.hex()}")).resources
+    await harness.commit_reads()
     assert [len(each.records) for each in theirs] == [1, 2], (
         "one single read, then one read of everything"
     )

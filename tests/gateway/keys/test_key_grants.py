@@ -6,6 +6,7 @@ import pytest
 
 from client.builder import ProxyScope
 from client.wallets.wallet import card, new_wallet, recipient
+from ledger.access.accesses import REPEAT_MS
 from ledger.schema.care import EmergencyClose, EmergencyOpen
 from ledger.schema.consent import ConsentRevoke
 from ledger.schema.policies import Policies
@@ -36,6 +37,7 @@ async def test_consented_access_is_granted_the_key(
         assert entry.cited == consent
         assert granted_keys(harness) == [(harness.name(record), opened.access)]
         before = harness.height()
+        harness.clock.now_s += REPEAT_MS / 1_000 + 1
         await harness.b.reader.open(harness.b.requester(), [record])
         await consumers.settled()
         assert harness.height() == before + 1, (

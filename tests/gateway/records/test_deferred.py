@@ -10,7 +10,7 @@ import pytest
 from client.builder import AccessClaim
 from gateway.records import deferred as module
 from gateway.records.deferred import DeferredAccesses, LineRejectedError
-from gateway.records.local_log import LOG_FILE, LocalLogBroken
+from gateway.records.local_log import LOG_FILE
 from gateway.submitter import NoQuorum
 from ledger.access import patient_queries
 from ledger.schema.consent import AccessLog, LocalLogEntry
@@ -27,7 +27,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def committer(harness: Harness) -> DeferredAccesses:
-    return DeferredAccesses(harness.a.submitter, harness.a.local_log, LocalLogBroken)
+    return DeferredAccesses(harness.a.submitter, harness.a.local_log)
 
 
 @asynccontextmanager
@@ -129,7 +129,7 @@ async def test_tampering_is_reported_and_no_line_is_skipped(
         await async_until(lambda: deferred.document()["problem"] is not None)
         await async_until(lambda: attempts.await_count > 2)
     assert "line 2" in deferred.document()["problem"]
-    assert known(harness) == 0
+    assert known(harness) == 2
     errors = [each for each in caplog.records if "cannot commit deferred accesses" in each.msg]
     assert len(errors) == 1, "an unchanged problem is logged once"
 

@@ -153,8 +153,13 @@ def test_tampering_is_detected_with_its_line_number(
     if when == "at the start":
         log.close()
         log = opened(tmp_path)
+    committed = EMPTY
+    if when != "at the start":
+        # The lines in memory are intact, so they are committed before the error is raised.
+        assert names(log.pending(EMPTY)) == ["1", "2", "3"]
+        committed = known(log.pending(EMPTY), 3)
     with pytest.raises(LocalLogBroken) as broken:
-        log.pending(EMPTY)
+        log.pending(committed)
     assert broken.value.line in {2, 3}
     with pytest.raises(LocalLogBroken):
         log.append([access("4")], 1_000)
@@ -233,8 +238,9 @@ def test_torn_tail_is_truncated(tmp_path: Path) -> None:
     log.close()
 
 
-def test_crash_at_any_step_keeps_acknowledged_lines() -> None:
-    for effects in range(30):
+@pytest.mark.parametrize("repeats", [None, bytes(40)], ids=["without a quorum", "repeated"])
+def test_crash_at_any_step_keeps_acknowledged_lines(repeats: bytes | None) -> None:
+    for effects in range(40):
         for loss in LOSSES:
             device, power = SimulatedDisk(), Power(lambda: None)
             disk = MachineDisk(device, power)
@@ -244,10 +250,12 @@ def test_crash_at_any_step_keeps_acknowledged_lines() -> None:
             try:
                 log = opened(FOLDER, disk)
                 for name in ("1", "2"):
-                    log.append([access(name)], 1_000)
+                    log.append([access(name)], 1_000, repeats)
                     done.append(name)
-                log.follow(known(log.pending(EMPTY), 2))
-                log.append([access("3")], 1_000)
+                lines = log.pending(EMPTY)
+                log.follow(known(lines, 1))
+                log.follow(known(lines, 2))
+                log.append([access("3")], 1_000, repeats)
                 done.append("3")
             except PowerCut:
                 lose_power(device, loss, Random(effects))

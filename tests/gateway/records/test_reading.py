@@ -22,6 +22,7 @@ from gateway.fhir.model.demographics import Demographics
 from gateway.records import reading
 from gateway.records.permissions import Requester
 from ledger.access import patient_queries
+from ledger.access.accesses import REPEAT_MS
 from ledger.ids import new_case_id
 from ledger.schema.care import EmergencyOpen, ErasureApprove, ErasureRequest
 from ledger.schema.consent import ConsentRevoke
@@ -221,6 +222,7 @@ async def test_consent_revoked_before_the_commit_gives_no_plaintext(
     assert harness.general is not None
     consent = await harness.grant(standing=(harness.general,))
     await harness.b.reader.open(harness.b.requester(), [record])
+    harness.clock.now_s += REPEAT_MS / 1_000 + 1
     harness.solo.autocommit = False
     opening = asyncio.create_task(harness.b.reader.outcomes(harness.b.requester(), [record]))
     await async_until(lambda: len(harness.solo._pool) == 1)

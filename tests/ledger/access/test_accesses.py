@@ -7,8 +7,9 @@ import pytest
 
 from chain.block import OK, Result
 from ledger.access import patient_queries as queries
+from ledger.access.accesses import REPEAT_MS
 from ledger.access.local_log import EMPTY, next_head
-from ledger.ids import emergency_summary
+from ledger.ids import emergency_summary, logged_ms
 from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import AccessDispute, AccessLog, AccessResolve, ReaderIntroduce
 from ledger.schema.fields import Deferred
@@ -379,6 +380,40 @@ def test_consent_based_access_cannot_be_deferred(harness: Harness) -> None:
     )
     patients = deferred(access("2", RECORD, actor="anna", basis="patient"), EMPTY.head)
     assert harness.submit("anna", patients).code == "access.not_deferrable"
+
+
+def test_repeated_read_must_match_its_first_access(harness: Harness) -> None:
+    assert harness.submit("gateway-b", access("1", RECORD, cited=FOR_B)) == OK
+    (first,) = logs(harness)
+    assert harness.submit("anna", revoke(FOR_B)) == OK
+
+    def repeated(
+        *records: bytes, of: bytes = first, after_ms: int = 0, **changed: Any
+    ) -> AccessLog:
+        line = Deferred(logged_ms(first) + after_ms, EMPTY.head, digest("head"), of, 3)
+        return access("2", *records, deferred=line, **{"cited": FOR_B} | changed)
+
+    harness.register("ben")
+    for wrong in (
+        repeated(RECORD, of=first[:-1] + b"?"),
+        repeated(RECORD, after_ms=-1),
+        repeated(RECORD, after_ms=REPEAT_MS),
+        repeated(RECORD, actor="gateway-b"),
+        repeated(RECORD, purpose="HPAYMT"),
+        repeated(RECORD, basis="author", cited=None),
+        repeated(record_of("anna", "dizzy")),
+        repeated(category=bytes(16)),
+        repeated(patient="ben", cited=consent_of("ben", "hospital-b")),
+    ):
+        assert harness.submit("gateway-b", wrong).code == "access.not_deferrable"
+    for sender in ("doctor-b", "gateway-a"):
+        assert harness.submit(sender, repeated(RECORD)).code == "access.not_deferrable"
+    assert harness.submit("gateway-b", repeated(RECORD, after_ms=REPEAT_MS - 1)) == OK
+    assert queries.local_log(harness.state, "hospital-b").entries == 3
+    # A repeated read does not start another five minutes.
+    second = logs(harness)[1]
+    further = repeated(RECORD, of=second, after_ms=logged_ms(second) - logged_ms(first))
+    assert harness.submit("gateway-b", further).code == "access.not_deferrable"
 
 
 def glass(name: str, accessed_ms: int, previous: bytes = EMPTY.head, **changed: Any) -> AccessLog:

@@ -16,6 +16,7 @@ from tests.gateway.http.harness import observation, patient, transaction
 from tests.gateway.http.sample_resources import proposed
 from tests.network.gateways import A, B, Gateways
 from tests.network.harness import Testnet
+from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 
@@ -83,7 +84,11 @@ async def test_a_suspended_hospital_cannot_read_or_write_until_it_is_reinstated(
     assert await suspended_members(gateways) == []
     assert (await gateways.get(B, path, "doctor-b")).status == 200
     await gateways.commit(B, log())
-    assert len(await gateways.accesses(pseudonym)) == logged + 2
+
+    async def has_both() -> bool:
+        return len(await gateways.accesses(pseudonym)) == logged + 2
+
+    await async_until(has_both)
 
 
 async def test_patients_of_a_suspended_hospital_still_consent_but_keys_wait_for_it(

@@ -286,15 +286,16 @@ async def test_a_tampered_local_log_is_detected_and_no_entry_is_skipped(
     async def problem() -> str:
         return str((await gateways.network.get(A))["gateway"]["local_log"] or "")
 
-    output = await async_until(problem)
-    assert "line" in output
-    status = (await gateways.network.get(A))["gateway"]["deferred"]
-    assert "was modified" in status["problem"]
+    async def deferred_problem() -> str:
+        return str((await gateways.network.get(A))["gateway"]["deferred"]["problem"] or "")
+
+    assert "line" in await async_until(problem)
+    assert "was modified" in await async_until(deferred_problem)
     log = b"".join(each.read_bytes() for each in (gateways.network.path / A / "log").iterdir())
     assert b"local log" in log
     await gateways.network.commit(A)
-    assert len(await gateways.accesses(case.pseudonym)) == before, (
-        "entries before the gap must not be committed either"
+    assert len(await gateways.accesses(case.pseudonym)) == before + 3, (
+        "the running gateway must commit the line that was removed from the file"
     )
 
 

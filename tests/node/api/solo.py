@@ -282,6 +282,9 @@ class Solo:
             return Committed(*place, results[place[1]])
         return await self._waiting.transaction(transaction_id, timeout_s)
 
+    def is_restriction_pending(self) -> bool:
+        return False
+
     def pending(self, transaction_id: bytes) -> bool:
         return transaction_id in self._pool
 

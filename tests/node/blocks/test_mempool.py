@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from chain.errors import InvalidMessage
+from ledger.schema.consent import ConsentRevoke
 from node.backend import Busy
 from node.blocks.mempool import SETTLED_MAX, Entry, Mempool, MempoolLimits
 
@@ -21,6 +22,7 @@ def entry(
     lane: int = 1,
     weight: int = 1,
     attachments: tuple[bytes, ...] = (),
+    actions: tuple[object, ...] = (),
 ) -> Entry:
     raw = b"%d" % number
     refs = [SimpleNamespace(hash=each) for each in attachments]
@@ -28,7 +30,7 @@ def entry(
         sender=b"%d" % sender, valid_until_ms=valid_until_ms, attachments=refs
     )
     prepared: Any = SimpleNamespace(
-        raw=raw, id=raw, lane=lane, weight=weight, transaction=transaction
+        raw=raw, id=raw, lane=lane, weight=weight, transaction=transaction, actions=actions
     )
     return Entry(prepared, b"", member, float(number))
 
@@ -54,6 +56,15 @@ def test_attachment_stays_named_until_its_last_transaction_leaves() -> None:
         assert b"own " + order[0] not in pool.named
         assert [each.id for each in pool.settle([b"shared"])] == sorted(order[1:])
         assert b"shared" not in pool.named
+
+
+def test_tracks_transactions_that_may_end_a_permission() -> None:
+    pool = Mempool(MempoolLimits())
+    pool.add(entry(1))
+    pool.add(entry(2, actions=(ConsentRevoke(bytes(48)),)))
+    assert pool.restricting == {b"2"}
+    pool.remove([b"2"])
+    assert not pool.restricting
 
 
 def test_remembers_only_recently_committed_attachments() -> None:

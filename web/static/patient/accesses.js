@@ -126,7 +126,8 @@ function Line({ reads, data, view }) {
   const { patient, done } = view;
   const [{ id, access, reader, logged_ms }] = reads;
   const cited = data.consents.find((each) => each.id === access.cited)?.consent;
-  const deferred = reads.find((each) => each.access.deferred)?.access.deferred;
+  const deferred = reads.map((each) => each.access.deferred).find((each) => each && !each.repeats);
+  const count = reads.reduce((sum, each) => sum + (each.access.deferred?.lines ?? 1), 0);
   // If a misfiled record was moved here, only the patient it was logged for can dispute it.
   const isMoved = !id.startsWith(patient.id);
   const undisputed = reads.filter((each) => !each.dispute && each.id.startsWith(patient.id));
@@ -148,7 +149,7 @@ function Line({ reads, data, view }) {
     <h3>${readerInWords(reader, data.names[reader.name])}</h3>
     ${access.basis === "emergency" && html`<span class="badge bad">${t("patient.accesses.emergency")}</span>`}
     <p>
-      ${t("patient.accesses.when", { count: reads.length, time: time(logged_ms), purposes: purposesInWords([access.purpose]) })}
+      ${t("patient.accesses.when", { count, time: time(logged_ms), purposes: purposesInWords([access.purpose]) })}
     </p>
     <${Titles} titles=${titlesOf(reads, data)} />
     <p class="muted">

@@ -379,6 +379,7 @@ async def test_reader_without_permission_gets_no_sign_of_restricted_records(
         reply = await harness.b.get(path)
         assert total in {reply.document["total"], None}, path
         assert not any(each in reply.body.decode() for each in (hidden, secret.hex(), "warning"))
+    await harness.commit_reads()
     events = f"/AuditEvent?patient={pseudonym.hex()}"
     ours, theirs = [(await each.get(events)).resources for each in (harness.a, harness.b)]
     about_it = [it for it in ours if hidden in json.dumps(it) or secret.hex() in json.dumps(it)]

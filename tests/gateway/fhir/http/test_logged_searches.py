@@ -253,6 +253,7 @@ async def test_audit_events_show_a_person_only_the_types_that_they_have_read(
     events = f"/AuditEvent?patient={liz.hex()}"
     assert b"Observation" not in (await harness.a.get(events)).body
     await harness.a.get(f"/Observation?patient={liz.hex()}")
+    await harness.commit_reads()
     assert b"Observation" in (await harness.a.get(events)).body
 
 

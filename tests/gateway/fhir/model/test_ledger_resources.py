@@ -126,6 +126,13 @@ def test_deferred_access_has_its_original_time() -> None:
     )
 
 
+def test_repeated_read_refers_to_the_first_one() -> None:
+    deferred = Deferred(AT_MS - 1, bytes(32), bytes(32), ACCESS, 2)
+    found = valid(audit.audit_event(ACCESS, access(deferred=deferred), CLINICIAN, HOSPITAL))
+    first = {"reference": f"AuditEvent/{found['id']}"}
+    assert found["extension"] == [{"url": "urn:medlock:extension:repeats", "valueReference": first}]
+
+
 def test_tolerates_a_wrong_clock() -> None:
     deferred = Deferred(2**63 - 1, bytes(32), bytes(32))
     valid(audit.audit_event(ACCESS, access(deferred=deferred), CLINICIAN, HOSPITAL))
