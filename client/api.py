@@ -31,7 +31,7 @@ from chain.genesis import Genesis, Parameters
 from chain.keys import SigningKey
 from chain.lineage import Checkpoint, Lineage
 from chain.transaction import SIGNED
-from chain.types import PrincipalId
+from chain.types import Hash
 from client import endpoints
 from client.builder import TransactionBuilder
 from client.endpoints import Endpoint, Listing
@@ -93,8 +93,8 @@ class _Note(Record, frozen=True):
     text: str
 
 
-class _PatientMatch(Record, frozen=True):
-    patient: PrincipalId | None
+class _Reference(Record, frozen=True):
+    reference: Hash
 
 
 class Client:
@@ -350,16 +350,18 @@ class Client:
         path = f"/v1/patients/{patient.hex()}/notes/{digest.hex()}"
         return decode(_Note, await self.get_json(path)).text
 
-    async def recognize_patient(self, patient: bytes, claimed: bytes | None) -> bytes | None:
-        """Returns the pseudonym of the person in a Patient resource, or None for a new patient.
+    async def reference(self, record: bytes) -> bytes:
+        """Returns the keyed hash that cites a record, from the caller's gateway. This is a logged
+        read."""
+        path = f"/v1/records/{record.hex()}/reference"
+        return decode(_Reference, await self.get_json(path)).reference
 
-        Only the gateway of the caller's own hospital can look this up. It returns an error if the
-        `claimed` pseudonym belongs to someone else.
-        """
-        query = {} if claimed is None else {"patient": claimed.hex()}
-        headers = {"Content-Type": "application/fhir+json"}
-        request = Request("POST", "/v1/gateway/patients/recognize", query, patient, headers)
-        return decode(_PatientMatch, (await self._transport.call(request)).document()).patient
+    async def write_fhir(self, transaction: bytes, headers: Mapping[str, str]) -> Any:
+        """Posts a FHIR transaction Bundle to the caller's gateway, and returns the response Bundle.
+        It is never sent again, because that could store its resources twice."""
+        headers = {"Content-Type": "application/fhir+json", **headers}
+        request = Request("POST", "/fhir/R4", {}, transaction, headers, once=True)
+        return (await self._transport.call(request)).document()
 
     async def _earlier_attempt(self, raw: bytes, error: ApiError) -> Submitted:
         """Returns a transaction's result if an earlier attempt to submit it succeeded. Otherwise

@@ -226,15 +226,15 @@ class TransactionBuilder:
     ) -> CategoryKey:
         """Registers a patient with their first keys, and returns their general category's key.
 
-        `patient_key` and the privacy `officer` co-sign. Only a service on a test network needs no
-        officer. The category key is sealed to the patient and to `author`, the sender's
-        organization.
+        `patient_key` and the privacy `officer` co-sign. `self.actor` is the person who proposes
+        the keys; only a test network needs neither of the two. The category key is sealed to the
+        patient and to `author`, the sender's organization.
         """
         key = new_category_key(self._new_category(patient.id), self.random)
         seals = self._seal(key, (Recipient(patient.id, patient.encryption_key), author))
         self.add(PatientRegister(patient.id, key.name.category, seals))
         change, keys = self.new_case(patient.id), (patient.signing_key, patient.encryption_key)
-        self.add(PatientActivate(change, self.sender.principal, *keys))
+        self.add(PatientActivate(change, self.actor or self.sender.principal, *keys))
         self.approve_by(patient.id, patient_key)
         if officer is not None:
             self.approve_change(change, officer)

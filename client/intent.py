@@ -24,7 +24,6 @@ from client.errors import WalletError
 from client.event_capture import CapturedEvent, CaptureSubmission
 from client.files import locked, read_bounded, write_atomically
 from client.redacted import Redacted
-from client.submission import BundleSubmission, PutRecord
 from client.wallets.encrypted_file import FILE_BYTES_MAX, PLAIN_BYTES_MAX, limits_of, lock, unlock
 from client.wallets.wallet import Wallet
 
@@ -36,20 +35,15 @@ class Intent(Redacted, frozen=True):
     """A pending transaction with everything needed to finish it.
 
     `attempts` are encoded `SignedTransaction`s that differ only in expiry, newest last. At most one
-    can take effect, because they all create the same records. `digest` identifies the input: a
-    bundle's canonical resources, which become `records`, or an EPCIS document, which becomes
-    `events`. `keys` go into the author's wallet. `patient` is a new patient's demo wallet, to be
-    saved at the path `place`.
+    can take effect, because they all capture the same events. `digest` identifies the EPCIS
+    document that becomes `events`. `keys` go into the author's wallet.
     """
 
     digest: Hash
     attempts: Annotated[tuple[bytes, ...], Meta(min_length=1, max_length=ATTEMPTS_MAX)]
     attachments: tuple[bytes, ...]
-    records: tuple[PutRecord, ...]
     events: tuple[CapturedEvent, ...]
     keys: tuple[CategoryKey, ...]
-    patient: Wallet | None
-    place: str | None
 
     @property
     def transactions(self) -> tuple[SignedTransaction, ...]:
@@ -81,25 +75,6 @@ class Intent(Redacted, frozen=True):
 _INTENT: Final = Codec[Intent](Intent, name="intent", bytes_max=PLAIN_BYTES_MAX)
 
 
-def intent_of(
-    submission: BundleSubmission, bundle: bytes, wallet: Wallet, place: Path | None
-) -> Intent:
-    """Returns the `Intent` to save before a bundle is submitted, so that a crash cannot lose its
-    keys.
-    """
-    updated = submission.wallet
-    return Intent(
-        bundle,
-        (submission.transaction.raw,),
-        submission.transaction.attachments,
-        submission.records,
-        (),
-        tuple(each for each in updated.category_keys if each not in wallet.category_keys),
-        submission.patient_wallet,
-        None if place is None else str(place.absolute()),
-    )
-
-
 def capture_intent(submission: CaptureSubmission, document: bytes, wallet: Wallet) -> Intent:
     """Returns the `Intent` to save before EPCIS events are submitted, so that a crash cannot lose
     keys.
@@ -108,11 +83,8 @@ def capture_intent(submission: CaptureSubmission, document: bytes, wallet: Walle
         document,
         (submission.transaction.raw,),
         submission.transaction.attachments,
-        (),
         submission.events,
         tuple(k for k in submission.wallet.category_keys if k not in wallet.category_keys),
-        None,
-        None,
     )
 
 

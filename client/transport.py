@@ -1,7 +1,7 @@
 """The HTTP connection to one node: sign-in, retries within a deadline, and error responses.
 
-Every request sent here is idempotent: reads, uploads by hash, and transactions by ID. After a lost
-connection or a busy response, a request is therefore retried with jittered backoff.
+Reads, uploads by hash and transactions by ID are idempotent. After a lost connection or a busy
+response, a request is therefore retried with jittered backoff, unless it is marked `once`.
 """
 
 import asyncio
@@ -97,7 +97,8 @@ Body: TypeAlias = bytes | Callable[[], AsyncIterator[bytes]]
 class Request:
     """A request to a node. `path` is percent-encoded and relative to the base URL. Statuses in
     `expected` are returned like 2xx, without retrying or raising. If the response `has_proof`, it
-    may be as large as the longest lineage requires."""
+    may be as large as the longest lineage requires.
+    A request that is sent `once` is not retried."""
 
     method: str
     path: str
@@ -107,6 +108,7 @@ class Request:
     expected: tuple[int, ...] = ()
     has_proof: bool = False
     streamed: bool = False
+    once: bool = False
 
 
 class _Retry(Exception):  # noqa: N818 - a signal inside this module
@@ -235,7 +237,7 @@ class Transport:
         is_success = HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES
         if is_success or response.status in call.expected:
             return response
-        if response.status in _RETRY_STATUSES:
+        if response.status in _RETRY_STATUSES and not call.once:
             raise _Retry(_problem(response), response.retry_after_s)
         raise _problem(response)
 
@@ -266,7 +268,8 @@ class Transport:
                 "check the address and the certificate",
             ) from None
         except _CONNECTION_ERRORS as error:
-            raise _Retry(_connection_error(error)) from None
+            failure = _connection_error(error)
+            raise failure if call.once else _Retry(failure) from None
 
     async def _valid_token(self, deadline_s: float, rejected: Token | None = None) -> Token | None:
         """Returns an access token other than the `rejected` one, or None for an anonymous client.
@@ -400,12 +403,24 @@ async def _read_response(response: aiohttp.ClientResponse, bytes_max: int) -> Re
 
 
 def _problem(response: Response) -> ApiError:
-    """Converts problem details (RFC 9457) to an error with shortened, printable text."""
+    """Converts problem details (RFC 9457), or the first issue of a FHIR OperationOutcome, to an
+    error with shortened, printable text."""
     try:
         document = msgspec.json.decode(response.body[:PROBLEM_BYTES_MAX])
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         document = None
     details = document if isinstance(document, dict) else {}
+    match details:
+        case {
+            "issue": [
+                {
+                    "details": {"coding": [dict(coding)], "text": text},
+                    "expression": [field, *_],
+                } as issue,
+                *_,
+            ]
+        }:
+            details = {**coding, "detail": text, "field": field, "fix": issue.get("diagnostics")}
     return ApiError(
         _printable(details, "code") or f"http.{response.status}",
         _printable(details, "detail") or f"the node responded with status {response.status}",

@@ -8,19 +8,35 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
+from typing import Protocol
 
+from chain.keys import EncryptionKey
 from client import endpoints
 from client.api import Client
 from client.builder import TransactionBuilder
 from client.crypto.category import SEALS, CategoryKey, CategoryName, Recipient
 from client.errors import ApiError, NotARecipient
 from client.reading import RecordReader
-from client.submission import Organization, organization_recipient
-from client.wallets.wallet import recipient
+from client.wallets.wallet import Wallet, recipient
 from ledger.ids import organization_owner
 from ledger.records.scopes import revoked_ms
 from ledger.schema.identity import REKEYINGS
 from ledger.schema.record import EPOCH, SCOPE
+
+
+class Organization(Protocol):
+    """The interface of any object that has a member's ID and public encryption key."""
+
+    @property
+    def id(self) -> str: ...
+
+    @property
+    def encryption_key(self) -> EncryptionKey: ...
+
+
+def organization_recipient(member: Organization) -> Recipient:
+    """Returns an organization as a recipient of sealed keys."""
+    return Recipient(organization_owner(member.id), member.encryption_key)
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,8 +71,6 @@ async def category_target(
     wallet = reader.wallet
     patient = Recipient(owner, (await api.principal(owner)).key_for(wallet.organization))
     readers = [patient]
-    if not wallet.organization_keys:
-        readers.append(recipient(wallet))
     members = {organization_owner(each.id): each for each in await api.members()}
     if wallet.author in members:
         readers.append(organization_recipient(members[wallet.author]))
@@ -77,7 +91,8 @@ async def event_target(
 ) -> CategoryTarget:
     """Looks up the key for writing events or organization records that `readers` can decrypt.
 
-    A new key is created if the current one was retired or is not sealed to all readers.
+    A new key is created if the current one was retired, was chosen by someone else or is not
+    sealed to all readers.
     """
     wallet = reader.wallet
     wanted = [organization_recipient(each) for each in readers]
@@ -90,16 +105,21 @@ async def event_target(
         return CategoryTarget(owner, category, None, None, recipients)
     key = await _known_key(reader, current)
     if key is not None and (
-        await _has_ended(api, current) or not await _is_sealed_to(api, current, recipients)
+        await _has_ended(api, current) or not await _is_ours(api, wallet, current, recipients)
     ):
         key = None
     return CategoryTarget(owner, category, current, key, recipients)
 
 
-async def _is_sealed_to(api: Client, name: CategoryName, recipients: Sequence[Recipient]) -> bool:
+async def _is_ours(
+    api: Client, wallet: Wallet, name: CategoryName, recipients: Sequence[Recipient]
+) -> bool:
+    """Returns whether `wallet` opened an epoch, and sealed its key to all `recipients`."""
     epoch = await api.get(
         endpoints.CATEGORY, name.owner, name.category, name.author, epoch=name.epoch
     )
+    if epoch.entry.opened_by != wallet.principal:
+        return False
     seals = SEALS.decode(await api.attachment(epoch.entry.seals))
     return {each.id for each in recipients} <= {each.recipient for each in seals.seals}
 

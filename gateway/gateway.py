@@ -262,6 +262,9 @@ class Gateway:
             yield self.staff_sessions.usage()
         yield from self.supply.usage()
 
+    def has_organization_key(self) -> bool:
+        return self.submitter.has_organization_key()
+
     def heights(self) -> dict[str, int]:
         """Returns the last processed block height of each block consumer that must keep up for the
         node to report itself healthy.
@@ -349,6 +352,9 @@ class ErasureService:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(watch(self._backend, self.database))
             tasks.create_task(self._follower.run())
+
+    def has_organization_key(self) -> bool:
+        return True  # This service seals nothing.
 
     def heights(self) -> dict[str, int]:
         return self._follower.heights()

@@ -7,6 +7,7 @@ from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Parameters
+from chain.keys import EncryptionKey
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.crypto.category import Recipient
 from client.crypto.sealing import Random
@@ -16,13 +17,12 @@ from gateway.turns import Turns
 from ledger import queries
 from ledger.access.decision import Actor, is_suspended
 from ledger.actions import Action
-from ledger.authority import organization_of
 from ledger.ids import organization_owner
 from ledger.prepare import prepare
-from ledger.state import decoded
 from node.backend import Backend, Busy, Committed
 from node.blocks.admission import QUOTA_EXCEEDED, account_of
 from node.clock import Clock, next_block_ms
+from node.condition import FOREIGN_KEY
 from storage.errors import AttachmentErased, QuotaExceeded
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -71,9 +71,21 @@ class Submitter:
 
     @property
     def recipient(self) -> Recipient:
-        """The organization as a recipient of sealed keys."""
-        entry = organization_of(decoded(self.backend.store.state), self.member)
-        return Recipient(self.owner, entry.encryption_key)
+        """The organization as a recipient of sealed keys. Raises `Busy` if the gateway does not
+        have the key that the ledger names, because someone else would open what is sealed to it."""
+        key = self._registered_key()
+        if key is None:
+            raise Busy(FOREIGN_KEY.code, FOREIGN_KEY.cause)
+        return Recipient(self.owner, key)
+
+    def has_organization_key(self) -> bool:
+        """Returns whether the wallet has the organization key that the ledger names."""
+        return self._registered_key() is not None
+
+    def _registered_key(self) -> EncryptionKey | None:
+        entry = queries.organization(self.backend.store.state, self.member)
+        held = (each.public for each in self.wallet.organization_keys)
+        return entry.encryption_key if entry and entry.encryption_key in held else None
 
     def builder(self) -> TransactionBuilder:
         """Returns a builder for a new transaction sent by the gateway's service principal."""

@@ -52,7 +52,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             (
                 "Without a quorum, an organization can read only its own records and those "
                 "covered by an emergency. A repeated read must match an access of the five minutes "
-                "before it."
+                "before it. Only a service can log such reads later."
             ),
             "Log the access on the chain before reading.",
         ),
@@ -151,6 +151,10 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The author has not opened this category for this owner.",
             "Open the category with category.open first, either earlier or in the same "
             "transaction.",
+        ),
+        "category.not_service": Explanation(
+            "Only an organization's service can open or rotate a patient's category.",
+            "Write the record through the organization's gateway, which manages these keys.",
         ),
         "consent.exists": Explanation(
             "A consent with this id already exists.", "Generate a new random id."
@@ -371,7 +375,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "organization.rekey_too_soon": Explanation(
             "The organization replaced its key less than an hour ago.",
-            "Try again when an hour has passed.",
+            "Try again when an hour has passed. Another administrator can correct the key once.",
         ),
         "owner.foreign": Explanation(
             (

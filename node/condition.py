@@ -26,6 +26,7 @@ Code = Literal[
     "proposals.not_accepted",
     "attachments.missing",
     "gateway.database",
+    "gateway.foreign_key",
     "gateway.stalled",
 ]
 CODES: Final[tuple[Code, ...]] = get_args(Code)
@@ -80,6 +81,14 @@ FORMER: Final = Reason(
     ),
     "stop the node, and delete or keep its data as agreed with the consortium",
 )
+FOREIGN_KEY: Final = Reason(
+    "gateway.foreign_key",
+    "the gateway does not write, because it lacks the organization key that the ledger names",
+    (
+        "restore the newest service wallet; if someone else chose the key, have another "
+        "administrator run medlock consortium organization rotate-key"
+    ),
+)
 
 
 class Refused(NamedTuple):
@@ -132,6 +141,7 @@ class Facts:
     unaccepted: Unaccepted | None = None
     attachments_missing: int = 0
     database: tuple[str, str] | None = None
+    has_organization_key: bool = True
     stuck: StuckConsumer | None = None
 
 
@@ -280,6 +290,8 @@ def _gateway_problems(facts: Facts) -> Iterator[Reason]:
     """Yields the reasons for not being ready that concern the gateway."""
     if facts.database is not None:
         yield Reason("gateway.database", *facts.database)
+    if not facts.has_organization_key:
+        yield FOREIGN_KEY
     if (stuck := facts.stuck) is not None and stuck.for_s >= CONSUMER_STALLED_S:
         yield Reason(
             "gateway.stalled",

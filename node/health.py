@@ -56,6 +56,9 @@ class GatewayReport(Protocol):
     def document(self) -> dict[str, Any]:
         """Returns the `gateway` section of the node's status."""
 
+    def has_organization_key(self) -> bool:
+        """Returns False if the gateway needs the key that the ledger names, and lacks it."""
+
     def heights(self) -> dict[str, int]:
         """Returns the last block height that each block consumer has processed, by name."""
 
@@ -203,6 +206,7 @@ class Health:
             unaccepted=observed.unaccepted(now_s),
             attachments_missing=observed.late(attachments.missing, attachments.is_awaited, now_s),
             database=None if gateway is None else gateway.database.explain_problem(),
+            has_organization_key=gateway is None or gateway.has_organization_key(),
             stuck=observed.stuck(consumers, replica.tip.header.height, now_s),
         )
 

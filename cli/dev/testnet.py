@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import click
 
-from cli.connection import ConnectionOptions, resolve, testnet_directory
+from cli.connection import ConnectionOptions, testnet_directory
 from cli.dev.demo import run_patient_demo
 from cli.dev.demo_runner import StepResult
 from cli.dev.samples import HOSPITAL, PACKS, demo_links, enroll_people, link_as, load_goods
@@ -28,7 +28,8 @@ from cli.output import (
     table,
     wants_json,
 )
-from cli.records.bundle_submission import put_bundle
+from cli.records.bundle_submission import Destination, put_bundle
+from cli.session import Invocation
 from cli.supply.demo import run_supply_demo
 from ledger.ids import owner_of
 from node.operator.errors import (
@@ -304,7 +305,7 @@ def _load_samples(network: Testnet) -> int:
     """Commits the sample patient, demo staff and sample goods, and returns the last height."""
     file = SAMPLES / "demo-patient.json"
     options = ConnectionOptions(directory=network.path, wallet=HOSPITAL)
-    put = asyncio.run(put_bundle(resolve(options), file.read_bytes()))
+    put = Invocation(options).run(lambda it: put_bundle(it.api, file.read_bytes(), Destination()))
     print_progress(
         f"Committed {file.name}: {len(put['records'])} records at height {put['height']}"
     )

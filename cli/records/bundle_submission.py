@@ -1,36 +1,36 @@
-"""Submits bundles of health records, for `record put` and a test network's samples.
+"""Submits bundles: health records through the gateway, and EPCIS events as a signed transaction.
 
 A transaction is saved to disk before it is sent (`client.intent`), so a crash cannot lose keys or
-duplicate records. Each submission first finishes the wallet's unfinished ones: it looks up their
+duplicate events. Each submission first finishes the wallet's unfinished ones: it looks up their
 transactions and resends them, with a later expiry if they have expired.
 """
 
 import os
+import re
 import time
 from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import unquote
 
 from chain.transaction import BODY
 from cli.connection import Endpoint
 from cli.error_mapping import explain, rejection_error
 from cli.output import print_progress
-from cli.records.category import GENERAL, find_category
+from client import endpoints
 from client.api import Client, Submitted
 from client.builder import Network
-from client.bundle import Bundle, read_bundle
+from client.bundle import objects_at, read_entries
 from client.errors import ApiError
-from client.fhir_json import canonical
-from client.intent import Intent, IntentFile, intent_of
-from client.reading import RecordReader
-from client.submission import BundleSubmission, prepare_bundle, prepare_for_target
-from client.wallets.encrypted_file import MODERATE
-from client.wallets.wallet import Wallet, load_wallet, save_wallet, update_wallet
-from client.writing import CategoryTarget, category_target, event_target
+from client.fhir_json import Value, canonical
+from client.intent import Intent, IntentFile
+from client.wallets.wallet import update_wallet
+from client.wire import PATIENT_HEADER
+from gateway.fhir.model.names import CATEGORY
 from ledger.codes import REJECTIONS
-from node.operator.errors import CommitTimeout, Exit, InvalidArgument, OperatorError
-from node.operator.keys import RANDOM_PASSPHRASE
+from ledger.ids import organization_owner
+from node.operator.errors import CommitTimeout, Exit, OperatorError, WrongGateway
 
 EPOCH_CODES: Final = "category.epoch_"
 """The prefix of the rejection codes that mean that a transaction used an outdated category key."""
@@ -52,6 +52,8 @@ DISCARDED_STATUSES: Final = frozenset(
     }
 )
 """HTTP statuses which guarantee that the node has discarded the transaction."""
+_UNDECIDED: Final = frozenset({"api.timeout", "api.connection_lost", "network.no_quorum"})
+_BY_NUMBER: Final = re.compile(r"Patient\?identifier=(?P<system>[^|&]+)\|(?P<value>[^|&]+)")
 
 
 def now_ms() -> int:
@@ -70,41 +72,72 @@ async def validity_end_ms(api: Client) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Destination:
-    """The patient and category that new records are stored under.
-
-    If `patient` is None, the hospital's gateway identifies the patient from the bundle.
-    `demo_wallet` says whether to create a wallet for a new patient on a test network.
-    """
+    """Where new records must be stored. If `patient` or `category` is None, the gateway chooses it.
+    `demo_wallet` says whether to create a wallet for a new patient on a test network."""
 
     patient: bytes | None = None
-    category: str = GENERAL
+    category: str | None = None
     demo_wallet: bool = True
 
 
-async def put_bundle(
-    endpoint: Endpoint, raw: bytes, destination: Destination | None = None
-) -> dict[str, Any]:
-    """Commits a FHIR bundle in one transaction, and returns the JSON output of `record put`.
+async def put_bundle(api: Client, raw: bytes, destination: Destination) -> dict[str, Any]:
+    """Posts a FHIR file to the gateway of the wallet's organization, which commits it in one
+    transaction. Returns the JSON output of `record put`."""
+    entries = read_entries(raw)
+    for _, resource in entries:
+        _address(resource, destination)
+    bundle: Value = {
+        "resourceType": "Bundle",
+        "type": "transaction",
+        "entry": [each for each, _ in entries],
+    }
+    headers = {} if destination.demo_wallet else {"Prefer": "no-demo-wallet"}
+    if destination.patient is not None:
+        headers[PATIENT_HEADER] = destination.patient.hex()
+    try:
+        answers = [
+            each["response"] for each in (await api.write_fhir(canonical(bundle), headers))["entry"]
+        ]
+    except ApiError as error:
+        if error.code in {"auth.scope", "http.no_such_path"}:
+            raise WrongGateway from None
+        if error.code in _UNDECIDED:
+            fix = "see in medlock record list whether they were stored before you send them again"
+            raise CommitTimeout(
+                f"{error.cause}; the records may still be stored", fix=fix
+            ) from None
+        raise
+    places = [each["location"].split("/")[:2] for each in answers]
+    newest = max(range(len(answers)), key=lambda index: answers[index].get("lastModified", ""))
+    listed = await api.get(endpoints.RECORD, bytes.fromhex(places[newest][1]))
+    members = {organization_owner(each.id).hex() for each in await api.members()}
+    return {
+        "transaction": listed.entry.transaction.hex(),
+        "height": (await api.transaction(listed.entry.transaction)).height,
+        "records": [
+            {"id": record, "patient": None if record[:32] in members else record[:32], "type": kind}
+            for kind, record in places
+        ],
+    }
 
-    If an earlier submission of the same bundle was interrupted, it is completed instead. The
-    author's wallet is updated after the commit. On a test network, a new patient gets a demo
-    wallet, which is saved before sending and deleted if the ledger rejects the transaction.
-    """
-    bundle, destination = read_bundle(raw), destination or Destination()
-    async with endpoint.connect() as (api, _):
-        submitter = await BundleSubmitter.open(endpoint, api)
-        done = await submitter.finish_earlier(bundle.digest)
-        if done is not None:
-            return done
-        for last in (False, True):
-            try:
-                return await submitter.put(bundle, destination)
-            except OperatorError as error:
-                # After a revocation, the author's node also opens a new epoch. If it was first,
-                # retry under its epoch.
-                if last or EPOCH_CODES not in error.cause:
-                    raise
-    raise AssertionError("unreachable: the second attempt must return or raise")
+
+def _address(resource: dict[str, Value], destination: Destination) -> None:
+    """Tags `resource` with the chosen category. If it names its patient by a number, adds the
+    chosen pseudonym. The gateway rejects the two if it knows them to be different people."""
+    if destination.category is not None:
+        tags: list[Value] = [tag for _, tag in objects_at(resource, ("meta.tag",))]
+        meta = next((each for _, each in objects_at(resource, ("meta",))), {})
+        resource["meta"] = {
+            **meta,
+            "tag": [{"system": CATEGORY, "code": destination.category}, *tags],
+        }
+    for _, subject in objects_at(resource, ("subject", "patient")):
+        number = _BY_NUMBER.fullmatch(str(subject.get("reference")))
+        if number is not None and destination.patient is not None:
+            subject["reference"] = f"Patient/{destination.patient.hex()}"
+            subject["identifier"] = {
+                name: unquote(part) for name, part in number.groupdict().items()
+            }
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +152,7 @@ class _Outcomes:
 
 @dataclass(frozen=True, slots=True)
 class BundleSubmitter:
-    """Submits FHIR bundles for one wallet, and resumes interrupted bundles and EPCIS captures."""
+    """Submits saved EPCIS captures for one wallet, and resumes interrupted ones."""
 
     endpoint: Endpoint
     api: Client
@@ -131,81 +164,6 @@ class BundleSubmitter:
         status = await api.get_json("/v1/status")
         network = Network(status["chain_id"], bytes.fromhex(status["genesis_hash"]))
         return BundleSubmitter(endpoint, api, endpoint.unlocked.path, network)
-
-    async def put(self, bundle: Bundle, destination: Destination) -> dict[str, Any]:
-        wallet = load_wallet(self.path, self.endpoint.unlocked.passphrase)
-        valid_until_ms = await validity_end_ms(self.api)
-        owner = await self._recognize(bundle, destination.patient)
-        if owner is not None:
-            place = await self._target(wallet, owner, destination.category)
-            submission = prepare_for_target(
-                place, bundle, wallet, self.network, valid_until_ms, os.urandom
-            )
-        elif destination.category != GENERAL:
-            raise InvalidArgument(
-                "unknown patient",
-                fix="submit the Patient resource first, or pass --patient PSEUDONYM",
-            )
-        else:
-            submission = prepare_bundle(
-                bundle,
-                wallet,
-                self.network,
-                await self.api.members(),
-                valid_until_ms,
-                os.urandom,
-                own=await self._own_target(wallet) if bundle.patient is None else None,
-                demo_wallet=destination.demo_wallet and self._is_testnet,
-            )
-        new_wallet_path = _demo_wallet_path(self.endpoint, submission)
-        file = IntentFile.for_transaction(
-            self.path, self.endpoint.unlocked.passphrase, submission.transaction.id
-        )
-        intent = intent_of(submission, bundle.digest, wallet, new_wallet_path)
-        file.save(intent, os.urandom)
-        _save_patient(self.endpoint, intent)
-        return await self.finish(file, intent, sent_before=False)
-
-    @property
-    def _is_testnet(self) -> bool:
-        """Whether the node belongs to the test network; `--api` may point to another network."""
-        testnet = self.endpoint.testnet
-        return testnet is not None and testnet.genesis_hash == self.network.genesis_hash.hex()
-
-    async def _recognize(self, bundle: Bundle, claimed: bytes | None) -> bytes | None:
-        """Returns the pseudonym of the bundle's patient, or None if there is no known patient.
-
-        The node's gateway looks the patient up. Without one, only a supplied pseudonym is used.
-        """
-        who = bundle.identity()
-        claimed = claimed or bundle.pseudonym
-        if who is None or (claimed is not None and bundle.patient is None):
-            return claimed
-        try:
-            return await self.api.recognize_patient(canonical(who), claimed)
-        except ApiError as error:
-            if error.status == HTTPStatus.FORBIDDEN:
-                raise InvalidArgument(
-                    "only your organization's own node can identify its patients",
-                    fix="select that node with --node, or pass --patient PSEUDONYM",
-                ) from None
-            if error.code != "http.no_such_path":
-                raise
-            return claimed
-
-    async def _target(self, wallet: Wallet, owner: bytes, category: str) -> CategoryTarget:
-        """Returns the category and key for a known patient's records."""
-        reader = RecordReader(self.api, wallet, self.network.chain_id)
-        chosen = await find_category(self.api, wallet, owner, category)
-        return await category_target(self.api, reader, owner, chosen)
-
-    async def _own_target(self, wallet: Wallet) -> CategoryTarget | None:
-        """Returns the category and key for the organization's own records, if it has any."""
-        kept = wallet.current_key(wallet.author)
-        if kept is None or wallet.organization is None:
-            return None
-        reader = RecordReader(self.api, wallet, self.network.chain_id)
-        return await event_target(self.api, reader, kept.name.category, await self.api.members())
 
     async def finish_earlier(self, digest: bytes) -> dict[str, Any] | None:
         """Completes the wallet's interrupted submissions. If one of them was for the input with the
@@ -239,7 +197,6 @@ class BundleSubmitter:
         if taken is None:
             intent = await self._renew_if_needed(file, intent)
             taken = await self._submit(file, intent, sent_before=sent_before)
-        _save_patient(self.endpoint, intent)
         update_wallet(self.path, self.endpoint.unlocked.passphrase, os.urandom, intent.applied_to)
         file.delete()
         return _output(intent, taken)
@@ -283,7 +240,7 @@ class BundleSubmitter:
         if outcomes.taken is not None:
             return outcomes.taken
         if all(each == discarded for each in outcomes.undecided):
-            _abandon(file, intent)
+            file.delete()
         raise failure
 
     async def _after_timeout(
@@ -315,21 +272,8 @@ class BundleSubmitter:
 
 
 def _output(intent: Intent, taken: Submitted) -> dict[str, Any]:
-    done = {"transaction": taken.id.hex(), "height": taken.height}
-    if intent.events:
-        events = [{"id": each.id, "key": each.key.hex()} for each in intent.events]
-        return {**done, "events": events}
-    return {
-        **done,
-        "records": [
-            {
-                "id": each.id.hex(),
-                "patient": each.patient.hex() if each.patient else None,
-                "type": each.type,
-            }
-            for each in intent.records
-        ],
-    }
+    events = [{"id": each.id, "key": each.key.hex()} for each in intent.events]
+    return {"transaction": taken.id.hex(), "height": taken.height, "events": events}
 
 
 def _commit_timeout(transaction_id: bytes) -> OperatorError:
@@ -340,26 +284,3 @@ def _commit_timeout(transaction_id: bytes) -> OperatorError:
             "resume this transaction"
         ),
     )
-
-
-def _demo_wallet_path(endpoint: Endpoint, submission: BundleSubmission) -> Path | None:
-    if submission.patient_wallet is None:
-        return None
-    assert endpoint.testnet is not None, "only a test network can have demo wallets"
-    return endpoint.testnet.wallets / f"patient-{submission.patient_wallet.principal.hex()}.wallet"
-
-
-def _abandon(file: IntentFile, intent: Intent) -> None:
-    """Deletes a failed transaction's saved file and any patient wallet created for it."""
-    if intent.place is not None:
-        Path(intent.place).unlink(missing_ok=True)
-    file.delete()
-
-
-def _save_patient(endpoint: Endpoint, intent: Intent) -> None:
-    """Saves a new patient's wallet, unless an earlier attempt already did."""
-    patient: Wallet | None = intent.patient
-    if patient is None or intent.place is None or Path(intent.place).exists():
-        return
-    limits = RANDOM_PASSPHRASE if endpoint.unlocked.demo else MODERATE
-    save_wallet(Path(intent.place), patient, endpoint.unlocked.passphrase, os.urandom, limits)

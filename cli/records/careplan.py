@@ -1,6 +1,6 @@
 """`medlock careplan`: clinicians propose care plans, and patients respond to them.
 
-A plan is an ordinary record in a separate category. A second transaction references it by a keyed
+A plan is an ordinary record that the gateway writes. A second transaction references it by a keyed
 hash, so only those who can decrypt the record know which one it is.
 """
 
@@ -21,25 +21,27 @@ from cli.options import (
     required_patient_option,
 )
 from cli.output import column_table, print_document, print_list
-from cli.records.bundle_submission import EPOCH_CODES
+from cli.records.bundle_submission import Destination, put_bundle
+from cli.records.category import GENERAL, category_tag
 from cli.records.record_opening import KEY_GRANT_S, Claim, open_record
 from cli.session import Session, member_command, personal_command
 from client import endpoints
-from client.bundle import read_bundle
+from client.bundle import read_entries
 from client.crypto.content import content_id_of, reference_of
 from client.errors import ApiError, NotARecipient
-from client.fhir_json import DOCUMENT_BYTES_MAX
+from client.fhir_json import DOCUMENT_BYTES_MAX, canonical
 from client.files import read_bounded
 from client.models.patients import ListedRecord
 from client.reading import RecordReader, category_name
-from client.writing import category_target
-from ledger.ids import derived_categories, owner_of
+from ledger.ids import owner_of
 from ledger.schema.care import CarePlanEntry, CarePlanRespond, CarePlanRevise
 from ledger.schema.fields import Answer
-from node.operator.errors import OperatorError, RecordDenied
+from node.operator.errors import RecordDenied
 
 CANDIDATES_MAX: Final = 1_024
 """The most records that are searched for the one that contains a care plan's content."""
+LOGGED_CANDIDATES_MAX: Final = 4
+"""The same limit for a clinician, for whom the gateway logs each candidate as a read."""
 _ANSWERS: Final[dict[Answer, str]] = {
     "accept": "accepted",
     "decline": "declined",
@@ -47,16 +49,18 @@ _ANSWERS: Final[dict[Answer, str]] = {
 }
 _CATEGORY = click.option(
     "--category",
-    help="The plan's category (default: one for care plans, created if it does not exist).",
+    default=GENERAL,
+    show_default=True,
+    help="general, emergency-summary, or a category ID. Created if it does not exist.",
 )
 
 
 def _read_plan(_context: click.Context, _argument: click.Parameter, file: Path) -> bytes:
     """Returns the canonical bytes of the single CarePlan in a file."""
-    resources = read_bundle(read_bounded(file, DOCUMENT_BYTES_MAX)).resources
-    if len(resources) != 1 or resources[0].type != "CarePlan":
+    resources = [each for _, each in read_entries(read_bounded(file, DOCUMENT_BYTES_MAX))]
+    if [each["resourceType"] for each in resources] != ["CarePlan"]:
         raise InvalidMessage("careplan.no_plan", "resourceType", "expected one CarePlan resource")
-    return resources[0].content
+    return canonical(resources[0])
 
 
 careplan = click.Group("careplan")
@@ -67,7 +71,7 @@ careplan = click.Group("careplan")
 @required_patient_option
 @_CATEGORY
 @personal_command
-async def propose(session: Session, file: bytes, patient: bytes, category: str | None) -> None:
+async def propose(session: Session, file: bytes, patient: bytes, category: str) -> None:
     """Store a FHIR CarePlan as a record and propose it to the patient, as a clinician."""
     record, reference = await _put(session, patient, file, category)
     builder = session.builder()
@@ -81,7 +85,7 @@ async def propose(session: Session, file: bytes, patient: bytes, category: str |
 @click.argument("file", type=EXISTING_FILE, callback=_read_plan)
 @_CATEGORY
 @personal_command
-async def revise(session: Session, plan: bytes, file: bytes, category: str | None) -> None:
+async def revise(session: Session, plan: bytes, file: bytes, category: str) -> None:
     """Propose a new version of a plan, which needs a new response from the patient."""
     version = (await session.find(endpoints.CARE_PLANS, plan, "care plan")).entry.version + 1
     record, reference = await _put(session, owner_of(plan), file, category)
@@ -160,45 +164,12 @@ async def list_command(session: Session, patient: bytes | None) -> None:
 
 
 async def _put(
-    session: Session, patient: bytes, content: bytes, category: str | None
+    session: Session, patient: bytes, content: bytes, category: str
 ) -> tuple[bytes, bytes]:
     """Stores a care plan as a record. Returns its ID and the keyed hash that refers to it."""
-    chosen = _previous_category(session, patient)
-    if category is not None:
-        chosen = await session.category(patient, category)
-    try:
-        return await _put_in(session, patient, content, chosen)
-    except OperatorError as error:
-        # After a revocation, the author's node also opens a new epoch, and it was first.
-        if EPOCH_CODES not in error.cause:
-            raise
-        return await _put_in(session, patient, content, chosen)
-
-
-async def _put_in(
-    session: Session, patient: bytes, content: bytes, category: bytes | None
-) -> tuple[bytes, bytes]:
-    target = await category_target(session.api, session.reader(), patient, category)
-    builder = session.builder()
-    key = target.write_key(builder)
-    record = builder.put(content, key)
-    await session.commit(builder)
-    await session.save_key(key)
-    return record, builder.reference(record)
-
-
-def _previous_category(session: Session, patient: bytes) -> bytes | None:
-    """Returns the category that this clinician has used for the patient before, if any."""
-    named = derived_categories(patient).values()
-    return next(
-        (
-            key.name.category
-            for key in session.wallet.category_keys
-            if (key.name.owner, key.name.author) == (patient, session.wallet.author)
-            and key.name.category not in named
-        ),
-        None,
-    )
+    done = await put_bundle(session.api, content, Destination(patient, category_tag(category)))
+    record = bytes.fromhex(done["records"][0]["id"])
+    return record, await session.api.reference(record)
 
 
 async def _content(
@@ -214,7 +185,9 @@ async def _content(
     ]
     found.sort(key=lambda each: each.entry.timestamp_ms, reverse=True)
     reader = session.reader()
-    for each in found[:CANDIDATES_MAX]:
+    for each in found[
+        : LOGGED_CANDIDATES_MAX if session.wallet.kind == "clinician" else CANDIDATES_MAX
+    ]:
         if await _matches_reference(session, reader, each, plan.document):
             claim = Claim(session.wallet.principal, "TREAT", KEY_GRANT_S)
             try:
@@ -231,12 +204,14 @@ async def _matches_reference(
     content = listed.entry.content
     assert content is not None, "a retracted version has no content to open"
     try:
+        if session.wallet.kind == "clinician":
+            return await session.api.reference(listed.id) == reference
         key = await reader.category_key(category_name(listed.id, listed.entry, content))
         attachment = await session.api.attachment(content.ciphertext)
     except NotARecipient:
         return False
     except ApiError as error:
-        if error.status in {404, 410}:
+        if error.status in {403, 404, 410}:
             return False
         raise
     target = content_id_of(key, session.network.chain_id, listed.id, listed.entry.version)

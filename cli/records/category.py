@@ -29,10 +29,7 @@ async def find_category(api: Client, wallet: Wallet, patient: bytes, name: str) 
     if name in named:
         return named[name]
     if name != GENERAL:
-        try:
-            return hex_id(16)(name)
-        except click.BadParameter as error:
-            raise InvalidArgument(f"invalid --category: {error.message}") from None
+        return _category_id(name)
     home = (await api.principal(patient)).organization
     found = {
         each.category
@@ -53,9 +50,23 @@ async def find_category(api: Client, wallet: Wallet, patient: bytes, name: str) 
     return kept
 
 
+def category_tag(name: str) -> str | None:
+    """Returns the code of the FHIR tag that selects a category, or None for the default."""
+    if name == GENERAL:
+        return None
+    return name if name in derived_categories(bytes(16)) else _category_id(name).hex()
+
+
+def _category_id(name: str) -> bytes:
+    try:
+        return hex_id(16)(name)
+    except click.BadParameter as error:
+        raise InvalidArgument(f"invalid --category: {error.message}") from None
+
+
 def _general_in_wallet(wallet: Wallet, patient: bytes) -> bytes | None:
-    """Returns the general category if the wallet can identify it. A clinician's wallet cannot,
-    because it has keys only for the clinician's own records."""
+    """Returns the general category if the wallet can identify it. A staff wallet cannot,
+    because it has no category keys."""
     if wallet.principal != patient and not wallet.organization_keys:
         return None
     named = derived_categories(patient).values()

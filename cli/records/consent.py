@@ -27,7 +27,7 @@ from cli.session import Session, member_command, personal_command
 from client import endpoints
 from client.builder import Provision, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient
-from client.submission import organization_recipient
+from client.writing import organization_recipient
 from ledger.access.decision import Considered, covers_category
 from ledger.ids import grantee_of, organization_owner
 from ledger.schema.consent import ConsentEntry, ConsentRevoke

@@ -1,6 +1,5 @@
 """`medlock record`: writes and reads encrypted health records."""
 
-import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -8,16 +7,17 @@ import click
 
 from chain.document import to_document
 from cli.arguments import EXISTING_FILE, PRINCIPAL_ID, hex_id
-from cli.connection import ConnectionOptions, connection_options, resolve_member
 from cli.options import patient_option, read_purpose_option
-from cli.output import column_table, json_option, print_content, print_document
+from cli.output import column_table, print_content, print_document
 from cli.records.bundle_submission import Destination, put_bundle
-from cli.records.category import GENERAL
+from cli.records.category import GENERAL, category_tag
 from cli.records.record_opening import KEY_GRANT_S, Claim, open_record
 from cli.session import Session, member_command
 from client import endpoints
-from client.fhir_json import DOCUMENT_BYTES_MAX
+from client.bundle import read_entries
+from client.fhir_json import DOCUMENT_BYTES_MAX, canonical
 from client.files import read_bounded
+from client.writing import category_target
 from ledger.schema.fields import Purpose
 from ledger.schema.record import RecordEntry
 
@@ -34,7 +34,7 @@ record = click.Group("record")
 @click.option(
     "--patient",
     type=PRINCIPAL_ID,
-    help="The patient's pseudonym, if the file does not identify them.",
+    help="The patient's pseudonym. The file is rejected if it is about anyone else.",
 )
 @click.option(
     "--category",
@@ -42,22 +42,42 @@ record = click.Group("record")
     show_default=True,
     help="general, emergency-summary, restricted, or a category ID. Created if it does not exist.",
 )
-@connection_options
-@json_option
-def put(
-    *,
-    options: ConnectionOptions,
-    file: Path,
-    no_demo_wallet: bool,
-    patient: bytes | None,
-    category: str,
+@member_command
+async def put(
+    session: Session, *, file: Path, no_demo_wallet: bool, patient: bytes | None, category: str
 ) -> None:
-    """Encrypt a FHIR bundle or resource and commit it in one transaction."""
+    """Store a FHIR bundle or resource in one transaction.
+
+    Staff and services write through their organization's gateway, which decides whose record each
+    resource is. Patients encrypt their own reports.
+    """
     raw = read_bounded(file, DOCUMENT_BYTES_MAX)
-    destination = Destination(patient, category, demo_wallet=not no_demo_wallet)
-    done = asyncio.run(put_bundle(resolve_member(options), raw, destination))
+    if session.wallet.kind == "patient":
+        done = await _report(session, raw, session.patient(patient), category)
+    else:
+        destination = Destination(patient, category_tag(category), not no_demo_wallet)
+        done = await put_bundle(session.api, raw, destination)
     records = column_table(done["records"], type="type", record="id", patient="patient")
     print_document(done, f"transaction {done['transaction']} at height {done['height']}\n{records}")
+
+
+async def _report(session: Session, raw: bytes, patient: bytes, category: str) -> dict[str, Any]:
+    """Stores a file as a patient's self-report, under the patient's own category key."""
+    resources = [resource for _, resource in read_entries(raw)]
+    chosen = await session.category(patient, category)
+    target = await category_target(session.api, session.reader(), patient, chosen)
+    builder = session.builder()
+    key = target.write_key(builder)
+    records = [
+        {
+            "id": builder.put(canonical(each), key).hex(),
+            "patient": patient.hex(),
+            "type": each["resourceType"],
+        }
+        for each in resources
+    ]
+    done = await session.commit(builder)
+    return {"transaction": done.id.hex(), "height": done.height, "records": records}
 
 
 @record.command()

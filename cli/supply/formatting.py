@@ -10,8 +10,8 @@ from cli.session import Session
 from client.builder import TransactionBuilder
 from client.epcis.facts import day_after_ms
 from client.scanned import Scanned, scan
-from client.submission import organization_recipient
 from client.wallets.wallet import recipient
+from client.writing import organization_recipient
 from ledger.schema.supply_fields import Totals
 from ledger.supply.amounts import millionths, rounded, totals_of
 from node.operator.errors import InvalidArgument

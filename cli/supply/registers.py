@@ -12,8 +12,8 @@ from cli.supply.formatting import scanned
 from client import endpoints
 from client.crypto.category import Recipient
 from client.scanned import scan
-from client.submission import organization_recipient
 from client.wallets.wallet import recipient
+from client.writing import organization_recipient
 from ledger.schema.goods import PartyRegister, ProductRegister
 from node.operator.errors import InvalidArgument
 

@@ -59,7 +59,8 @@ async def prepare_service_keys(call: Call) -> web.Response:
 )
 async def prepare_organization_key(call: Call) -> web.Response:
     """Generates a new organization key for an organization.rekey action (administrators only)."""
-    return await _reply_with_key(call, _require_administrator(call).prepare_organization_key())
+    keys = _require_administrator(call)
+    return await _reply_with_key(call, keys.prepare_organization_key(call.authenticated.principal))
 
 
 @KEY_ROUTES.route("GET /v1/gateway/staff-names", _OPERATE, responds_with(StaffNameList))

@@ -145,6 +145,12 @@ def has_epoch_ended(state: DecodedState, name: CategoryName, at_ms: int) -> bool
     return False
 
 
+def is_opened_by(state: DecodedState, name: CategoryName, principal: bytes) -> bool:
+    """Returns whether `principal` chose the key of a category's latest epoch."""
+    entry = CATEGORY.get(state, name.owner, name.category, name.author)
+    return entry is not None and entry.opened_by == principal
+
+
 def may_be_sealed_to_old_key(state: DecodedState, name: CategoryName) -> bool:
     """Returns whether a category was created so soon after its patient got new keys that its
     category key may be sealed to the patient's old key. The ciphertext does not show which key was

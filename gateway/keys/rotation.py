@@ -5,7 +5,8 @@ A reader who loses access can still decrypt existing records, but not those writ
 A rotation is triggered by a revocation, a denial, the end of an emergency, a patient merge or
 separation (`consume`), or a consent expiry (`gateway.keys.expiry`). Every write also calls `ready`
 first, so confidentiality does not depend on how quickly `consume` runs. All of these call `rotate`,
-which is idempotent because it derives the overdue epochs from the current state.
+which is idempotent because it derives the overdue epochs from the current state. An epoch that
+another principal opened is always overdue, because that principal knows its key.
 
 A recipient with an unusable encryption key is skipped. If that is the patient, `consume` fails,
 shows up in `medlock status`, and is retried until a new epoch can be sealed to the patient.
@@ -42,6 +43,7 @@ from gateway.keys.rights import (
     has_epoch_ended,
     has_lapsed,
     is_category_erased,
+    is_opened_by,
     may_be_sealed_to_old_key,
     standing_readers,
 )
@@ -50,7 +52,7 @@ from gateway.submitter import Submitter
 from gateway.turns import Turns
 from ledger import queries
 from ledger.actions import Action
-from ledger.ids import organization_owner, owner_of
+from ledger.ids import owner_of
 from ledger.schema.care import EmergencyClose, EmergencyReview
 from ledger.schema.consent import ConsentGrant, ConsentRevoke
 from ledger.schema.record import KeyRelease
@@ -211,13 +213,14 @@ class KeyRotator:
             at_ms = self._submitter.next_block_ms()
             current = _current(state, names)
             overdue = [
-                OverdueRotation(name, _recipients(state, name, at_ms))
+                OverdueRotation(name, _recipients(state, name, self._submitter, at_ms))
                 for name in current
                 if name.owner != self._submitter.owner
                 and not is_category_erased(state, name.owner, name.category)
                 and (
                     force
                     or has_epoch_ended(state, name, at_ms)
+                    or not is_opened_by(state, name, self._submitter.wallet.principal)
                     or has_lapsed(state, name, at_ms)
                     or may_be_sealed_to_old_key(state, name)
                 )
@@ -279,7 +282,9 @@ def _current(state: DecodedState, names: Iterable[CategoryName]) -> list[Categor
     return list(dict.fromkeys(each for each in current if each is not None))
 
 
-def _recipients(state: DecodedState, name: CategoryName, at_ms: int) -> tuple[Recipient, ...]:
+def _recipients(
+    state: DecodedState, name: CategoryName, author: Submitter, at_ms: int
+) -> tuple[Recipient, ...]:
     """Returns who gets a rotated key: the patient, the author, and readers whose consent included
     it."""
     patient = queries.principal(state, name.owner)
@@ -287,9 +292,10 @@ def _recipients(state: DecodedState, name: CategoryName, at_ms: int) -> tuple[Re
     key = patient.key_for(queries.organization_of_owner(state, name.author))
     found = {name.owner: Recipient(name.owner, key)}
     # Sealing to the author lets this gateway recover the key from the chain after a crash.
-    for owner in (name.author, *standing_readers(state, name, at_ms)):
+    found[name.author] = author.recipient
+    for owner in standing_readers(state, name, at_ms):
         member = queries.organization_of_owner(state, owner)
         organization = None if member is None else queries.organization(state, member)
-        assert organization is not None, "an author or grantee is not a known organization"
-        found[owner] = Recipient(organization_owner(organization.id), organization.encryption_key)
+        assert organization is not None, "a grantee is not a known organization"
+        found.setdefault(owner, Recipient(owner, organization.encryption_key))
     return tuple(found.values())

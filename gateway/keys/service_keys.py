@@ -63,14 +63,14 @@ class ServiceKeys:
         random = self._submitter.random
         return pending_card(await self._change(lambda it: with_pending_keys(it, random)))
 
-    async def prepare_organization_key(self) -> EncryptionKey:
+    async def prepare_organization_key(self, administrator: bytes) -> EncryptionKey:
         """Generates and saves a new organization key. Raises `Busy`, `WalletError`, or `Rejected`
-        if the last replacement is too recent."""
+        if the last replacement is too recent for `administrator` to make another."""
         submitter = self._submitter
 
         def add(wallet: Wallet) -> Wallet:
-            last = rekeyings(decoded(submitter.backend.store.state)).of(submitter.member)
-            check_interval(last, submitter.next_block_ms())
+            state = decoded(submitter.backend.store.state)
+            check_interval(state, submitter.member, administrator, submitter.next_block_ms())
             return with_pending_organization_key(wallet, submitter.random)
 
         return (await self._change(add)).organization_keys[-1].public
@@ -104,7 +104,7 @@ class ServiceKeys:
         return KeysDocument(
             wallet.principal,
             wallet.signing_key.public in queries.sender_keys(state, wallet.principal, at_ms),
-            any(each.public == submitter.recipient.key for each in wallet.organization_keys),
+            submitter.has_organization_key(),
             None if last is None else last.replaced_ms,
             None if last is None else last.overlap_until_ms,
             last is not None and at_ms < last.overlap_until_ms,

@@ -43,6 +43,8 @@ REPEATED_LINES_MAX: Final = 8_192
 """With this many lines waiting, repeated reads are refused, which leaves room for an outage."""
 LOG_FILE: Final = "local.log"
 MARK_FILE: Final = "local.mark"
+SALVAGE_FILE: Final = "local.salvage"
+"""A broken log that an operator has set aside, so that its intact lines are logged again."""
 _NEW: Final = "local.new"
 _BEGUN: Final = "local.begun"
 _MAGIC: Final = b"MLLOCAL\x01"
@@ -159,7 +161,28 @@ class LocalLog:
             self.follow(known)
             if not (self._is_file_damaged and self.waiting):
                 self._raise_problem()
+            if not self._lines and self._disk.exists(self._folder / SALVAGE_FILE):
+                self._salvage(known)
             return tuple(line.action for line in self._lines[self._committed :])
+
+    def _salvage(self, known: LocalLogEntry) -> None:
+        """Appends the intact lines of `SALVAGE_FILE` that follow the chain's last line, or all of
+        them if the file does not have that line. A read is better logged twice than never."""
+        raw, start = self._raw_file(SALVAGE_FILE), 0
+        found: list[_Line] = []
+        while start < len(raw):
+            line = _read_line(raw, start, None)
+            start += 1 if line is None else len(line.raw)
+            if line is not None and line.head == known.head:
+                found.clear()
+            elif line is not None:
+                found.append(line)
+        for line in found:
+            deferred = line.action.deferred
+            assert deferred is not None, "every line must be a deferred access"
+            self.append([line.action], deferred.accessed_ms, deferred.repeats)
+        self._disk.remove(self._folder / SALVAGE_FILE)
+        _LOG.warning("recovered %d lines from a broken local log", len(found))
 
     def follow(self, known: LocalLogEntry) -> None:
         """Checks the local log against the last line on the chain, and marks committed lines."""
@@ -321,9 +344,9 @@ class LocalLog:
                 LocalLogBroken(self._entries + 1, "the line was not written by this gateway")
             )
 
-    def _raw_file(self) -> bytes:
+    def _raw_file(self, name: str = LOG_FILE) -> bytes:
         try:
-            file = self._disk.open(self._path)
+            file = self._disk.open(self._folder / name)
         except FileNotFoundError:
             return b""
         try:
@@ -404,9 +427,9 @@ def _line(
     return _Line(whole, head, len(access).to_bytes(_SIZE_BYTES, "big") + access + head)
 
 
-def _read_line(raw: bytes, start: int, previous: bytes) -> _Line | None:
+def _read_line(raw: bytes, start: int, previous: bytes | None) -> _Line | None:
     """Returns the local log's line at `start`, or None if it is incomplete or its hash does not
-    follow from the `previous` hash.
+    follow from the `previous` hash. If that is None, the line is checked on its own.
     """
     size = int.from_bytes(raw[start : start + _SIZE_BYTES], "big")
     body = start + _SIZE_BYTES
@@ -428,5 +451,5 @@ def _read_line(raw: bytes, start: int, previous: bytes) -> _Line | None:
         access.cited,
         None,
     )
-    line = _line(action, access.accessed_ms, previous, access.repeats)
+    line = _line(action, access.accessed_ms, previous or access.previous, access.repeats)
     return line if line.raw == raw[start:end] else None

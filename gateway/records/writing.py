@@ -17,8 +17,9 @@ from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.crypto.sealing import Random
 from client.files import write_atomically
 from client.wallets.wallet import Wallet, card, encrypt_wallet, new_wallet, recipient
+from client.writing import organization_recipient
 from gateway.keys.keyring import Keyring
-from gateway.keys.rights import current_name, current_names, has_epoch_ended
+from gateway.keys.rights import current_name, current_names, has_epoch_ended, is_opened_by
 from gateway.keys.rotation import KeyRotator
 from gateway.keys.vault import Vault
 from gateway.submitter import COMMIT_S, NoQuorum, Submitter
@@ -73,6 +74,8 @@ class Draft:
         self._keys = keys
         self._new: dict[bytes, tuple[Recipient, ...]] = {}
         """The key recipients for each new patient's categories."""
+        self.demo_wallets: list[Wallet] = []
+        """The wallets of new demo patients, each with the key of its general category."""
         self.fresh: list[CategoryKey] = []
         """The keys of the general categories of the patients that this transaction registers."""
 
@@ -85,6 +88,7 @@ class Draft:
             key = self.builder.register_without_keys(patient.principal, author)
         else:
             key = self.builder.register_patient(card(wallet), wallet.signing_key, author)
+            self.demo_wallets.append(wallet.with_category_key(key))
         theirs = Recipient(patient.principal, None) if wallet is None else recipient(wallet)
         self._new[patient.principal] = (theirs, author)
         self.fresh.append(key)
@@ -261,7 +265,6 @@ class RecordWriter:
         wallets = [each.demo_wallet for each in patients if each.demo_wallet is not None]
         if folder is None or not wallets:
             return await self._write(destinations, attributed, patients, timeout_s)
-        await backend.in_thread(lambda: folder.keep(wallets))
         try:
             return await self._write(destinations, attributed, patients, timeout_s)
         except NoQuorum as no_quorum:
@@ -300,7 +303,10 @@ class RecordWriter:
         def work() -> T:
             for patient in patients:
                 draft.register(patient, submitter.recipient)
-            return compose(draft)
+            outcome = compose(draft)
+            if self._wallets is not None and draft.demo_wallets:
+                self._wallets.keep(draft.demo_wallets)
+            return outcome
 
         outcome = await backend.in_thread(work)
         built = await backend.in_thread(lambda: submitter.sign(draft.builder))
@@ -380,8 +386,9 @@ class RecordWriter:
             name = current_name(state, destination.owner, category, submitter.owner)
             if name is not None:
                 # Patient epochs are left to `KeyRotator`, which knows who may still read them.
-                if name.owner == name.author and has_epoch_ended(
-                    state, name, submitter.next_block_ms()
+                if name.owner == name.author and (
+                    has_epoch_ended(state, name, submitter.next_block_ms())
+                    or not is_opened_by(state, name, submitter.wallet.principal)
                 ):
                     return _PendingOpen(category, _recipients(state, destination, submitter), name)
                 return name
@@ -430,7 +437,7 @@ def _recipients(
     owner = destination.owner
     if owner == submitter.owner:
         return tuple(
-            Recipient(organization_owner(member.id), member.encryption_key)
+            submitter.recipient if member.id == submitter.member else organization_recipient(member)
             for member in queries.members(state)
             if destination.readers is None or member.id in destination.readers
         )

@@ -292,7 +292,10 @@ def _check_deferred(
     A later expiry, revocation or erasure is ignored. The read has already happened, and rejecting
     it would also keep all later lines of the node's local log off the chain.
     """
-    if request.principal.kind == "service" and deferred.repeats is not None:
+    if request.principal.kind != "service":
+        # Anyone else could take the log's next line, and so keep the true one off the chain.
+        raise Rejected("access.not_deferrable", "deferred")
+    if deferred.repeats is not None:
         first, at_ms = deferred.repeats, deferred.accessed_ms
         contents = repeatable(request.state, first, actor, action, at_ms)
         for target in targets:
@@ -304,7 +307,7 @@ def _check_deferred(
             ):
                 raise Rejected("access.not_deferrable", "deferred.repeats")
         return
-    if actor.organization is None or action.basis not in DEFERRABLE:
+    if action.basis not in DEFERRABLE:
         raise Rejected("access.not_deferrable", "deferred")
     at_ms = min(deferred.accessed_ms, request.block.timestamp_ms)
     for target in targets:
@@ -315,7 +318,7 @@ def _check_deferred(
         }:
             raise Rejected("access.not_reader", "actor")
         if action.basis == "author":
-            permitted = organization_owner(actor.organization) == target.author
+            permitted = request.author == target.author
         else:
             permitted = _was_open(request.state, actor, target, action, at_ms)
         if not permitted:
@@ -424,10 +427,10 @@ def introduce(request: Request, action: ReaderIntroduce) -> None:
     access = ACCESS.get(request.state, action.access)
     if access is None:
         raise Rejected("access.unknown", "access")
-    if access.organization is None or access.organization != request.organization:
+    if access.organization != request.member:
         raise Rejected("reader.not_colleague", "access")
     patient = owner_of(action.access)
     check_open(request.state, patient, (), "access")
-    entry = ReaderEntry(access.organization, action.note, request.block.timestamp_ms)
+    entry = ReaderEntry(request.member, action.note, request.block.timestamp_ms)
     READER.put(request.state, patient, access.actor, entry=entry)
     keep_note(request, patient, action.note)

@@ -189,7 +189,7 @@ def epoch(
     if found is not None or epoch > 0:
         return found
     first = CATEGORY.get(decoded(state), owner, category, author)
-    return None if first is None else EpochEntry(0, first.seals)
+    return None if first is None else EpochEntry(0, first.seals, first.opened_by)
 
 
 def releases_of(

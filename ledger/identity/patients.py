@@ -33,7 +33,7 @@ def register(request: Request, action: PatientRegister) -> None:
     request.registered = action.patient
     PRINCIPAL.put(request.state, action.patient, entry=entry)
     key = CATEGORY.key(action.patient, action.category, request.author)
-    request.state.write(key, CATEGORY, CategoryEntry(FIRST_EPOCH, action.seals))
+    request.state.write(key, CATEGORY, CategoryEntry(FIRST_EPOCH, action.seals, request.sender))
     note_opening(request, action.patient, action.category, action.seals)
 
 

@@ -36,10 +36,17 @@ def rekeyings(state: EntryReader) -> RekeyingsEntry:
     return state.read(REKEYINGS.prefix, REKEYINGS) or _NONE
 
 
-def check_interval(last: Rekeying | None, at_ms: int) -> None:
-    """Rejects a member's new encryption key if its `last` one was set less than an hour ago."""
-    if last is not None and at_ms < last.replaced_ms + INTERVAL_MS_MIN:
+def check_interval(state: EntryReader, member: str, administrator: bytes, at_ms: int) -> bool:
+    """Rejects a member's new encryption key if its last one was set less than an hour ago, unless
+    `administrator` is correcting a colleague's choice. Returns True for such a correction."""
+    last = rekeyings(state).of(member)
+    if last is None or at_ms >= last.replaced_ms + INTERVAL_MS_MIN:
+        return False
+    entry = ORGANIZATION.get(state, member)
+    current = entry and ORGANIZATION_KEY.get(state, member, entry.encryption_key.hash)
+    if current is None or current.chosen_by in {None, administrator}:
         raise Rejected("organization.rekey_too_soon", "encryption_key")
+    return True
 
 
 def rekey(request: Request, action: OrganizationRekey) -> None:
@@ -48,8 +55,10 @@ def rekey(request: Request, action: OrganizationRekey) -> None:
         raise Rejected("key.overlap_too_long", "overlap_ms")
     member, now_ms = request.principal.organization, request.block.timestamp_ms
     check_key_unused(request.state, member, action.encryption_key, "encryption_key")
-    check_interval(rekeyings(request.state).of(member), now_ms)
-    install_key(request, member, action.encryption_key, action.overlap_ms)
+    corrects = check_interval(request.state, member, request.sender, now_ms)
+    # A correction is final for an hour, or two administrators could take turns in every block.
+    chosen_by = None if corrects else request.sender
+    install_key(request, member, action.encryption_key, action.overlap_ms, chosen_by)
 
 
 def check_key_unused(state: EntryReader, member: str, key: EncryptionKey, field: str) -> None:
@@ -65,11 +74,17 @@ def count_keys(state: EntryReader, organization: OrganizationEntry) -> int:
     return current.number
 
 
-def install_key(request: Request, member: str, key: EncryptionKey, overlap_ms: int) -> None:
+def install_key(
+    request: Request,
+    member: str,
+    key: EncryptionKey,
+    overlap_ms: int,
+    chosen_by: bytes | None = None,
+) -> None:
     """Makes `key` the member's encryption key, and retires category keys sealed to the old one."""
     state, entry = request.state, ORGANIZATION.get(request.state, member)
     assert entry is not None, "the organization is missing from the state"
-    numbered = OrganizationKeyEntry(count_keys(state, entry) + 1)
+    numbered = OrganizationKeyEntry(count_keys(state, entry) + 1, chosen_by)
     ORGANIZATION_KEY.put(state, member, key.hash, entry=numbered)
     ORGANIZATION.put(state, member, entry=replace(entry, encryption_key=key))
     end_all_epochs(request, member, overlap_ms)

@@ -26,18 +26,26 @@ from ledger.schema.record import (
 
 def open_category(request: Request, action: CategoryOpen) -> None:
     """Registers an author's first key (epoch 0) for a category, so that it can write records."""
+    _check_opener(request, action.owner)
     check_owner(request, action.owner, "owner")
     check_permitted(request, request.sender, action.owner, action.category, "owner")
     check_open(request.state, action.owner, (action.category,), "category")
     key = CATEGORY.key(action.owner, action.category, request.author)
     if request.state.read(key, CATEGORY) is not None:
         raise Rejected("category.already_open", "category")
-    request.state.write(key, CATEGORY, CategoryEntry(FIRST_EPOCH, action.seals))
+    request.state.write(key, CATEGORY, CategoryEntry(FIRST_EPOCH, action.seals, request.sender))
     note_opening(request, action.owner, action.category, action.seals)
+
+
+def _check_opener(request: Request, owner: bytes) -> None:
+    """Whoever opens an epoch knows its key, so staff must not open one for a patient."""
+    if owner != request.author and request.principal.kind not in {"service", "patient"}:
+        raise Rejected("category.not_service", "owner")
 
 
 def rotate(request: Request, action: CategoryRotate) -> None:
     """Starts a category key's next epoch. The old key cannot decrypt later records."""
+    _check_opener(request, action.owner)
     check_open(request.state, action.owner, (action.category,), "category")
     key = CATEGORY.key(action.owner, action.category, request.author)
     current = request.state.read(key, CATEGORY)
@@ -47,8 +55,8 @@ def rotate(request: Request, action: CategoryRotate) -> None:
         raise Rejected("category.epoch_out_of_order", "epoch")
     if current.epoch == FIRST_EPOCH:
         _keep_first(request, action, current)
-    request.state.write(key, CATEGORY, CategoryEntry(action.epoch, action.seals))
-    entry = EpochEntry(request.block.timestamp_ms, action.seals)
+    request.state.write(key, CATEGORY, CategoryEntry(action.epoch, action.seals, request.sender))
+    entry = EpochEntry(request.block.timestamp_ms, action.seals, request.sender)
     state_key = EPOCH.key(action.owner, action.category, request.author, action.epoch)
     request.state.write(state_key, EPOCH, entry)
 
@@ -57,7 +65,7 @@ def _keep_first(request: Request, action: CategoryRotate, current: CategoryEntry
     """Copies a category's first sealed key to the epoch table, before a rotation replaces it."""
     state_key = EPOCH.key(action.owner, action.category, request.author, FIRST_EPOCH)
     if request.state.read(state_key, EPOCH) is None:
-        request.state.write(state_key, EPOCH, EpochEntry(0, current.seals))
+        request.state.write(state_key, EPOCH, EpochEntry(0, current.seals, current.opened_by))
 
 
 def release(request: Request, action: KeyRelease, predecessor: bytes | None = None) -> None:

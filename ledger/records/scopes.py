@@ -88,7 +88,7 @@ def note_opening(request: Request, owner: bytes, category: bytes, seals: bytes) 
     that an earlier revocation retired. Does nothing if there was no revocation or key change."""
     if SCOPE.get(request.state, owner) is None and not rekeyings(request.state).members:
         return
-    entry = EpochEntry(request.block.timestamp_ms, seals)
+    entry = EpochEntry(request.block.timestamp_ms, seals, request.sender)
     EPOCH.put(request.state, owner, category, request.author, 0, entry=entry)
 
 

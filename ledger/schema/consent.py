@@ -158,7 +158,7 @@ class ReaderIntroduce(Record, frozen=True, tag="reader.introduce"):
 
     `note` is the reader's name, sealed to the patient. It applies to all accesses by that reader.
 
-    Sender: any staff of the reader's organization.
+    Sender: a service of the reader's organization.
     """
 
     access: AccessId

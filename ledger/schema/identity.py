@@ -100,7 +100,7 @@ class PatientRegister(Record, frozen=True, tag="patient.register"):
     `category` becomes the patient's general category, at epoch 0, with the sender's organization as
     its author. `seals` is the attachment with the sealed category key.
 
-    Sender: an administrator, clinician or service of a hospital or clinic.
+    Sender: a service of a hospital or clinic.
     """
 
     patient: PrincipalId
@@ -138,6 +138,8 @@ class OrganizationKeyEntry(Record, frozen=True):
     """A current or earlier encryption key of an organization. Its first key has the number 1."""
 
     number: Unsigned
+    chosen_by: PrincipalId | None = None
+    """The administrator who chose the key, if another one may replace it within the hour."""
 
 
 class RestoreEntry(Record, frozen=True):

@@ -16,7 +16,8 @@ class CategoryOpen(Record, frozen=True, tag="category.open"):
     `owner` is a patient or the sender's organization (`ledger.ids.organization_owner`). The key is
     sealed in the attachment `seals`.
 
-    Sender: any staff, or a patient for their own data.
+    Sender: a service, or a patient for their own data. Staff who capture events can also send it
+    for their organization's own categories.
     """
 
     owner: PrincipalId
@@ -29,7 +30,7 @@ class RecordPut(Record, frozen=True, tag="record.put"):
 
     `actor` is the colleague for whom a service writes, or None if the sender writes for itself.
 
-    Sender: a clinician, device or service, or a patient for self-reports.
+    Sender: a service, or a patient for self-reports.
     """
 
     record: RecordId
@@ -45,7 +46,7 @@ class RecordAmend(Record, frozen=True, tag="record.amend"):
 
     `actor` is as in `record.put`, and must be allowed to read the record for treatment.
 
-    Sender: a clinician, device or service of the author, or the patient for self-reports.
+    Sender: a service of the author, or the patient for self-reports.
     """
 
     record: RecordId
@@ -62,7 +63,7 @@ class RecordRetract(Record, frozen=True, tag="record.retract"):
 
     `actor` is as in `record.put`, and must be allowed to read the record for treatment.
 
-    Sender: a clinician, device or service of the author, or the patient for self-reports.
+    Sender: a service of the author, or the patient for self-reports.
     """
 
     record: RecordId
@@ -89,7 +90,8 @@ class RecordReseal(Record, frozen=True, tag="record.reseal"):
 class CategoryRotate(Record, frozen=True, tag="category.rotate"):
     """Starts the next epoch of the sender's category key. The attachment `seals` has the new key.
 
-    Sender: any staff, or a patient for their own data.
+    Sender: a service, or a patient for their own data. Staff who capture events can also send it
+    for their organization's own categories.
     """
 
     owner: PrincipalId
@@ -101,7 +103,7 @@ class CategoryRotate(Record, frozen=True, tag="category.rotate"):
 class KeyRelease(Record, frozen=True, tag="key.release"):
     """Grants one epoch of a category key, in the attachment `sealed`, to the reader of `access`.
 
-    Sender: an administrator, clinician or service of the author, or the patient for self-reports.
+    Sender: a service of the author, or the patient for self-reports.
     """
 
     access: AccessId
@@ -122,10 +124,12 @@ RecordAction: TypeAlias = (
 
 
 class CategoryEntry(Record, frozen=True):
-    """The current epoch of a category key, and the attachment that contains the sealed key."""
+    """The current epoch of a category key, the attachment that contains the sealed key, and
+    the principal who chose the key."""
 
     epoch: Unsigned
     seals: Hash
+    opened_by: PrincipalId
 
 
 class RecordContent(Record, frozen=True):
@@ -190,6 +194,7 @@ class EpochEntry(Record, frozen=True):
 
     opened_ms: Milliseconds
     seals: Hash
+    opened_by: PrincipalId
 
 
 class ReleaseEntry(Record, frozen=True):

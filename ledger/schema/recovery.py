@@ -41,7 +41,7 @@ class RecoveryOpen(Record, frozen=True, tag="recovery.open"):
 class KeyReseal(Record, frozen=True, tag="key.reseal"):
     """Seals an existing category key to a patient's new encryption key, set at `changed_ms`.
 
-    Sender: an administrator, clinician or service of the author, or the patient for self-reports.
+    Sender: a service of the author, or the patient for self-reports.
     """
 
     patient: PrincipalId

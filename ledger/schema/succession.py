@@ -55,7 +55,7 @@ class KeyInherited(Record, frozen=True, tag="key.inherited"):
     """Grants a category key of the former member `author` to a reader (as in `key.release`) or to a
     patient's new key (as in `key.reseal`).
 
-    Sender: an administrator, clinician or service of that member's successor.
+    Sender: a service of that member's successor.
     """
 
     author: MemberId

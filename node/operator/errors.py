@@ -308,10 +308,10 @@ class RequestRejected(OperatorError):
 
 class WrongGateway(OperatorError):
     code, exit_code = "E036", Exit.DENIED
-    cause = "this node cannot decrypt records for the wallet's owner"
+    cause = "this node cannot read or write records for the wallet's owner"
     why = (
-        "staff must read through their own organization's gateway, which has the keys and logs "
-        "each read; no access was logged"
+        "staff must read and write through their own organization's gateway, which has the keys "
+        "and logs each read; nothing was logged or written"
     )
     fix = "use one of your organization's gateway nodes with --api URL or --node NAME"
 

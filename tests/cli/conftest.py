@@ -78,5 +78,5 @@ def patient_cli(
             pseudonym,
             patient,
             record,
-            listed[0]["category"],
+            next(each["category"] for each in listed if each["id"] == record),
         )

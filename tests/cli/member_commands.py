@@ -1,14 +1,13 @@
 """Runs commands against an in-process validator, with the members' wallets in a folder.
 
-The node belongs to hospital A. By default it grants the key after a logged access, as a gateway
-would.
+The node belongs to hospital A. It runs that hospital's gateway.
 """
 
 import asyncio
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -20,21 +19,28 @@ from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, NodeEntry, Parame
 from chain.keys import Suite
 from chain.transport import transport_certificate
 from cli.keys import invitations
-from client.builder import TransactionBuilder
-from client.crypto.category import CategoryName, Recipient, open_category_key
 from client.crypto.sealing import new_private_key
 from client.wallets.cosigning import Cosignature, Cosigning, CosigningApi, fingerprint, signed_bytes
 from client.wallets.encrypted_file import KdfLimits
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet, save_wallet
-from ledger.access import patient_queries
-from ledger.ids import organization_owner, owner_of
-from ledger.schema.consent import ACCESS
+from gateway.gateway import Gateway, GatewaySettings
+from gateway.http.extension import extension_of
+from gateway.keys.vault import Vault
+from gateway.records.local_log import LocalLog
+from gateway.records.writing import DemoWallets
+from gateway.submitter import Submitter
+from ledger.actions import Action
+from ledger.prepare import prepare
 from node.api.server.app import make_app
 from node.api.server.listener import serve
+from node.backend import Busy
+from testnet.creation import PATIENT_SYSTEMS
 from testnet.goods.names import PREFIXES
 from testnet.state import PASSPHRASE, Testnet, TestnetNode, save_testnet
 from tests.cli.terminal import Outcome, Terminal, forget_settings
+from tests.gateway.harness import WallClock as GatewayClock
 from tests.node.api.solo import ME, Clock, Consortium, Solo
+from tests.support.databases import new_database
 from tests.support.randomness import random_bytes
 
 FAST = KdfLimits(1, 8_192)
@@ -93,10 +99,9 @@ class StaffedConsortium(Consortium):
 
 
 class CommandNode(Solo):
-    """A node that commits immediately and, if `grants_keys`, grants hospital A's key for each
-    access."""
+    """A node that commits immediately except for the actions in `held_back`."""
 
-    grants_keys: bool = True
+    held_back: tuple[type[Action], ...] = ()
 
     def status(self) -> dict[str, Any]:
         stored = self.store.tip()
@@ -114,56 +119,12 @@ class CommandNode(Solo):
     async def submit_many(
         self, submissions: Sequence[tuple[bytes, Sequence[bytes]]]
     ) -> list[bytes | Exception]:
-        outcomes = await super().submit_many(submissions)
-        if self.grants_keys:
-            for built in self._pending_grants():
-                await super().submit_many([(built.raw, built.attachments)])
-        return outcomes
-
-    def _pending_grants(self) -> list[Any]:
-        assert isinstance(self.consortium, StaffedConsortium)
-        service, owed = self.consortium.wallets[ME], []
-        owner = organization_owner(ME)
-        with self.store.snapshot() as state:
-            given = set()
-            for key, raw in state.scan(ACCESS.prefix):
-                access, entry = key[len(ACCESS.prefix) :], ACCESS.decode(raw)
-                patient = owner_of(access)
-                given |= {
-                    (each.category, each.author, each.reader)
-                    for each in patient_queries.releases_of(state, patient, 100)
-                }
-                for content in entry.contents:
-                    reader = self._reader(entry)
-                    place = (content.category, content.author, reader.id)
-                    if content.author != owner or reader.id == owner or place in given:
-                        continue
-                    found = patient_queries.epoch(state, patient, content.category, owner, 0)
-                    assert found is not None
-                    name = CategoryName(patient, content.category, owner, 0)
-                    builder = TransactionBuilder(
-                        self.consortium.network, service, self.consortium.random
-                    )
-                    sealed = self.attachments.read(found.seals)
-                    category_key = open_category_key(
-                        sealed, name, self.genesis.chain_id, service.keyring()
-                    )
-                    builder.release_key(access, category_key, reader)
-                    owed.append(builder.sign(self.clock.now_ms + HALF_AN_HOUR_MS))
-                    given.add(place)
-        return owed
-
-    def _reader(self, entry: Any) -> Recipient:
-        if entry.organization is None:
-            wallet = next(each for each in self.people() if each.principal == entry.actor)
-            return Recipient(entry.actor, wallet.encryption_keys[0].public)
-        member = next(each for each in self.genesis.members if each.id == entry.organization)
-        return Recipient(organization_owner(member.id), member.encryption_key)
-
-    def people(self) -> list[Wallet]:
-        """Loads every wallet in the folder."""
-        folder = self.directory / "wallets"
-        return [load_wallet(path, b"secret") for path in folder.glob("*.wallet")]
+        actions = [
+            each for raw, _ in submissions for each in prepare(raw, self.genesis.parameters).actions
+        ]
+        if any(isinstance(each, self.held_back) for each in actions):
+            raise Busy("test.held_back", "the test holds back this action")
+        return await super().submit_many(submissions)
 
 
 def save_wallets(path: Path, staffed_consortium: StaffedConsortium) -> None:
@@ -171,6 +132,7 @@ def save_wallets(path: Path, staffed_consortium: StaffedConsortium) -> None:
     folder = path / "wallets"
     folder.mkdir()
     (folder / PASSPHRASE).write_bytes(b"secret\n")
+    (folder / PASSPHRASE).chmod(0o600)
     for name, wallet in staffed_consortium.wallets.items():
         save_wallet(folder / f"{name}.wallet", wallet, b"secret", random_bytes, FAST)
 
@@ -183,6 +145,23 @@ def settings(path: Path, address: str) -> Iterator[None]:
         patch.setenv("MEDLOCK_API", address)
         patch.setenv("MEDLOCK_DIR", str(path))
         yield
+
+
+def open_gateway(node: CommandNode, service: Wallet, path: Path, clock: Clock) -> Gateway:
+    """Opens the node's gateway, which saves the wallets of new patients with all others."""
+    submitter = Submitter(node, service, random_bytes, GatewayClock(clock))
+    folder = path / "gateway"
+    folder.mkdir()
+    vault = Vault(new_database("sqlite", folder), submitter.owner)
+    return Gateway(
+        submitter,
+        vault,
+        LocalLog(folder, vault.derive(b"local log")),
+        DemoWallets(path / "wallets", b"secret", random_bytes),
+        folder,
+        GatewaySettings(patient_systems=PATIENT_SYSTEMS),
+        update_service_wallet=lambda change: change(submitter.wallet),
+    )
 
 
 @contextmanager
@@ -199,7 +178,11 @@ def serve_node(
     async def run() -> None:
         nonlocal address, end
         ended, loop = asyncio.Event(), asyncio.get_running_loop()
-        app = make_app(command_node, development=False, clock=clock)
+        gateway = open_gateway(command_node, staffed_consortium.wallets[ME], path, clock)
+        following = asyncio.create_task(gateway.run())
+        app = make_app(
+            command_node, development=False, clock=clock, extension=extension_of(gateway)
+        )
         runner = await serve(app, "127.0.0.1:0", None)
         address = runner.url
         serving = asyncio.create_task(runner.run())
@@ -208,6 +191,10 @@ def serve_node(
         await ended.wait()
         await runner.cleanup()
         await serving
+        following.cancel()
+        with suppress(asyncio.CancelledError):
+            await following
+        gateway.close()
 
     thread = threading.Thread(target=lambda: asyncio.run(run()))
     thread.start()

@@ -132,8 +132,6 @@ class Node:
     """If set, requests after the interruptions hang until this event fires."""
     page_max: int = 200
     token_life_s: int = 300
-    recognize: Callable[[], bytes | None] | None = None
-    """Returns the patient that the gateway recognizes. None if the node has no gateway."""
     tokens: dict[str, bytes] = field(default_factory=dict)
     seen_jti: set[str] = field(default_factory=set)
     now_s: int | None = None
@@ -211,9 +209,6 @@ class Node:
                 )
             case "GET", ["time"]:
                 return web.json_response({"height": 1, "timestamp_ms": self.ledger.tip_ms})
-            case "POST", ["gateway", "patients", "recognize"] if self.recognize is not None:
-                known = self.recognize()
-                return web.json_response({"patient": None if known is None else known.hex()})
             case "POST", ["transactions"]:
                 return self._submit(self.bodies[-1])
             case "GET", ["transactions", text]:
@@ -277,7 +272,7 @@ class Node:
         if epoch is None:
             return queries.category(self.ledger, owner, category, author)
         found = patient_queries.epoch(self.ledger, owner, category, author, int(epoch))
-        return None if found is None else CategoryEntry(int(epoch), found.seals)
+        return None if found is None else CategoryEntry(int(epoch), found.seals, found.opened_by)
 
     def _submit(self, body: bytes) -> web.StreamResponse:
         submission = SUBMISSION.decode(body)

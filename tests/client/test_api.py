@@ -21,10 +21,10 @@ from client.builder import BuiltTransaction, TransactionBuilder
 from client.crypto.category import Recipient
 from client.crypto.sealing import Random
 from client.errors import ApiError, Tampered
-from client.submission import organization_recipient
 from client.transport import RetryPolicy, Transport
 from client.wallets import cosigning
 from client.wallets.wallet import new_wallet
+from client.writing import organization_recipient
 from ledger.ids import organization_owner
 from tests.client.harness import (
     VALID_UNTIL_MS,

@@ -9,15 +9,14 @@ import pytest
 
 from client.api import Client, connect
 from client.builder import TransactionBuilder
-from client.bundle import read_bundle
 from client.crypto.sealing import Random
 from client.errors import ApiError, NotARecipient, Tampered
 from client.reading import RecordReader, Retracted, open_record
-from client.submission import BundleSubmission, prepare_bundle
 from client.transport import RetryPolicy
 from client.wallets.wallet import Wallet
 from ledger.schema.record import RECORD
 from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger, Node
+from tests.client.stored import Stored, store
 from tests.support.waiting import TIMEOUT_S
 
 QUICK = RetryPolicy(TIMEOUT_S, TIMEOUT_S, 0.0, 0.0)
@@ -32,25 +31,15 @@ async def node(ledger: Ledger) -> AsyncIterator[Node]:
         yield node
 
 
-def put(
-    raw: bytes, wallet: Wallet, consortium: Consortium, ledger: Ledger, rng: Random
-) -> BundleSubmission:
-    submission = prepare_bundle(
-        read_bundle(raw),
-        wallet,
-        consortium.network,
-        consortium.members,
-        VALID_UNTIL_MS,
-        rng,
-        demo_wallet=True,
-    )
+def put(raw: bytes, wallet: Wallet, consortium: Consortium, ledger: Ledger, rng: Random) -> Stored:
+    submission = store(raw, wallet, consortium, rng)
     transaction = submission.transaction
     assert ledger.commit(transaction.raw, transaction.attachments).ok
     return submission
 
 
 @pytest.fixture
-def submission(consortium: Consortium, ledger: Ledger, rng: Random) -> BundleSubmission:
+def submission(consortium: Consortium, ledger: Ledger, rng: Random) -> Stored:
     wallet = consortium.wallets["hospital-a"]
     return put(json.dumps(PATIENT).encode(), wallet, consortium, ledger, rng)
 
@@ -75,7 +64,7 @@ async def test_only_the_patient_can_decrypt_real_bundles_byte_for_byte(
         patient = submitted.patient_wallet
         assert patient is not None
         reader = RecordReader(api, without_keys(patient), "net")
-        written = [each.content for each in read_bundle(raw).resources]
+        written = [each.content for each in submitted.records]
         opened = [(await reader.open(each.id)).content for each in submitted.records]
         assert opened == written
         for outsider in ("hospital-b", "wholesaler"):
@@ -93,19 +82,17 @@ async def test_all_members_can_decrypt_an_organizations_own_records(
     last = submitted.records[-1]
     for wallet in consortium.wallets.values():
         opened = await RecordReader(api, wallet, "net").open(last.id)
-        assert opened.content == read_bundle(raw).resources[-1].content
+        assert opened.content == last.content
 
 
 async def test_author_decrypts_with_its_organization_key(
-    api: Client, consortium: Consortium, submission: BundleSubmission
+    api: Client, consortium: Consortium, submission: Stored
 ) -> None:
     reader = RecordReader(api, consortium.wallets["hospital-a"], "net")
     assert (await reader.open(submission.records[0].id)).content == CONTENT
 
 
-async def test_unsealed_key_is_cached(
-    api: Client, node: Node, submission: BundleSubmission
-) -> None:
+async def test_unsealed_key_is_cached(api: Client, node: Node, submission: Stored) -> None:
     assert submission.patient_wallet is not None
     reader = RecordReader(api, without_keys(submission.patient_wallet), "net")
     await reader.open(submission.records[0].id)
@@ -119,7 +106,7 @@ async def test_each_version_opens_except_a_retraction(
     api: Client,
     consortium: Consortium,
     ledger: Ledger,
-    submission: BundleSubmission,
+    submission: Stored,
     rng: Random,
 ) -> None:
     record = submission.records[0].id
@@ -142,7 +129,7 @@ async def test_each_version_opens_except_a_retraction(
 
 
 async def test_detects_substituted_ciphertext(
-    api: Client, ledger: Ledger, submission: BundleSubmission
+    api: Client, ledger: Ledger, submission: Stored
 ) -> None:
     reader = RecordReader(api, submission.wallet, "net")
     for digest, raw in list(ledger.attachments.items()):
@@ -152,9 +139,7 @@ async def test_detects_substituted_ciphertext(
     assert caught.value.code == "attachment.other_bytes"
 
 
-def test_attachment_must_match_the_hash_on_the_chain(
-    ledger: Ledger, submission: BundleSubmission
-) -> None:
+def test_attachment_must_match_the_hash_on_the_chain(ledger: Ledger, submission: Stored) -> None:
     record = submission.records[0].id
     entry = RECORD.decode(ledger.entries[RECORD.key(record)])
     assert entry.content is not None
@@ -177,7 +162,7 @@ def test_attachment_must_match_the_hash_on_the_chain(
 async def test_detects_substituted_entry(
     api: Client,
     ledger: Ledger,
-    submission: BundleSubmission,
+    submission: Stored,
     field: str,
     value: object,
     code: str,
@@ -207,7 +192,7 @@ async def test_record_does_not_open_with_another_records_entry(
     assert caught.value.code == "content.wrong_place"
 
 
-async def test_repr_does_not_show_content(api: Client, submission: BundleSubmission) -> None:
+async def test_repr_does_not_show_content(api: Client, submission: Stored) -> None:
     opened = await RecordReader(api, submission.wallet, "net").open(submission.records[0].id)
     assert b"CANARY" in opened.content
     assert "CANARY" not in repr(opened)

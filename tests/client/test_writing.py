@@ -1,7 +1,6 @@
 """Choosing the key for new records before and after a revocation, and reading with earlier epochs
 and granted keys."""
 
-import json
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
@@ -10,17 +9,14 @@ import pytest
 
 from client.api import Client, connect
 from client.builder import AccessClaim, Provision, TransactionBuilder
-from client.bundle import read_bundle
 from client.crypto.sealing import Random
 from client.errors import ApiError, NotARecipient
 from client.reading import RecordReader
-from client.submission import organization_recipient, prepare_for_target
 from client.transport import RetryPolicy
 from client.wallets.wallet import Wallet, card, new_wallet
-from client.writing import CategoryTarget, category_target
+from client.writing import CategoryTarget, category_target, organization_recipient
 from ledger.ids import access_id, emergency_summary, organization_owner
 from ledger.schema.consent import ConsentRevoke
-from ledger.schema.identity import PRINCIPAL, PrincipalEntry, ValidKey
 from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger, Node
 from tests.support.waiting import TIMEOUT_S
 
@@ -65,7 +61,7 @@ class Harness:
         return await category_target(self.api, self.reader(wallet), self.patient.principal, chosen)
 
     async def put(self, wallet: Wallet | None = None) -> bytes:
-        """Puts a record in the general category, as `record put` does."""
+        """Puts a record in the general category."""
         wallet = wallet or self.wallet
         place = await self.place(wallet)
         builder = self.builder(wallet)
@@ -164,19 +160,6 @@ async def test_new_author_opens_an_existing_category_under_its_id(harness: Harne
     assert theirs.current is None
 
 
-async def test_clinician_uses_a_key_sealed_to_them_or_opens_the_next_epoch(
-    harness: Harness,
-) -> None:
-    doctor = enrolled(harness)
-    place = await harness.place(doctor)
-    assert place.current is not None
-    assert place.key is None, "the first epoch is sealed to the organization, not to the clinician"
-    record = await harness.put(doctor)
-    for wallet in (doctor, harness.wallet, harness.patient):
-        assert (await harness.reader(wallet).open(record)).content == b"content"
-    assert (await harness.place(doctor)).key is not None
-
-
 async def test_cannot_write_for_an_unknown_patient(harness: Harness) -> None:
     with pytest.raises(ApiError) as caught:
         await category_target(harness.api, harness.reader(), b"x" * 16, None)
@@ -214,35 +197,6 @@ async def test_granted_key_works_only_for_its_reader(harness: Harness) -> None:
     assert (await harness.reader(reader).open(record)).content == b"content"
     with pytest.raises(NotARecipient):
         await harness.reader(harness.consortium.wallets["wholesaler"]).open(record)
-
-
-async def test_bundle_is_written_to_the_given_target(harness: Harness) -> None:
-    place = await harness.place()
-    numbered = NOTE | {"subject": {"reference": "Patient?identifier=urn:hospital|4711"}}
-    bundle = read_bundle(json.dumps(numbered).encode())
-    made = prepare_for_target(
-        place, bundle, harness.wallet, harness.consortium.network, VALID_UNTIL_MS, harness.rng
-    )
-    built = made.transaction
-    assert harness.ledger.commit(built.raw, built.attachments).ok
-    assert made.patient_wallet is None
-    (record,) = made.records
-    assert (record.patient, record.type) == (harness.patient.principal, "Observation")
-    opened = json.loads((await harness.reader(harness.patient).open(record.id)).content)
-    assert opened["subject"]["reference"] == f"Patient/{harness.patient.principal.hex()}"
-
-
-def enrolled(harness: Harness) -> Wallet:
-    """Enrolls a clinician of hospital A and returns their wallet."""
-    doctor = new_wallet("clinician", "hospital-a", harness.rng)
-    entry = PrincipalEntry(
-        "hospital-a",
-        "clinician",
-        (ValidKey(doctor.signing_key.public, None),),
-        doctor.encryption_keys[0].public,
-    )
-    harness.ledger.entries[PRINCIPAL.key(doctor.principal)] = PRINCIPAL.encode(entry)
-    return doctor
 
 
 def without_keys(wallet: Wallet) -> Wallet:

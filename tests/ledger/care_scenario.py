@@ -104,18 +104,18 @@ def care_scenario(harness: Harness) -> list[list[Prepared]]:
     rotate = KeyRotate(person("nurse-a"), key("new").public, None, 5_000)
     blocks = [
         [
-            harness.registering("anna", "doctor-a", put(RECORD)),
+            harness.registering("anna", "gateway-a", put(RECORD)),
             harness.prepared("admin-a", enroll),
-            harness.prepared("doctor-b", put(RECORD)),
+            harness.prepared("gateway-b", put(RECORD)),
         ],
         [
-            harness.prepared("nurse-a", amend),
+            harness.prepared("gateway-a", amend),
             harness.prepared("nurse-a", rotate, approvals=[("nurse-a", key("new"))]),
-            harness.prepared("doctor-b", opening(person("anna"))),
-            harness.prepared("doctor-b", put(record_of("anna", "b"), "b"), amend),
-            harness.prepared("doctor-b", put(record_of("anna", "b"), "b")),
+            harness.prepared("gateway-b", opening(person("anna"))),
+            harness.prepared("gateway-b", put(record_of("anna", "b"), "b"), amend),
+            harness.prepared("gateway-b", put(record_of("anna", "b"), "b")),
         ],
-        [harness.prepared("doctor-a", RecordRetract(RECORD, 3))],
+        [harness.prepared("gateway-a", RecordRetract(RECORD, 3))],
         *_consents_and_accesses(harness),
         *_lost_phone(harness),
         *_care_and_erasure(harness),

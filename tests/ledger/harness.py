@@ -223,12 +223,12 @@ class Harness:
         """Delays the next block by `ms`."""
         self.timestamp_ms += ms
 
-    def register(self, patient: str, registrar: str = "doctor-a") -> Result:
+    def register(self, patient: str, registrar: str = "gateway-a") -> Result:
         """Registers a patient with keys, whose general category has the id `GENERAL`."""
         (result,) = self.commit(self.registering(patient, registrar)).results
         return result
 
-    def registering(self, patient: str, registrar: str = "doctor-a", *more: Action) -> Prepared:
+    def registering(self, patient: str, registrar: str = "gateway-a", *more: Action) -> Prepared:
         """Returns a transaction that registers a patient, gives them keys and then does `more`."""
         keys = first_keys(
             patient, registrar.replace("gateway", "doctor").replace("service", "nurse")

@@ -98,7 +98,7 @@ class LargeCare:
         self.submit(f"{HOME}-admin", [governance.joining(each, card) for each in names])
         self.submit(f"{HOME}-admin", [removal("removal")])
         for name in ("anna", *DUPLICATES, *OTHERS):
-            assert self.chain.register(name, f"{HOME}-nurse").ok
+            assert self.chain.register(name, f"{HOME}-service").ok
         self.submit(f"{HOME}-nurse", [opening(ANNA, each) for each in CATEGORIES[1:]])
         self.submit(f"{HOME}-nurse", map(put, RECORDS, map(bytes.hex, RECORDS), CATEGORIES))
         self._fill_cases()

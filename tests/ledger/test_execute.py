@@ -38,7 +38,7 @@ from tests.ledger.harness import (
     record_of,
 )
 
-FIRST_STATE = "33e332e2a7ac4b4dbca6b3d2233842238119f19e49265e3d8ef90caebc188d33"
+FIRST_STATE = "18dcb8d90e256f9128494e26289e78506e481615d87b2cc24ef18cea8221c56c"
 
 
 def test_scenario_covers_all_care_actions_and_both_outcomes() -> None:
@@ -106,11 +106,11 @@ def test_block_equals_its_transactions_in_sequence(harness: Harness) -> None:
     together, apart = DictState(harness.state.entries), DictState(harness.state.entries)
     block = harness.next_block
     transactions = [
-        harness.registering("anna", "doctor-a"),
-        harness.prepared("doctor-a", put(RECORD, "one")),
-        harness.prepared("doctor-a", put(RECORD, "two")),
-        harness.prepared("nurse-a", RecordAmend(RECORD, 2, GENERAL, 0, digest("c"), digest("k"))),
-        harness.prepared("nurse-a", RecordRetract(RECORD, 3)),
+        harness.registering("anna", "gateway-a"),
+        harness.prepared("gateway-a", put(RECORD, "one")),
+        harness.prepared("gateway-a", put(RECORD, "two")),
+        harness.prepared("gateway-a", RecordAmend(RECORD, 2, GENERAL, 0, digest("c"), digest("k"))),
+        harness.prepared("gateway-a", RecordRetract(RECORD, 3)),
     ]
     execution = execute(together, block, transactions)
     together.apply(execution.writes)
@@ -127,7 +127,7 @@ def test_block_equals_its_transactions_in_sequence(harness: Harness) -> None:
 @pytest.mark.parametrize("position", range(5))
 def test_failed_action_rolls_back_its_transaction(harness: Harness, position: int) -> None:
     harness.register("anna")
-    harness.submit("doctor-a", put(RECORD))
+    harness.submit("gateway-a", put(RECORD))
     actions: list[Action] = [
         RecordAmend(RECORD, 2, GENERAL, 0, digest("c"), digest("k")),
         put(record_of("anna", "second")),
@@ -136,20 +136,20 @@ def test_failed_action_rolls_back_its_transaction(harness: Harness, position: in
     ]
     actions.insert(position, put(record_of("nobody", "x")))
     before = dict(harness.state.entries)
-    execution = harness.commit(harness.prepared("doctor-a", *actions))
+    execution = harness.commit(harness.prepared("gateway-a", *actions))
     assert execution.results == (Result("owner.unknown", f"actions[{position}].record"),)
     assert execution.writes == {}
     assert harness.state.entries == before
     actions.pop(position)
-    assert harness.submit("doctor-a", *actions) == OK
+    assert harness.submit("gateway-a", *actions) == OK
 
 
 def test_rejected_transaction_does_not_affect_others(harness: Harness) -> None:
     harness.register("anna")
     execution = harness.commit(
-        harness.prepared("doctor-a", put(RECORD, "one")),
-        harness.prepared("doctor-a", put(record_of("anna", "b")), put(RECORD, "two")),
-        harness.prepared("doctor-a", put(record_of("anna", "b"), "b")),
+        harness.prepared("gateway-a", put(RECORD, "one")),
+        harness.prepared("gateway-a", put(record_of("anna", "b")), put(RECORD, "two")),
+        harness.prepared("gateway-a", put(record_of("anna", "b"), "b")),
     )
     assert [result.code for result in execution.results] == ["ok", "record.exists", "ok"]
     assert len(execution.writes) == 2
@@ -158,16 +158,16 @@ def test_rejected_transaction_does_not_affect_others(harness: Harness) -> None:
 def test_invalid_approval_rolls_back_the_transaction(harness: Harness) -> None:
     harness.register("anna")
     before = dict(harness.state.entries)
-    assert not harness.submit("doctor-a", put(RECORD), approvals=[("ben", key("ben"))]).ok
+    assert not harness.submit("gateway-a", put(RECORD), approvals=[("ben", key("ben"))]).ok
     assert harness.state.entries == before
 
 
 def test_each_key_is_written_once_per_block(harness: Harness) -> None:
     harness.register("anna")
     execution = harness.commit(
-        harness.prepared("doctor-a", put(RECORD)),
-        harness.prepared("doctor-a", RecordAmend(RECORD, 2, GENERAL, 0, digest("c"), digest("k"))),
-        harness.prepared("doctor-a", RecordRetract(RECORD, 3)),
+        harness.prepared("gateway-a", put(RECORD)),
+        harness.prepared("gateway-a", RecordAmend(RECORD, 2, GENERAL, 0, digest("c"), digest("k"))),
+        harness.prepared("gateway-a", RecordRetract(RECORD, 3)),
     )
     assert len(execution.writes) == 3
 
@@ -183,7 +183,7 @@ def test_no_transaction_writes_more_than_its_weight(harness: Harness) -> None:
 def test_execution_has_no_side_effects(harness: Harness) -> None:
     before = dict(harness.state.entries)
     shared = DecodedState(harness.state)
-    transaction = harness.registering("anna", "doctor-a")
+    transaction = harness.registering("anna", "gateway-a")
     first = execute(shared, harness.next_block, [transaction])
     assert harness.state.entries == before
     assert execute(shared, harness.next_block, [transaction]) == first
@@ -217,11 +217,11 @@ def test_enforces_the_validity_period(harness: Harness) -> None:
         (0, "transaction.expired"),
         (longest_ms + 1, "transaction.valid_too_long"),
     ):
-        prepared = harness.prepared("doctor-a", put(RECORD), valid_for_ms=valid_for_ms)
+        prepared = harness.prepared("gateway-a", put(RECORD), valid_for_ms=valid_for_ms)
         assert inadmissible(harness, prepared, block) == code
     for valid_for_ms in (1, longest_ms):
-        prepared = harness.prepared("doctor-a", put(RECORD), valid_for_ms=valid_for_ms)
-        assert admissible(harness.state, block, prepared) == (key("doctor-a").public,)
+        prepared = harness.prepared("gateway-a", put(RECORD), valid_for_ms=valid_for_ms)
+        assert admissible(harness.state, block, prepared) == (key("gateway-a").public,)
 
 
 def test_rejects_an_unknown_sender(harness: Harness) -> None:
@@ -230,7 +230,7 @@ def test_rejects_an_unknown_sender(harness: Harness) -> None:
 
 
 def test_organization_owner_id_cannot_send(harness: Harness) -> None:
-    transaction = harness.transaction("doctor-a", put(RECORD))
+    transaction = harness.transaction("gateway-a", put(RECORD))
     forged = type(transaction)(
         record_of("hospital-a", "x")[:16],
         transaction.nonce,
@@ -257,13 +257,13 @@ def test_limits_are_rechecked_at_execution(limits: Parameters, code: str) -> Non
     """A vote can lower the limits while a transaction is in the mempool."""
     earlier, now = Harness(), Harness(limits)
     actions = [put(record_of("anna", name), name) for name in ("one", "two", "three")]
-    prepared = earlier.prepared("doctor-a", *actions)
+    prepared = earlier.prepared("gateway-a", *actions)
     assert inadmissible(now, prepared, now.next_block) == code
 
 
 def test_rejects_a_duplicate_transaction_in_a_block(harness: Harness) -> None:
     harness.register("anna")
-    prepared = harness.prepared("doctor-a", put(RECORD))
+    prepared = harness.prepared("gateway-a", put(RECORD))
     with pytest.raises(InvalidMessage) as caught:
         harness.commit(prepared, prepared)
     assert (caught.value.code, caught.value.field) == ("transaction.repeated", "transactions[1]")
@@ -271,10 +271,10 @@ def test_rejects_a_duplicate_transaction_in_a_block(harness: Harness) -> None:
 
 def test_check_agrees_with_execution(harness: Harness) -> None:
     harness.register("anna")
-    fine = harness.prepared("doctor-a", put(RECORD))
+    fine = harness.prepared("gateway-a", put(RECORD))
     check(harness.state, harness.next_block, fine)
     harness.commit(fine)
-    second = harness.prepared("doctor-a", put(RECORD, "other"))
+    second = harness.prepared("gateway-a", put(RECORD, "other"))
     before = dict(harness.state.entries)
     with pytest.raises(Rejected) as caught:
         check(harness.state, harness.next_block, second)

@@ -95,7 +95,7 @@ def test_records_are_paginated_per_owner(harness: Harness) -> None:
     for patient in ("anna", "ben"):
         harness.register(patient)
         for number in range(5):
-            harness.submit("doctor-a", put(record_of(patient, str(number))))
+            harness.submit("gateway-a", put(record_of(patient, str(number))))
     expected = sorted(record_of("anna", str(number)) for number in range(5))
     found: list[bytes] = []
     while page := RECORD.page(
@@ -112,7 +112,7 @@ def test_versions_are_paginated_in_numeric_order(harness: Harness) -> None:
         RecordAmend(X_RAY, version, GENERAL, 0, digest(str(version)), digest("k"))
         for version in range(2, 301)
     ]
-    assert harness.submit("doctor-a", put(X_RAY), *amendments).ok
+    assert harness.submit("gateway-a", put(X_RAY), *amendments).ok
     found: list[int] = []
     while page := queries.record_versions(
         harness.state, X_RAY, limit=70, after=found[-1] if found else 0
@@ -130,8 +130,8 @@ def test_versions_are_paginated_in_numeric_order(harness: Harness) -> None:
 
 def test_categories_are_paginated_per_owner(harness: Harness) -> None:
     harness.register("anna")
-    harness.submit("doctor-b", opening(person("anna")))
-    harness.submit("doctor-b", opening(person("anna"), b"imaging".ljust(16, b".")))
+    harness.submit("gateway-b", opening(person("anna")))
+    harness.submit("gateway-b", opening(person("anna"), b"imaging".ljust(16, b".")))
     pages = []
     after = None
     while page := queries.categories_of(harness.state, person("anna"), limit=1, after=after):

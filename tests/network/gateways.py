@@ -24,10 +24,10 @@ from client.errors import ApiError, NotARecipient, Tampered
 from client.genesis_file import load_genesis
 from client.models.patients import KeyGrant, ListedAccess
 from client.reading import category_name, open_record
-from client.submission import organization_recipient
 from client.transport import make_assertion
 from client.wallets.wallet import Wallet, card, new_wallet, save_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH
+from client.writing import organization_recipient
 from gateway.fhir.http.context import BASE
 from gateway.keys.vault import open_vault
 from ledger.ids import emergency_summary, organization_owner

@@ -73,6 +73,7 @@ TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
         "9 committed attachments",
     ),
     "database": (replace(HEALTHY, database=("is full", "free it")), "gateway.database", "is full"),
+    "foreign key": (replace(HEALTHY, has_organization_key=False), "gateway.foreign_key", "lacks"),
     "stuck consumer": (
         replace(HEALTHY, stuck=StuckConsumer("release", 7, 60.0)),
         "gateway.stalled",

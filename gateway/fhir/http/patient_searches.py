@@ -14,11 +14,10 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Final
 
-from client.bundle import ADMINISTRATIVE_TYPES
 from gateway.fhir.http.context import RequestContext
 from gateway.fhir.model.identity import to_owner
 from gateway.fhir.model.outcome import problem
-from gateway.fhir.model.ownership import SHAREABLE_TYPES
+from gateway.fhir.model.ownership import ADMINISTRATIVE_TYPES, SHAREABLE_TYPES
 from gateway.fhir.model.search.criteria import (
     Chain,
     Criterion,

@@ -13,6 +13,7 @@ from typing import Final
 from chain.errors import Rejected
 from client.crypto.content import sealed_size
 from client.fhir_json import canonical
+from client.wire import PATIENT_HEADER
 from gateway.errors import Denied, Erased
 from gateway.fhir.http import client_ids, ledger_resources
 from gateway.fhir.http.context import RequestContext, Resource
@@ -232,7 +233,22 @@ class TransactionWriter:
                 change = self._revision(state, step, chosen)
                 if change is not None:
                     changes.append(change)
+        self._check_expected_patient(changes)
         return steps, changes, drafts
+
+    def _check_expected_patient(self, changes: Sequence[_Change]) -> None:
+        """Rejects a write for anyone but the patient whom the request's header names, if any."""
+        named = self._exchange.call.request.headers.get(PATIENT_HEADER)
+        if named is None:
+            return
+        patient = to_pseudonym(named)
+        expected = None if patient is None else self._patients.person(patient)
+        for each in changes:
+            if expected is None or self._patients.person(owner_of(each.record)) != expected:
+                text = "the resource does not belong to the patient whom the request names"
+                fix = "correct the resource's subject or the patient's pseudonym"
+                where = each.step.entry.resource_expression
+                raise problem(409, "patient.another_person", text, where, fix=fix)
 
     def _check_put_creates(self, step: Step) -> None:
         """Rejects a PUT of a new resource if it has If-Match or duplicates a stored resource."""

@@ -8,15 +8,50 @@ a resource with conflicting evidence is rejected. docs/fhir.md describes the rul
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
+from types import MappingProxyType
 from typing import Final, NamedTuple, Protocol
 
-from client.bundle import ADMINISTRATIVE_TYPES, PARTY_ELEMENTS, SUBJECT_ELEMENTS, objects_at
+from client.bundle import objects_at
 from client.fhir_json import Value
 from gateway.fhir.model.bundles import Entry, Resource
 from gateway.fhir.model.names import CATEGORY
 from gateway.fhir.model.outcome import FhirProblem, Issue, problem
 from gateway.fhir.model.references import references, type_of
 
+SUBJECT_ELEMENTS: Final = ("subject", "patient", "beneficiary", "for")
+"""The elements that FHIR R4 uses to identify the subject of a resource."""
+PARTY_ELEMENTS: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
+    {
+        "Appointment": ("participant.actor",),
+        "Binary": ("securityContext",),
+        "Group": ("member.entity",),
+        "List": ("entry.item",),
+    }
+)
+"""Elements, by resource type, that name the resource's patient if they refer to a Patient."""
+ADMINISTRATIVE_TYPES: Final = frozenset(
+    {
+        "CapabilityStatement",
+        "CodeSystem",
+        "Endpoint",
+        "HealthcareService",
+        "InsurancePlan",
+        "Location",
+        "Medication",
+        "MedicationKnowledge",
+        "Organization",
+        "OrganizationAffiliation",
+        "PlanDefinition",
+        "Practitioner",
+        "PractitionerRole",
+        "Questionnaire",
+        "StructureDefinition",
+        "Substance",
+        "ValueSet",
+    }
+)
+"""Resource types that never describe a patient. Only these can be stored as organization-owned
+records, because every member can read those. All other types need a patient."""
 SHAREABLE_TYPES: Final = ADMINISTRATIVE_TYPES | {"Device", "Group"}
 """The types that can belong to an organization, whose records every member can read."""
 _REVEALING_TYPES: Final = frozenset({"Device", "Medication"})

@@ -130,7 +130,7 @@ async def get_category(call: Call) -> ListedCategory:
         if epoch is None:
             return queries.category(state, owner, category, author)
         earlier = patient_queries.epoch(state, owner, category, author, epoch)
-        return None if earlier is None else CategoryEntry(epoch, earlier.seals)
+        return None if earlier is None else CategoryEntry(epoch, earlier.seals, earlier.opened_by)
 
     found = await read_state(call, read)
     if found is None or not await may_see(call, owner, category=category, author=author):

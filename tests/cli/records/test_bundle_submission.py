@@ -1,10 +1,9 @@
-"""Repeating a put whose outcome is unknown completes it instead of writing the bundle twice."""
+"""Repeating a submission whose outcome is unknown completes it instead of committing it twice."""
 
 import asyncio
-import json
 import random
 from collections.abc import AsyncIterator
-from dataclasses import replace
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
@@ -14,14 +13,15 @@ from aiohttp import web
 from chain.block import Result
 from cli.connection import Address, Endpoint, UnlockedWallet
 from cli.records import bundle_submission
-from client.intent import Intent, IntentFile
-from client.wallets.wallet import Wallet, load_wallet, save_wallet
+from cli.records.bundle_submission import BundleSubmitter
+from client.builder import TransactionBuilder
+from client.event_capture import CapturedEvent, CaptureSubmission
+from client.intent import Intent, IntentFile, capture_intent
+from client.wallets.wallet import Wallet, load_wallet, recipient, save_wallet
 from client.wire import SUBMISSION
-from ledger import queries
 from ledger.prepare import prepare
-from ledger.schema.identity import PRINCIPAL
+from ledger.schema.record import CATEGORY, CategoryEntry
 from node.operator.errors import OperatorError
-from testnet import state
 from tests.client.harness import (
     FAST,
     Consortium,
@@ -31,6 +31,7 @@ from tests.client.harness import (
     found_consortium,
     problem,
 )
+from tests.support.randomness import random_bytes
 
 PASSPHRASE = b"correct horse"
 
@@ -50,10 +51,6 @@ class Clinic:
             FAST,
         )
         self.timeout_s = 5.0
-        network = consortium.network
-        testnet = state.Testnet(path, network.chain_id, network.genesis_hash.hex(), None, 0, (), ())
-        testnet.wallets.mkdir()
-        self.testnet: state.Testnet | None = testnet
 
     @property
     def wallet(self) -> Wallet:
@@ -64,17 +61,24 @@ class Clinic:
         loaded = [each.load() for each in IntentFile.all_of(self.file, PASSPHRASE)]
         return [each for each in loaded if each is not None]
 
-    def patients(self) -> list[bytes]:
-        """Returns the patients for whom the wallet has keys."""
-        return list({key.name.owner: None for key in self.wallet.category_keys})
-
-    def wallets(self) -> list[Path]:
-        return sorted(self.path.rglob("patient-*"))
-
-    async def put(self, patient: str = "ana") -> dict[str, Any]:
-        unlocked = UnlockedWallet(self.wallet, self.file, PASSPHRASE)
-        endpoint = Endpoint(Address(self.node.base, None, self.timeout_s), unlocked, self.testnet)
-        return await bundle_submission.put_bundle(endpoint, bundle(patient))
+    async def put(self, content: str = "ana") -> dict[str, Any]:
+        """Submits a transaction that creates a key, in the way that `supply capture` does."""
+        wallet, digest = self.wallet, sha256(content.encode()).digest()
+        unlocked = UnlockedWallet(wallet, self.file, PASSPHRASE)
+        endpoint = Endpoint(Address(self.node.base, None, self.timeout_s), unlocked, None)
+        async with endpoint.connect() as (api, _):
+            submitter = await BundleSubmitter.open(endpoint, api)
+            if (done := await submitter.finish_earlier(digest)) is not None:
+                return done
+            builder = TransactionBuilder(submitter.network, wallet, random_bytes)
+            key = builder.open_category(wallet.author, (recipient(wallet),))
+            events = (CapturedEvent(content, builder.put(content.encode(), key)),)
+            built = builder.sign(await bundle_submission.validity_end_ms(api))
+            submission = CaptureSubmission(built, events, wallet.with_category_key(key))
+            intent = capture_intent(submission, digest, wallet)
+            file = IntentFile.for_transaction(self.file, PASSPHRASE, built.id)
+            file.save(intent, random_bytes)
+            return await submitter.finish(file, intent, sent_before=False)
 
     async def fails(self, **options: str) -> OperatorError:
         with pytest.raises(OperatorError) as caught:
@@ -82,26 +86,11 @@ class Clinic:
         return caught.value
 
 
-def bundle(patient: str) -> bytes:
-    resources = [
-        {"resourceType": "Patient", "id": patient},
-        {"resourceType": "Observation", "subject": {"reference": f"Patient/{patient}"}},
-    ]
-    return json.dumps(
-        {
-            "resourceType": "Bundle",
-            "type": "collection",
-            "entry": [{"resource": each} for each in resources],
-        }
-    ).encode()
-
-
 @pytest.fixture
 async def clinic(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Clinic]:
     consortium = found_consortium(random.Random(7).randbytes)
     node = Node(Ledger(consortium.genesis))
     monkeypatch.setattr(bundle_submission, "now_ms", lambda: node.ledger.now_ms)
-    monkeypatch.setattr(bundle_submission, "MODERATE", FAST)
     async with node.serving():
         yield Clinic(tmp_path, node, consortium)
 
@@ -155,25 +144,21 @@ def transaction_id(clinic: Clinic, raw: bytes) -> str:
 
 async def test_successful_put_leaves_no_intent(clinic: Clinic) -> None:
     printed = await clinic.put()
-    assert [each["type"] for each in printed["records"]] == ["Patient", "Observation"]
+    assert [each["id"] for each in printed["events"]] == ["ana"]
     assert clinic.intents == []
-    assert len(clinic.patients()) == 1
-    assert len(clinic.wallets()) == 1
+    assert len(clinic.wallet.category_keys) == 1
 
 
 async def test_finds_a_transaction_that_committed_after_the_timeout(clinic: Clinic) -> None:
     raw = await stall(clinic)
     (intent,) = clinic.intents
-    assert clinic.patients() == [], "keys are stored only after the commit"
+    assert clinic.wallet.category_keys == (), "keys are stored only after the commit"
     assert commit(clinic, raw).ok
     clinic.node.requests.clear()
     printed = await clinic.put()
     assert printed["transaction"] == transaction_id(clinic, raw)
     assert not any("POST /v1" in each for each in clinic.node.requests)
-    (patient,) = clinic.patients()
-    assert [each["patient"] for each in printed["records"]] == [patient.hex()] * 2
-    assert intent.patient is not None
-    assert [load_wallet(each, PASSPHRASE) for each in clinic.wallets()] == [intent.patient]
+    assert clinic.wallet.category_keys == intent.keys
     assert clinic.intents == []
     assert len(clinic.node.ledger.committed) == 1
 
@@ -184,7 +169,7 @@ async def test_resends_a_pending_transaction_with_the_same_id(clinic: Clinic) ->
     printed = await clinic.put()
     assert printed["transaction"] == transaction_id(clinic, raw)
     assert len(clinic.node.ledger.committed) == 1
-    assert len(clinic.wallets()) == 1
+    assert len(clinic.wallet.category_keys) == 1
 
 
 async def test_renews_an_expired_transaction(clinic: Clinic) -> None:
@@ -197,7 +182,7 @@ async def test_renews_an_expired_transaction(clinic: Clinic) -> None:
     assert printed["transaction"] == transaction_id(clinic, renewed) != transaction_id(clinic, raw)
     old, new = (prepare(each, clinic.node.ledger.genesis.parameters) for each in (raw, renewed))
     assert new.transaction.actions == old.transaction.actions
-    assert len(clinic.wallets()) == 1
+    assert len(clinic.wallet.category_keys) == 1
     assert clinic.intents == []
 
 
@@ -241,8 +226,7 @@ async def test_only_one_of_two_attempts_takes_effect(clinic: Clinic) -> None:
     printed = await clinic.put()
     assert printed["transaction"] == transaction_id(clinic, raw)
     assert clinic.intents == []
-    patients = {key.name.owner for key in clinic.wallet.category_keys}
-    assert len(patients) == 1
+    assert len(clinic.wallet.category_keys) == 1
 
 
 async def expired_attempt(clinic: Clinic) -> bytes:
@@ -278,34 +262,17 @@ async def test_renewed_attempt_finds_the_earlier_one_that_committed(
     assert len(clinic.node.ledger.committed) == 1
 
 
-async def test_second_bundle_for_a_patient_completes_the_first(clinic: Clinic) -> None:
+async def test_second_submission_completes_the_first(clinic: Clinic) -> None:
     raw = await stall(clinic)
-    other = bundle("ana").replace(b'"Observation"', b'"Condition"')
-    unlocked = UnlockedWallet(clinic.wallet, clinic.file, PASSPHRASE)
-    endpoint = Endpoint(Address(clinic.node.base, None, clinic.timeout_s), unlocked, None)
-    clinic.node.recognize = lambda: clinic.patients()[0]
-    printed = await bundle_submission.put_bundle(endpoint, other, None)
-    assert transaction_id(clinic, raw) in {each.hex() for each in clinic.node.ledger.committed}
-    (patient,) = clinic.patients()
-    assert {each["patient"] for each in printed["records"]} == {patient.hex()}
-    assert len(clinic.wallets()) == 1
+    printed = await clinic.put("another")
+    committed = {each.hex() for each in clinic.node.ledger.committed}
+    assert committed == {transaction_id(clinic, raw), printed["transaction"]}
+    assert len(committed) == 2
 
 
-@pytest.mark.parametrize("has_another_testnet", [False, True])
-async def test_creates_no_patient_keys_outside_a_test_network(
-    clinic: Clinic, has_another_testnet: bool
-) -> None:
-    assert clinic.testnet is not None
-    clinic.testnet = replace(clinic.testnet, genesis_hash="00") if has_another_testnet else None
-    await clinic.put()
-    entry = queries.principal(clinic.node.ledger, clinic.patients()[0])
-    assert entry is not None
-    assert (entry.signing_keys, entry.encryption_key, clinic.wallets()) == ((), None, [])
-
-
-async def test_rejection_leaves_no_intent_or_wallet(clinic: Clinic) -> None:
+async def test_rejection_leaves_no_intent_or_key(clinic: Clinic) -> None:
     assert (await put_rejected(clinic, 422, "record.exists")).code == "E033"
-    assert (clinic.intents, clinic.wallets()) == ([], [])
+    assert (clinic.intents, clinic.wallet.category_keys) == ([], ())
     await clinic.put()
 
 
@@ -319,37 +286,27 @@ async def test_rejection_after_a_timeout_keeps_the_intent(clinic: Clinic) -> Non
 
 
 async def test_abandons_a_rejected_intent_and_submits_again(clinic: Clinic) -> None:
-    """The pseudonym is already taken on the ledger, so the intent can never take effect."""
+    """The category is already taken on the ledger, so the intent can never take effect."""
     raw = await stall(clinic)
     ledger = clinic.node.ledger
     ledger.committed[bytes.fromhex(transaction_id(clinic, raw))] = (
         1,
-        Result("patient.exists", "actions[0]"),
+        Result("category.already_open", "actions[0]"),
     )
     ledger.now_ms += bundle_submission.VALIDITY_MS
     ledger.tip_ms = ledger.now_ms
     (intent,) = clinic.intents
-    assert intent.patient is not None
-    someone = ledger.entries[PRINCIPAL.key(clinic.wallet.principal)]
-    ledger.entries[PRINCIPAL.key(intent.patient.principal)] = someone
-    printed = await clinic.put()
-    assert len(printed["records"]) == 2
-    second = f"patient-{printed['records'][0]['patient']}"
-    assert [each.stem for each in clinic.wallets()] == [second], "the first wallet is deleted"
+    (key,) = intent.keys
+    taken = CATEGORY.key(key.name.owner, key.name.category, key.name.author)
+    ledger.entries[taken] = CATEGORY.encode(CategoryEntry(0, bytes(32), bytes(16)))
+    await clinic.put()
+    assert key not in clinic.wallet.category_keys
+    assert len(clinic.wallet.category_keys) == 1
     assert clinic.intents == []
 
 
-async def test_crash_before_saving_the_patient_wallet_loses_no_key(clinic: Clinic) -> None:
-    raw = await stall(clinic)
-    clinic.wallets()[0].unlink()
-    assert commit(clinic, raw).ok
-    await clinic.put()
-    (intent_wallet,) = clinic.wallets()
-    assert load_wallet(intent_wallet, PASSPHRASE).kind == "patient"
-
-
 async def test_saved_intent_reveals_no_content(clinic: Clinic) -> None:
-    await stall(clinic, patient="marisol-vasquez")
+    await stall(clinic, content="marisol-vasquez")
     (path,) = [each for each in clinic.path.iterdir() if ".intent-" in each.name]
     assert path.stat().st_mode & 0o777 == 0o600
     raw = path.read_bytes()

@@ -11,9 +11,11 @@ from chain.keys import EncryptionKey
 from cli.records import bundle_submission
 from client.builder import TransactionBuilder
 from client.genesis_file import save_genesis
-from client.wallets.wallet import load_wallet, recipient
+from client.wallets.wallet import load_wallet, recipient, update_wallet
 from ledger.codes import REJECTIONS
+from ledger.schema.care import ErasureAttest
 from ledger.schema.consent import ReaderIntroduce
+from ledger.schema.record import KeyRelease
 from tests.cli.member_commands import SAMPLES, PatientCommands
 from tests.gateway.unusual_blocks import set_encryption_key
 from tests.support.randomness import random_bytes
@@ -127,7 +129,7 @@ def test_denied_request_cannot_be_decided_again(cli: PatientCommands) -> None:
 
 def test_key_grant_timeout_names_the_author(cli: PatientCommands) -> None:
     cli.permit()
-    cli.command_node.grants_keys = False
+    cli.command_node.held_back = (KeyRelease,)
     late = cli.fails("record", "get", cli.record, "--as", "hospital-b", "--wait", "0.1")
     assert (late["code"], late["exit_code"]) == ("E044", 6)
     assert "hospital-a" in late["cause"]
@@ -151,7 +153,7 @@ def test_status_follows_the_chain_time_when_it_is_ahead(
 
 
 def test_standing_consent_includes_the_keys(cli: PatientCommands) -> None:
-    cli.command_node.grants_keys = False
+    cli.command_node.held_back = (KeyRelease,)
     cli.permit("--standing", "--category", "general", "--purpose", "TREAT")
     opened = cli.run("record", "get", cli.record, "--as", "hospital-b", "--wait", "1")
     assert json.loads(opened.out)["resourceType"] == "Observation"
@@ -279,8 +281,10 @@ def test_care_plan_is_proposed_answered_and_revised(cli: PatientCommands) -> Non
     theirs = cli.ok("careplan", "show", plan, "--as", "hospital-a")
     assert (theirs["answer"], theirs["versions"][0]["note"]) == ("ask", CANARY)
     assert theirs["document"] is not None
-    (access,) = cli.ok("access", "log", "--as", cli.patient)["accesses"]
-    assert (access["actor"], access["basis"]) == (cli.id_of("hospital-a"), "author")
+    accesses = cli.ok("access", "log", "--as", cli.patient)["accesses"]
+    readers = {(cli.id_of(each), "author") for each in ("hospital-a", "hospital-a-doctor")}
+    assert {(each["actor"], each["basis"]) for each in accesses} == readers
+    assert cli.ok("careplan", "show", plan, "--as", "hospital-a-doctor")["document"] is not None
     foreign = cli.ok("careplan", "show", plan, "--as", "hospital-b")
     assert (foreign["document"], foreign["versions"][0]["note"]) == (None, None)
     assert "this wallet cannot read the plan's content" in cli.output(
@@ -300,13 +304,17 @@ def test_care_plan_is_proposed_answered_and_revised(cli: PatientCommands) -> Non
     assert [each["answer"] for each in versions] == ["ask", "accept"]
 
     records = cli.ok("record", "list", "--as", cli.patient)["records"]
-    ours = {each["category"] for each in records if each["signer"] == signer(cli)}
-    assert len(ours) == 1, "both versions share a separate category"
-    assert ours != {cli.category}
+    plans = [each for each in records if each["actor"] == cli.id_of("hospital-a-doctor")]
+    assert [each["signer"] for each in plans] == [cli.id_of("hospital-a")] * 2
 
 
-def signer(cli: PatientCommands) -> str:
-    return cli.id_of("hospital-a-doctor")
+def give_key(cli: PatientCommands) -> None:
+    """Stores the patient's key in hospital A's wallet, as a program that uses the library may."""
+    wallets = cli.path / "wallets"
+    (key,) = load_wallet(wallets / f"{cli.patient}.wallet", b"secret").category_keys
+    update_wallet(
+        wallets / "hospital-a.wallet", b"secret", random_bytes, lambda it: it.with_category_key(key)
+    )
 
 
 def test_general_category_resolves_only_for_wallets_with_its_key(cli: PatientCommands) -> None:
@@ -314,10 +322,11 @@ def test_general_category_resolves_only_for_wallets_with_its_key(cli: PatientCom
     ask = ("access", "request", "--patient", cli.pseudonym, "--category", "general", "--as")
     cli.ok(*ask, "hospital-b")
     propose = ("careplan", "propose", SAMPLES / "care-plan.json", "--patient", cli.pseudonym)
-    cli.ok(*propose, "--as", "hospital-a-doctor")
+    cli.ok(*propose, "--category", "ab" * 16, "--as", "hospital-a-doctor")
     for wallet in ("hospital-b", "hospital-a-doctor"):
         failure = cli.fails(*ask, wallet)
         assert (failure["code"], "the category's ID" in failure["fix"]) == ("E070", True)
+    give_key(cli)
     cli.ok(*ask, "hospital-a")
     consent = cli.permit("--category", "general")
     (listed,) = cli.ok("consent", "list", "--as", cli.patient)["consents"]
@@ -335,7 +344,7 @@ def test_propose_rejects_other_resources_and_non_clinicians(cli: PatientCommands
         *("careplan", "propose", SAMPLES / "care-plan.json"),
         *("--patient", cli.pseudonym, "--as", "hospital-a-administrator"),
     )
-    assert by_service["code"] == "E033"
+    assert by_service["code"] == "E036"
 
 
 def test_legal_hold_blocks_erasure_until_it_is_lifted(cli: PatientCommands) -> None:
@@ -356,6 +365,7 @@ def test_legal_hold_blocks_erasure_until_it_is_lifted(cli: PatientCommands) -> N
     asked = cli.ok("erasure", "request", "--record", cli.record, "--as", cli.patient)
     approve = ("erasure", "approve", asked["erasure"], "--as")
     assert "erasure.not_approver" in cli.fails(*approve, "hospital-b-administrator")["cause"]
+    cli.command_node.held_back = (ErasureAttest,)
     done = cli.ok(*approve, "hospital-a-administrator")
     assert (done["status"], done["record"]) == ("erased", cli.record)
     status = cli.ok("erasure", "status", asked["erasure"], "--as", cli.patient)
@@ -371,6 +381,7 @@ def test_legal_hold_blocks_erasure_until_it_is_lifted(cli: PatientCommands) -> N
 def test_erasure_status_reminds_until_the_wallet_forgets_the_keys(
     cli: PatientCommands, scope: tuple[str, ...]
 ) -> None:
+    give_key(cli)
     asked = cli.ok("erasure", "request", *scope, "--as", cli.patient)
     status = ("erasure", "status", asked["erasure"], "--as")
     assert cli.ok(*status, "hospital-a")["keys_in_wallet"] == 0, "nothing is erased yet"
@@ -388,7 +399,8 @@ def test_erasure_status_reminds_until_the_wallet_forgets_the_keys(
 def test_large_erasure_takes_several_steps(cli: PatientCommands) -> None:
     entry = {
         "resourceType": "Observation",
-        "subject": {"reference": "Patient/p"},
+        "subject": {"reference": f"Patient/{cli.pseudonym}"},
+        "code": {"text": "Pulse"},
         "status": "final",
     }
     entries = [{"resource": entry | {"id": f"o{number}"}} for number in range(70)]
@@ -542,24 +554,39 @@ def test_administrator_enrolls_staff_from_a_card(cli: PatientCommands) -> None:
         assert failure["code"] == "E018"
 
 
-def test_another_hospital_writes_under_a_known_pseudonym(cli: PatientCommands) -> None:
-    put = cli.ok(
-        *("record", "put", SAMPLES / "follow-up.json", "--patient", cli.pseudonym),
-        *("--as", "hospital-b"),
+def test_staff_write_only_through_their_own_gateway(cli: PatientCommands) -> None:
+    put = ("record", "put", SAMPLES / "follow-up.json", "--patient", cli.pseudonym, "--as")
+    assert cli.fails(*put, "hospital-b")["code"] == "E036"
+    (record,) = cli.ok(*put, "hospital-a-doctor")["records"]
+    (version,) = cli.ok("record", "history", record["id"], "--as", cli.patient)["versions"]
+    assert (version["signer"], version["actor"]) == (
+        cli.id_of("hospital-a"),
+        cli.id_of("hospital-a-doctor"),
     )
-    (record,) = put["records"]
-    assert record["patient"] == cli.pseudonym
-    opened = cli.run("record", "get", record["id"], "--as", cli.patient)
-    assert json.loads(opened.out)["resourceType"] == "Observation"
-    assert cli.fails("record", "get", record["id"], "--as", "hospital-a")["code"] == "E032"
-    listed = cli.ok("record", "list", "--as", cli.patient)["records"]
-    categories = {each["category"] for each in listed}
-    assert categories == {cli.category}, "the general category, under a separate key"
-    summary = cli.ok(
-        *("record", "put", SAMPLES / "emergency-summary.json", "--category", "emergency-summary"),
-        *("--patient", cli.pseudonym, "--as", "hospital-b"),
-    )
-    assert {each["patient"] for each in summary["records"]} == {cli.pseudonym}
+    assert cli.ok("wallet", "show", "hospital-a-doctor")["category_keys"] == []
+
+
+def test_put_rejects_a_file_about_anyone_but_the_given_patient(cli: PatientCommands) -> None:
+    (brother,) = cli.ok("record", "put", SAMPLES / "brother.json", "--as", "hospital-a")["records"]
+    sample = json.loads((SAMPLES / "follow-up.json").read_bytes())
+    for resource in (
+        sample,
+        sample | {"subject": {"reference": f"Patient/{cli.pseudonym}"}},
+        {"resourceType": "Patient", "name": [{"family": "Someone"}]},
+        {"resourceType": "Practitioner", "name": [{"family": "Public"}]},
+    ):
+        put = ("record", "put", cli.file("wrong.json", json.dumps(resource)))
+        failure = cli.fails(*put, "--patient", brother["patient"], "--as", "hospital-a")
+        assert failure["cause"].startswith("patient.another_person")
+    listed = cli.ok("record", "list", "--patient", brother["patient"], "--as", "hospital-a")
+    assert [each["id"] for each in listed["records"]] == [brother["id"]]
+
+
+def test_patient_writes_a_self_report(cli: PatientCommands) -> None:
+    (record,) = cli.ok("record", "put", SAMPLES / "follow-up.json", "--as", cli.patient)["records"]
+    (version,) = cli.ok("record", "history", record["id"], "--as", cli.patient)["versions"]
+    assert version["organization"] is None
+    assert "Observation" in cli.output("record", "get", record["id"], "--as", cli.patient)
 
 
 def test_records_use_a_new_epoch_after_a_revocation(cli: PatientCommands) -> None:
@@ -575,6 +602,7 @@ def test_records_use_a_new_epoch_after_a_revocation(cli: PatientCommands) -> Non
 
 
 def test_organization_wallet_forgets_a_patient(cli: PatientCommands) -> None:
+    give_key(cli)
     assert cli.ok("wallet", "show", "hospital-a")["patients"] == 1
     cli.ok("wallet", "forget", cli.pseudonym, "--as", "hospital-a")
     shown = cli.ok("wallet", "show", "hospital-a")
@@ -662,10 +690,10 @@ REFUSED: tuple[tuple[tuple[str, ...], str], ...] = (
     (("consent", "revoke", "00" * 48), "consent.unknown"),
     (("consent", "grant", "hospital-b", "--until", "2020-01-01"), "validity.ended"),
     (("consent", "grant", "hospital-b", "--from", "2020-01-01"), "validity.retroactive"),
-    (("emergency", "close", "00" * 32), "emergency.unknown"),
+    (("emergency", "close", "00" * 32), "sender.wrong_kind"),
     (("access", "dispute", "00" * 40), "access.unknown"),
-    (("erasure", "approve", "00" * 32), "erasure.unknown"),
-    (("legal-hold", "lift", "00" * 32), "hold.unknown"),
+    (("erasure", "approve", "00" * 32), "sender.wrong_kind"),
+    (("legal-hold", "lift", "00" * 32), "sender.wrong_kind"),
     (("proxy", "revoke", "00" * 16), "proxy.not_appointed"),
 )
 

@@ -294,11 +294,8 @@ def test_capture_works_after_a_member_rotates_its_key(cli: SupplyCommands) -> No
     }
     parties = ("--visibility", "parties")
     cli.capture("manufacturer", sent, more=parties)
-    own = cli.file("own.json", '{"resourceType": "Organization", "name": "Works"}')
-    cli.ok("record", "put", own, "--as", "manufacturer")
     rotate = ("consortium", "organization", "rotate-key", "--service-wallet", "wholesaler")
     cli.ok(*rotate, "--as", "wholesaler-administrator")
-    cli.ok("record", "put", own, "--as", "manufacturer")
     cli.commission()
     wrong = {**sent, "errorDeclaration": {"declarationTime": "2023-11-14T22:13:20Z"}}
     assert cli.capture("manufacturer", wrong, more=parties)["events"][0]["captured"]

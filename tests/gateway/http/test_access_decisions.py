@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from client.builder import Provision
-from client.bundle import ADMINISTRATIVE_TYPES
 from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.http.routes import FHIR_ROUTES
 from gateway.fhir.model.identity import to_consent
+from gateway.fhir.model.ownership import ADMINISTRATIVE_TYPES
 from gateway.fhir.model.supported import SUPPORTED
 from gateway.http.extension import PATIENT_ROUTES, RECORD_ROUTES
 from ledger.access import patient_queries

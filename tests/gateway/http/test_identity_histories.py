@@ -12,16 +12,11 @@ from typing import Any
 
 import pytest
 
-from cli.connection import Address, Endpoint, UnlockedWallet
-from cli.records import bundle_submission
-from cli.records.bundle_submission import BundleSubmitter, Destination
+from cli.records.bundle_submission import Destination, put_bundle
 from client.api import Client
-from client.bundle import read_bundle
 from client.errors import ApiError
 from client.fhir_json import canonical, parse
 from client.transport import Request, Response
-from client.wallets.wallet import save_wallet
-from tests.client.harness import FAST
 from tests.gateway.http.harness import Harness, Hospital, observation, patient, transaction
 from tests.gateway.http.patients import duplicates, repaired
 
@@ -185,23 +180,14 @@ class History:
 
     async def command(self, person: Person) -> None:
         """Runs `medlock record put`, sometimes with another person's pseudonym."""
-        wallet = self.harness.hospitals.staff["hospital-a"]["service"]
-        file = self.path / "author.wallet"
-        if not file.exists():
-            save_wallet(file, wallet, PASSPHRASE, random.Random(1).randbytes, FAST)
-        unlocked = UnlockedWallet(wallet, file, PASSPHRASE)
-        endpoint = Endpoint(Address(self.harness.a.runner.url, None, 5.0), unlocked, None)
         transport: Any = HospitalTransport(self.harness.a)
-        submitter = BundleSubmitter(
-            endpoint, Client(transport), file, self.harness.hospitals.network
-        )
         claimed = None
         if self.records and self.rng.random() < 0.3:
             claimed = bytes.fromhex(self.rng.choice(list(self.records))[:32])
         raw = json.dumps(person.resource(self.rng)).encode()
         where = Destination(claimed)
         try:
-            done = await submitter.put(read_bundle(raw), where)
+            done = await put_bundle(Client(transport), raw, where)
         except ApiError as failure:
             if failure.status != 409:
                 raise
@@ -302,9 +288,8 @@ class History:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_records_of_two_people_never_mix_and_repairs_restore_each_owner(
-    harness: Harness, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+    harness: Harness, tmp_path: Path, seed: int
 ) -> None:
-    monkeypatch.setattr(bundle_submission, "now_ms", lambda: harness.clock.now_ms)
     rng = random.Random(seed)
     history = History(harness, rng, tmp_path, people(rng))
     await history.run()

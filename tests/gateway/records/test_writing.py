@@ -4,6 +4,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from chain.errors import Rejected
 from client.errors import NotARecipient
@@ -44,7 +45,7 @@ async def test_registers_a_new_patient_with_records_and_saves_the_wallet(
     for record in written.outcome:
         assert queries.record(state, record) is not None
     kept = load_wallet(patients(consumers) / f"patient-{patient.principal.hex()}.wallet", b"secret")
-    assert kept == patient.demo_wallet
+    assert replace(kept, category_keys=()) == patient.demo_wallet
     name = consumers.harness.name(written.outcome[0])
     assert consumers.hospital.vault.category_key(name) == opens(consumers.harness, kept, name)
     assert (await consumers.writer.key_for(patient.principal)).name == name
@@ -56,7 +57,7 @@ async def test_wallet_folder_can_have_its_own_passphrase(consumers: Consumers) -
     patient = consumers.writer.new_patient()
     await consumers.writer.write([], lambda _: None, patients=[patient])
     path = patients(consumers) / f"patient-{patient.principal.hex()}.wallet"
-    assert load_wallet(path, b"another") == patient.demo_wallet
+    assert load_wallet(path, b"another").principal == patient.principal
 
 
 async def test_wallet_is_kept_only_if_the_registration_may_still_commit(

@@ -54,7 +54,7 @@ def harness() -> Harness:
     """Sets up a record of Anna's by hospital A, a self-report, and a consent for hospital B."""
     harness = Harness()
     harness.register("anna")
-    harness.submit("doctor-a", put(RECORD))
+    harness.submit("gateway-a", put(RECORD))
     harness.submit("anna", opening(ANNA), put(record_of("anna", "dizzy"), "dizzy"))
     harness.submit("anna", grant(FOR_B, purposes=("TREAT",), categories=[GENERAL]))
     return harness
@@ -115,11 +115,11 @@ def test_accepts_any_valid_basis(harness: Harness) -> None:
 
 
 def test_basis_must_cover_every_record(harness: Harness) -> None:
-    harness.submit("doctor-a", opening(ANNA, IMAGING))
+    harness.submit("gateway-a", opening(ANNA, IMAGING))
     scan = record_of("anna", "scan")
-    harness.submit("doctor-a", put(scan, "scan", IMAGING))
+    harness.submit("gateway-a", put(scan, "scan", IMAGING))
     second = record_of("anna", "second")
-    harness.submit("doctor-a", put(second, "second"))
+    harness.submit("gateway-a", put(second, "second"))
     assert harness.submit("doctor-b", access("1", RECORD, scan, cited=FOR_B)) == NO_BASIS
     assert harness.submit("doctor-b", access("2", RECORD, second, cited=FOR_B)) == OK
     (entry,) = [entry for _, entry in queries.accesses_of(harness.state, ANNA, limit=9)]
@@ -203,9 +203,9 @@ def test_only_the_author_grants_keys_for_an_access(
     harness: Harness,
 ) -> None:
     at = committed(harness, RECORD)
-    for other in ("doctor-b", "anna"):
+    for other in ("gateway-b", "anna"):
         assert harness.submit(other, release(at)) == Result("key.not_logged", "actions[0].category")
-    for other in ("auditor-a", "sensor-a", "guardian-a"):
+    for other in ("admin-a", "doctor-a", "auditor-a", "sensor-a", "guardian-a"):
         assert harness.submit(other, release(at)) == Result("sender.wrong_kind", "actions[0].type")
     assert harness.submit("gateway-a", release(at)) == OK
     assert harness.submit("gateway-a", release(at)) == Result(
@@ -225,7 +225,7 @@ def test_key_grant_requires_a_logged_access(harness: Harness) -> None:
     at = committed(harness, RECORD)
     made_up = at[:-1] + bytes([at[-1] ^ 1])
     assert harness.submit("gateway-a", release(made_up)).code == "access.unknown"
-    harness.submit("doctor-a", opening(ANNA, IMAGING))
+    harness.submit("gateway-a", opening(ANNA, IMAGING))
     assert harness.submit("gateway-a", release(at, IMAGING)).code == "key.not_logged"
     assert harness.submit("gateway-a", release(at, epoch=1)) == Result(
         "key.unknown_epoch", "actions[0].epoch"
@@ -264,13 +264,13 @@ def test_grants_earlier_epochs(harness: Harness) -> None:
 def test_access_does_not_cover_a_records_later_category(harness: Harness) -> None:
     at = committed(harness, RECORD)
     moved = RecordAmend(RECORD, 2, IMAGING, 0, digest("moved"), digest("k"))
-    assert harness.submit("doctor-a", opening(ANNA, IMAGING), moved) == OK
+    assert harness.submit("gateway-a", opening(ANNA, IMAGING), moved) == OK
     assert harness.submit("gateway-a", release(at)).code == "access.basis_not_in_force"
     assert harness.submit("gateway-a", release(at, IMAGING)).code == "key.not_logged"
 
 
 def test_epochs_are_consecutive_and_keep_their_seals(harness: Harness) -> None:
-    assert harness.submit("doctor-b", rotation(1)).code == "category.not_open"
+    assert harness.submit("gateway-b", rotation(1)).code == "category.not_open"
     for wrong in (0, 2):
         assert harness.submit("gateway-a", rotation(wrong)) == Result(
             "category.epoch_out_of_order", "actions[0].epoch"
@@ -285,7 +285,7 @@ def test_epochs_are_consecutive_and_keep_their_seals(harness: Harness) -> None:
     assert seals == [digest("seals anna"), digest("seals of epoch 1"), digest("seals of epoch 2")]
     assert queries.epoch(harness.state, ANNA, GENERAL, HOSPITAL_A, 3) is None
     assert queries.epoch(harness.state, ANNA, IMAGING, HOSPITAL_A, 0) is None
-    assert harness.submit("doctor-a", put(record_of("anna", "old"))).code == (
+    assert harness.submit("gateway-a", put(record_of("anna", "old"))).code == (
         "category.epoch_not_current"
     )
 
@@ -371,6 +371,14 @@ def test_detects_a_tampered_local_log(harness: Harness) -> None:
     assert harness.submit("gateway-a", redated).code == "access.local_log_broken"
     assert harness.submit("gateway-a", first).code == "access.local_log_broken"
     assert harness.submit("gateway-a", second) == OK
+
+
+def test_reader_cannot_take_the_next_line_of_the_local_log(harness: Harness) -> None:
+    line = deferred(own("1"), EMPTY.head)
+    assert harness.submit("doctor-a", line) == Result(
+        "access.not_deferrable", "actions[0].deferred"
+    )
+    assert harness.submit("gateway-a", line) == OK
 
 
 def test_consent_based_access_cannot_be_deferred(harness: Harness) -> None:

@@ -35,14 +35,14 @@ STEPS: tuple[tuple[str, Action], ...] = (
     ("anna", grant(consent_of("anna", "nurse-b"), categories=(SUMMARY,), data_period=PAST)),
     ("anna", grant(consent_of("anna", "doctor-a"), "deny", purposes=("TREAT",))),
     ("doctor-b", emergency("unconscious")),
-    ("doctor-b", opening(ANNA)),
+    ("gateway-b", opening(ANNA)),
 )
 
 
 def anna() -> Harness:
     harness = Harness()
     harness.register("anna")
-    assert harness.submit("doctor-a", opening(ANNA, IMAGING), opening(ANNA, SUMMARY)) == OK
+    assert harness.submit("gateway-a", opening(ANNA, IMAGING), opening(ANNA, SUMMARY)) == OK
     return harness
 
 
@@ -85,7 +85,7 @@ def test_decision_count_is_independent_of_category_count(monkeypatch: pytest.Mon
     harness, counts = anna(), []
     for number in range(2):
         for each in range(50 * number):
-            assert harness.submit("doctor-a", opening(ANNA, b"%16d" % each)) == OK
+            assert harness.submit("gateway-a", opening(ANNA, b"%16d" % each)) == OK
         assert not may_know_of(harness.state, person("doctor-b"), ANNA, harness.timestamp_ms)
         counts.append(len(asked))
         asked.clear()

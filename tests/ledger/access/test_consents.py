@@ -50,7 +50,7 @@ def harness() -> Harness:
     """Sets up Anna as a patient of hospital A, with one record."""
     harness = Harness()
     harness.register("anna")
-    assert harness.submit("doctor-a", put(RECORD)) == OK
+    assert harness.submit("gateway-a", put(RECORD)) == OK
     return harness
 
 
@@ -91,24 +91,24 @@ def test_request_grant_read_and_revoke_across_hospitals(
         "access.basis_not_in_force"
     )
     later = record_of("anna", "later")
-    assert harness.submit("doctor-a", put(later)) == Result(
+    assert harness.submit("gateway-a", put(later)) == Result(
         "category.epoch_not_current", "actions[0].epoch"
     )
     assert harness.submit("gateway-a", rotation(1)) == OK
     fresh = put(later)
     fresh = type(fresh)(later, GENERAL, 1, fresh.ciphertext, fresh.key_commitment)
-    assert harness.submit("doctor-a", fresh) == OK
+    assert harness.submit("gateway-a", fresh) == OK
 
 
 def test_revocation_ends_the_epoch_in_the_same_block(harness: Harness) -> None:
     """Invariant 4: even a later transaction in the same block is rejected."""
     harness.submit("anna", grant(FOR_B))
     results = harness.commit(
-        harness.prepared("doctor-a", put(record_of("anna", "before"), "before")),
+        harness.prepared("gateway-a", put(record_of("anna", "before"), "before")),
         harness.prepared("anna", revoke(FOR_B)),
-        harness.prepared("doctor-a", put(record_of("anna", "behind"), "behind")),
+        harness.prepared("gateway-a", put(record_of("anna", "behind"), "behind")),
         harness.prepared("gateway-a", rotation(1)),
-        harness.prepared("doctor-a", in_epoch(1, "same block")),
+        harness.prepared("gateway-a", in_epoch(1, "same block")),
     ).results
     assert [result.code for result in results] == [
         "ok",
@@ -120,7 +120,7 @@ def test_revocation_ends_the_epoch_in_the_same_block(harness: Harness) -> None:
     # An epoch opened in the revoking block may be sealed to the revoked reader, so only the next
     # one is current.
     assert harness.submit("gateway-a", rotation(2)) == OK
-    assert harness.submit("doctor-a", in_epoch(2, "next block")) == OK
+    assert harness.submit("gateway-a", in_epoch(2, "next block")) == OK
 
 
 def in_epoch(epoch: int, name: str, category: bytes = GENERAL) -> RecordPut:
@@ -132,14 +132,14 @@ def in_epoch(epoch: int, name: str, category: bytes = GENERAL) -> RecordPut:
 def test_revocation_ends_all_authors_epochs_in_its_categories_only(
     harness: Harness,
 ) -> None:
-    harness.submit("doctor-b", opening(ANNA), opening(ANNA, IMAGING))
+    harness.submit("gateway-b", opening(ANNA), opening(ANNA, IMAGING))
     harness.submit("anna", grant(FOR_B, categories=[GENERAL]))
     harness.submit("anna", revoke(FOR_B))
-    assert harness.submit("doctor-a", in_epoch(0, "a")).code == "category.epoch_not_current"
-    assert harness.submit("doctor-b", in_epoch(0, "b")).code == "category.epoch_not_current"
-    assert harness.submit("doctor-b", in_epoch(0, "c", IMAGING)) == OK
+    assert harness.submit("gateway-a", in_epoch(0, "a")).code == "category.epoch_not_current"
+    assert harness.submit("gateway-b", in_epoch(0, "b")).code == "category.epoch_not_current"
+    assert harness.submit("gateway-b", in_epoch(0, "c", IMAGING)) == OK
     amended = RecordAmend(RECORD, 2, GENERAL, 0, digest("amended"), digest("k"))
-    assert harness.submit("doctor-a", amended).code == "category.epoch_not_current"
+    assert harness.submit("gateway-a", amended).code == "category.epoch_not_current"
 
 
 def test_unrestricted_revocation_ends_all_epochs_including_self_reports(
@@ -155,8 +155,8 @@ def test_unrestricted_revocation_ends_all_epochs_including_self_reports(
 def test_category_opened_after_revocation_is_current(harness: Harness) -> None:
     harness.submit("anna", grant(FOR_B))
     harness.submit("anna", revoke(FOR_B))
-    assert harness.submit("doctor-b", opening(ANNA)) == OK
-    assert harness.submit("doctor-b", in_epoch(0, "fresh")) == OK
+    assert harness.submit("gateway-b", opening(ANNA)) == OK
+    assert harness.submit("gateway-b", in_epoch(0, "fresh")) == OK
     found = queries.epoch(harness.state, ANNA, GENERAL, HOSPITAL_B, 0)
     assert found is not None
     assert found.opened_ms == harness.timestamp_ms - 1_000
@@ -169,12 +169,12 @@ def test_too_many_revoked_categories_end_all_epochs(harness: Harness) -> None:
         consent = consent_of("anna", "hospital-b", str(number))
         harness.submit("anna", grant(consent, categories=names))
         assert harness.submit("anna", revoke(consent)) == OK
-    assert harness.submit("doctor-a", in_epoch(0, "a")).code == "category.epoch_not_current"
+    assert harness.submit("gateway-a", in_epoch(0, "a")).code == "category.epoch_not_current"
 
 
 def test_denial_ends_epochs_like_a_revocation(harness: Harness) -> None:
     harness.submit("anna", grant(FOR_B, "deny", categories=[GENERAL]))
-    assert harness.submit("doctor-a", in_epoch(0, "a")).code == "category.epoch_not_current"
+    assert harness.submit("gateway-a", in_epoch(0, "a")).code == "category.epoch_not_current"
 
 
 def test_revoking_a_denial_ends_no_epochs(harness: Harness) -> None:
@@ -182,7 +182,7 @@ def test_revoking_a_denial_ends_no_epochs(harness: Harness) -> None:
     before = queries.epoch(harness.state, ANNA, GENERAL, HOSPITAL_A, 0)
     assert harness.submit("anna", revoke(FOR_B)) == OK
     assert queries.epoch(harness.state, ANNA, GENERAL, HOSPITAL_A, 0) == before
-    assert harness.submit("doctor-a", in_epoch(0, "a")) == OK
+    assert harness.submit("gateway-a", in_epoch(0, "a")) == OK
 
 
 def test_denial_wins_between_equally_specific_consents(harness: Harness) -> None:
@@ -249,7 +249,7 @@ def test_data_period_covers_records_but_not_the_whole_category(harness: Harness)
     written_ms = harness.timestamp_ms
     within = Period(written_ms, written_ms + 1)
     harness.submit("anna", grant(FOR_B, data_period=within))
-    harness.submit("doctor-a", put(record_of("anna", "later"), "later"))
+    harness.submit("gateway-a", put(record_of("anna", "later"), "later"))
     assert decision(harness, "doctor-b", RECORD).permit
     assert not decision(harness, "doctor-b", record_of("anna", "later")).permit
     assert not decision(harness, "doctor-b", everything()).permit
@@ -263,7 +263,7 @@ def test_data_period_covers_records_but_not_the_whole_category(harness: Harness)
 
 def test_retracted_record_keeps_its_previous_category(harness: Harness) -> None:
     harness.submit("anna", grant(FOR_B, categories=[GENERAL]))
-    harness.submit("doctor-a", RecordRetract(RECORD, 2))
+    harness.submit("gateway-a", RecordRetract(RECORD, 2))
     assert decision(harness, "doctor-b", RECORD).permit
 
 

@@ -40,7 +40,7 @@ def harness() -> Harness:
     """Sets up Anna's record and emergency summary, both written by hospital A."""
     harness = Harness()
     harness.register("anna")
-    assert harness.submit("doctor-a", put(RECORD), opening(ANNA, SUMMARY)) == OK
+    assert harness.submit("gateway-a", put(RECORD), opening(ANNA, SUMMARY)) == OK
     return harness
 
 
@@ -91,7 +91,7 @@ def test_denial_for_a_period_leaves_other_records_readable(harness: Harness) -> 
     before = Period(0, harness.next_block.timestamp_ms)
     harness.submit("anna", grant(IN_PERSON, "deny", data_period=before))
     later = RecordPut(record_of("anna", "later"), GENERAL, 1, digest("later"), digest("k"))
-    assert harness.submit("nurse-a", rotation(1), later) == OK
+    assert harness.submit("gateway-a", rotation(1), later) == OK
     assert not may(harness, "doctor-a")
     assert decision(harness, "doctor-a", later.record).permit
     assert not decision(harness, "doctor-a", everything()).permit, "part of the category is denied"
@@ -105,7 +105,7 @@ def test_lists_the_exact_exemptions_from_a_denial(
 ) -> None:
     harness.set_policies(Policies(duty_to_treat=duty_to_treat))
     theirs = record_of("anna", "theirs")
-    assert harness.submit("doctor-b", opening(ANNA), put(theirs, "theirs")) == OK
+    assert harness.submit("gateway-b", opening(ANNA), put(theirs, "theirs")) == OK
     denial = consent_of("anna", grantee)
     assert harness.submit("anna", grant(denial, "deny", purposes=purposes)) == OK
     entry = queries.consent(harness.state, denial)

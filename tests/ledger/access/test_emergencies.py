@@ -45,7 +45,7 @@ def harness() -> Harness:
     """Sets up Anna's emergency summary at hospital A. Hospital B has no consent."""
     harness = Harness()
     harness.register("anna")
-    harness.submit("doctor-a", opening(ANNA, SUMMARY), put(IN_SUMMARY, "allergies", SUMMARY))
+    harness.submit("gateway-a", opening(ANNA, SUMMARY), put(IN_SUMMARY, "allergies", SUMMARY))
     return harness
 
 
@@ -105,8 +105,8 @@ def test_closing_an_emergency_ends_access_and_the_epoch(harness: Harness) -> Non
         "emergency.not_open", "actions[0].emergency"
     )
     newer = put(record_of("anna", "newer"), "newer", SUMMARY)
-    assert harness.submit("doctor-a", newer).code == "category.epoch_not_current"
-    assert harness.submit("doctor-a", put(record_of("anna", "other"), "other")) == OK
+    assert harness.submit("gateway-a", newer).code == "category.epoch_not_current"
+    assert harness.submit("gateway-a", put(record_of("anna", "other"), "other")) == OK
     assert harness.submit("auditor-a", review()) == OK
 
 
@@ -270,7 +270,7 @@ def test_outsider_reviews_an_ended_emergency_once(harness: Harness) -> None:
     assert entry is not None
     assert (entry.outcome, entry.reviewed_by) == ("justified", person("auditor-r"))
     newer = put(record_of("anna", "newer"), "newer", SUMMARY)
-    assert harness.submit("doctor-a", newer).code == "category.epoch_not_current"
+    assert harness.submit("gateway-a", newer).code == "category.epoch_not_current"
 
 
 @pytest.mark.parametrize("opener", ["doctor-a", "doctor-b"])

@@ -148,7 +148,7 @@ class Consents(RuleBasedStateMachine):
             self.harness.register(patient)
         self.harness.submit("anna", appointment("carol", "read", new=True), approvals=CAROL)
         self.model.appointments["carol"] = Appointment(("read",), (), None)
-        self.harness.submit("doctor-a", opening(person("anna"), IMAGING))
+        self.harness.submit("gateway-a", opening(person("anna"), IMAGING))
         self.model.epochs = {category: Epoch() for category in CATEGORIES}
         self.model.ended_ms = dict.fromkeys(CATEGORIES, -1)
 
@@ -304,7 +304,7 @@ class Consents(RuleBasedStateMachine):
         epoch = self.model.epochs[category]
         allowed = number == epoch.number and epoch.opened_ms > self.model.ended_ms[category]
         action = RecordPut(record, category, number, digest(name), digest("k"))
-        assert self.harness.submit("doctor-a", action).ok == allowed
+        assert self.harness.submit("gateway-a", action).ok == allowed
         if allowed:
             self.model.records[record] = (category, now)
 
@@ -315,7 +315,7 @@ class Consents(RuleBasedStateMachine):
     @rule(category=st.sampled_from(CATEGORIES))
     def rotate(self, category: bytes) -> None:
         now, epoch = self.now, self.model.epochs[category]
-        assert self.harness.submit("doctor-a", rotation(epoch.number + 1, category=category)).ok
+        assert self.harness.submit("gateway-a", rotation(epoch.number + 1, category=category)).ok
         self.model.epochs[category] = Epoch(epoch.number + 1, now)
 
     @rule(blocks=st.integers(1, 6))

@@ -58,7 +58,7 @@ class Emergencies(RuleBasedStateMachine):
     def begin(self) -> None:
         self.harness.set_policies(POLICIES)
         for patient, hospital in PATIENTS.items():
-            self.harness.register(patient, f"doctor-{hospital[-1]}")
+            self.harness.register(patient, f"gateway-{hospital[-1]}")
             summary = emergency_summary(person(patient))
             assert self.harness.submit("gateway-w", opening(person(patient), summary)).ok
 

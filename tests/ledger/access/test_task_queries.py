@@ -22,7 +22,7 @@ def harness() -> Harness:
     harness = Harness()
     for patient in PATIENTS:
         harness.register(patient)
-        assert harness.submit("doctor-a", put(record_of(patient, "x-ray"), patient)) == OK
+        assert harness.submit("gateway-a", put(record_of(patient, "x-ray"), patient)) == OK
         assert harness.submit(patient, grant(consent(patient, "hospital-b"))) == OK
     return harness
 

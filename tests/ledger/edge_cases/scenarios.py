@@ -182,7 +182,7 @@ def succession(harness: EdgeCaseHarness) -> Scenario:
         yield by("hospital-a-admin", joining(name, card))
         yield from votes_for(joining(name, card))
     patient, consent = "orphan", consent_of("orphan", "hospital-a")
-    yield with_keys(patient, f"{FORMER} admin", f"{FORMER} admin", "regulator-auditor")
+    yield with_keys(patient, f"{FORMER} service", f"{FORMER} admin", "regulator-auditor")
     changed_ms = yield by(patient, KeyRotate(person(patient), None, ENCRYPTION, 0))
     yield by(patient, grant(consent))
     author, reader = organization_owner(FORMER), "hospital-a-nurse"
@@ -235,7 +235,7 @@ def lease_key(_: EdgeCaseHarness, run: str) -> Scenario:
 
 def register(_: EdgeCaseHarness, run: str) -> Scenario:
     patient = f"anna {run}"
-    yield example("hospital-a-nurse", registration(patient))
+    yield example("hospital-a-service", registration(patient))
 
 
 def with_keys(
@@ -327,22 +327,22 @@ def reseal_key(_: EdgeCaseHarness, run: str) -> Scenario:
 def open_category(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
-    yield example("hospital-b-nurse", opening(person(patient)))
+    yield example("hospital-b-service", opening(person(patient)))
 
 
 def put_record(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
-    yield example("hospital-a-nurse", put(record_of(patient, "x-ray"), f"content {run}"))
+    yield example("hospital-a-service", put(record_of(patient, "x-ray"), f"content {run}"))
 
 
 def amend_record(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     record = record_of(patient, "x-ray")
     yield step
-    yield by("hospital-a-nurse", put(record))
+    yield by("hospital-a-service", put(record))
     amended = RecordAmend(record, 2, GENERAL, 0, digest("new"), digest("commitment"))
-    yield example("hospital-a-nurse", amended)
+    yield example("hospital-a-service", amended)
 
 
 def reseal_record(_: EdgeCaseHarness, run: str) -> Scenario:
@@ -360,8 +360,8 @@ def retract_record(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     record = record_of(patient, "x-ray")
     yield step
-    yield by("hospital-a-nurse", put(record))
-    yield example("hospital-a-nurse", RecordRetract(record, 2, person("hospital-a-nurse")))
+    yield by("hospital-a-service", put(record))
+    yield example("hospital-a-service", RecordRetract(record, 2, person("hospital-a-nurse")))
 
 
 def two_registered(run: str) -> Generator[Step, int, tuple[str, str]]:
@@ -488,7 +488,7 @@ def consented(run: str) -> Generator[Step, int, tuple[str, bytes, bytes]]:
     patient, step = registered(run)
     record, consent = record_of(patient, "x-ray"), consent_of(patient, "hospital-b")
     yield step
-    yield by("hospital-a-nurse", put(record))
+    yield by("hospital-a-service", put(record))
     yield by(patient, grant(consent))
     return patient, record, consent
 
@@ -600,7 +600,7 @@ def request_erasure_of_a_record(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     record = record_of(patient, "x-ray")
     yield step
-    yield by("hospital-a-nurse", put(record, f"content {run}"))
+    yield by("hospital-a-service", put(record, f"content {run}"))
     yield example(patient, erasure(patient=patient, record=record))
 
 

@@ -106,7 +106,7 @@ def test_rejects_signatures_and_cosignatures_of_a_former_member() -> None:
     harness.register("anna")
     leave(harness, "hospital-a")
     refused = Result("organization.former", "sender")
-    assert harness.submit("doctor-a", put(record_of("anna", "x"))) == refused
+    assert harness.submit("gateway-a", put(record_of("anna", "x"))) == refused
     assert harness.submit("gateway-a", ErasureAttest(record_of("anna", "erasure"))) == refused
     assert harness.submit("admin-a", announcement(harness, "hospital-a")) == refused
     approved = [("admin-a", key("admin-a"))]
@@ -262,15 +262,17 @@ def test_successor_must_agree(without_validator: Harness) -> None:
 
 def test_departure_ends_epochs_the_former_member_could_open() -> None:
     harness = Harness()
-    harness.register("anna", "doctor-b")
+    harness.register("anna", "gateway-b")
     leave(harness, "hospital-a")
 
     def write(name: str, epoch: int) -> str:
         record = RecordPut(record_of("anna", name), GENERAL, epoch, digest(name), digest("c"))
-        return harness.submit("doctor-b", record).code
+        return harness.submit("gateway-b", record).code
 
     assert write("old", 0) == "category.epoch_not_current"
-    assert harness.submit("doctor-b", CategoryRotate(person("anna"), GENERAL, 1, digest("s"))) == OK
+    assert (
+        harness.submit("gateway-b", CategoryRotate(person("anna"), GENERAL, 1, digest("s"))) == OK
+    )
     assert write("new", 1) == "ok"
     # This epoch may have been sealed before the vote.
     harness.pass_time(harness.parameters.validity_ms_max)
@@ -288,7 +290,7 @@ def cared_for() -> Harness:
     """Sets up Anna's record at hospital A, and a clinic with a privacy officer."""
     harness = Harness()
     harness.register("anna")
-    assert harness.submit("doctor-a", put(X_RAY)) == OK
+    assert harness.submit("gateway-a", put(X_RAY)) == OK
     agree(harness, joining("join", card_of("clinic-c")), "clinic-c")
     officer = PrincipalEnroll(person("auditor-c"), "auditor", key("auditor-c").public, ENCRYPTION)
     assert harness.submit("clinic-c admin", officer) == OK
@@ -396,7 +398,7 @@ def test_successor_handles_recoveries_and_merges(
     assert pending() == 1
     assert harness.submit("gateway-b", IdentityComplete(own.change)) == OK
     assert pending() == 0
-    harness.register("anna again", "doctor-b")
+    harness.register("anna again", "gateway-b")
     assert harness.approved("doctor-b", merger("anna", "anna again", "doctor-b")) == OK
 
 

@@ -19,10 +19,10 @@ MEMBERS = tuple(ADMINISTRATORS)
 STAFF = {
     "doctor-a": "hospital-a",
     "gateway-a": "hospital-a",
-    "doctor-b": "hospital-b",
+    "gateway-b": "hospital-b",
     "gateway-w": "wholesaler",
 }
-PATIENTS = {"anna": "doctor-a", "bert": "doctor-b"}
+PATIENTS = {"anna": "gateway-a", "bert": "gateway-b"}
 EXPIRY_MS = VotingRules().proposal_ms
 
 

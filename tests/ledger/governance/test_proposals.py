@@ -62,7 +62,7 @@ def harness() -> Harness:
     """Sets up Anna at hospital A, with a record that hospital B may read."""
     harness = Harness()
     harness.register("anna")
-    harness.submit("doctor-a", put(RECORD, "x-ray"))
+    harness.submit("gateway-a", put(RECORD, "x-ray"))
     harness.submit("anna", grant(FOR_B))
     return harness
 
@@ -329,7 +329,7 @@ def test_suspended_organization_can_only_attest_erasures(harness: Harness) -> No
 
 
 def test_suspension_does_not_affect_patients_and_proxies(harness: Harness) -> None:
-    harness.register("bert", "doctor-b")
+    harness.register("bert", "gateway-b")
     guardian = appointment("guardian-b", "consent", new=True)
     consents = [consent_of("bert", "hospital-a", name) for name in ("1", "2")]
     new_guardian = [("guardian-b", key("guardian-b"))]
@@ -345,9 +345,9 @@ def test_suspension_does_not_affect_patients_and_proxies(harness: Harness) -> No
 
 def test_suspended_staff_cannot_cosign(harness: Harness) -> None:
     by_b = [("admin-b", key("admin-b"))]
-    assert harness.submit("doctor-a", put(record_of("anna", "1")), approvals=by_b) == OK
+    assert harness.submit("gateway-a", put(record_of("anna", "1")), approvals=by_b) == OK
     decide(harness, suspension("out", "hospital-b"), OTHERS_THAN_B)
-    assert harness.submit("doctor-a", put(record_of("anna", "2")), approvals=by_b) == Result(
+    assert harness.submit("gateway-a", put(record_of("anna", "2")), approvals=by_b) == Result(
         "organization.suspended", "approvals[0].principal"
     )
 
@@ -366,8 +366,7 @@ def test_suspension_records_its_time_and_affects_no_one_else(harness: Harness) -
     decide(harness, suspension("out", "hospital-b"), OTHERS_THAN_B)
     entry = harness.state.entries[SUSPENSION.key(organization_owner("hospital-b"))]
     assert SUSPENSION.decode(entry) == SuspensionEntry(harness.timestamp_ms)
-    for sender in ("doctor-a", "gateway-a"):
-        assert harness.submit(sender, put(record_of("anna", sender))) == OK
+    assert harness.submit("gateway-a", put(record_of("anna", "later"))) == OK
 
 
 class Watched(DictState):
@@ -389,7 +388,7 @@ class Watched(DictState):
 
 def test_block_checks_for_suspensions_once_if_there_are_none(harness: Harness) -> None:
     watched = harness.state = Watched(harness.state.entries)
-    puts = [harness.prepared("doctor-a", put(record_of("anna", str(n)), str(n))) for n in range(9)]
+    puts = [harness.prepared("gateway-a", put(record_of("anna", str(n)), str(n))) for n in range(9)]
     assert harness.commit(*puts).results == (OK,) * 9
     assert watched.scanned.count(SUSPENSION.prefix) == 1
     assert not [each for each in watched.asked if each.startswith(SUSPENSION.prefix)]

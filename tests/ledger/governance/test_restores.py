@@ -81,7 +81,7 @@ def keys_of(harness: Harness, name: str) -> tuple[bytes, ...]:
 
 def test_restore_returns_a_stolen_member_to_its_owners(harness: Harness) -> None:
     harness.register("anna")
-    assert harness.submit("doctor-a", put(record_of("anna", "x-ray"))) == OK
+    assert harness.submit("gateway-a", put(record_of("anna", "x-ray"))) == OK
     stolen = KeyRotate(person("gateway-a"), key("thief").public, None, 0)
     assert harness.submit("admin-a", stolen, enrollment("thief")) == OK
     assert harness.submit("thief", OrganizationRekey(THIEFS_KEY, 0)) == OK
@@ -189,7 +189,7 @@ def test_no_one_can_take_the_ids_on_a_restore_card(harness: Harness) -> None:
     keys = ProxyKeys(key(ADMIN).public, ENCRYPTION)
     takers = (
         ("admin-b", enrollment(ADMIN)),
-        ("doctor-b", registration(ADMIN)),
+        ("gateway-b", registration(ADMIN)),
         ("thief", ProxyAppoint(person(ADMIN), keys, ("read",), (), None, None, guardian=False)),
         ("admin-b", joining("p", replace(card_of("clinic"), principals=CARD.principals))),
     )
@@ -303,7 +303,7 @@ def test_keys_that_were_granted_to_the_thief_can_be_granted_again(harness: Harne
         return harness.submit("gateway-b", release(logged(harness, read), sealed=reader)).code
 
     consent = consent_of("anna", A)
-    harness.register("anna", "doctor-b")
+    harness.register("anna", "gateway-b")
     assert harness.submit("anna", grant(consent)) == OK
     assert harness.submit("admin-a", OrganizationRekey(THIEFS_KEY, 0)) == OK
     assert grant_key("doctor-a") == "ok"

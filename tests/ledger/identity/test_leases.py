@@ -19,6 +19,7 @@ from ledger.schema.identity import (
     PrincipalEnroll,
 )
 from ledger.state import decoded
+from tests.ledger.consent_harness import request
 from tests.ledger.harness import BLOCK_MS, ENCRYPTION, Harness, key, person
 
 FOR_EVER = 2**47
@@ -37,14 +38,15 @@ def delegated(harness: Harness) -> None:
 
 
 def test_first_lease_enrolls_and_expires_after_five_minutes(harness: Harness) -> None:
+    harness.register("anna")
     assert harness.submit("gateway-a", lease("ada")) == OK
     assert person("ada") in queries.staff_of(harness.state, "hospital-a", 10)
     harness.pass_time(LEASE_MS_MAX - 2 * BLOCK_MS)
-    assert harness.register("anna", "ada") == OK
+    assert harness.submit("ada", request("first")) == OK
     with pytest.raises(InvalidMessage, match="unknown_sender"):
-        harness.register("bert", "ada")
+        harness.submit("ada", request("second"))
     assert harness.submit("gateway-a", lease("ada")) == OK
-    assert harness.register("bert", "ada") == OK
+    assert harness.submit("ada", request("second")) == OK
 
 
 def test_each_browsers_key_expires_independently(harness: Harness) -> None:

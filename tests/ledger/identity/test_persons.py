@@ -120,7 +120,7 @@ def test_direct_merge_corrects_a_separation(harness: Harness) -> None:
 
 
 def test_rejects_merging_another_hospitals_patient(harness: Harness) -> None:
-    harness.register("carl", "doctor-b")
+    harness.register("carl", "gateway-b")
     assert merge(harness, "anna", "carl") == "identity.not_hospital"
     assert merge(harness, "anna", "nobody") == "patient.unknown"
 
@@ -148,11 +148,11 @@ def test_after_a_merge_permissions_keep_their_scope_and_denials_spread(
     assert merge(harness, "anna", "bert") == OK
     assert may_read(harness, "anna") == "consent.permits"
     assert may_read(harness, "bert") == "nothing_permits"
-    assert harness.submit("nurse-a", rotation(1)).code == OK
+    assert harness.submit("gateway-a", rotation(1)).code == OK
     denial = grant(consent_of("bert", "doctor-b"), "deny")
     assert harness.submit("bert", denial).code == OK
     assert (
-        harness.submit("nurse-a", put(record_of("anna", "new"))).code
+        harness.submit("gateway-a", put(record_of("anna", "new"))).code
         == "category.epoch_not_current"
     )
     assert may_read(harness, "anna") == "consent.denies"
@@ -165,8 +165,8 @@ def test_separation_ends_the_epochs_of_both(harness: Harness) -> None:
     assert separate(harness, "anna", "bert") == OK
     for patient in ("anna", "bert"):
         record = record_of(patient, "later")
-        assert harness.submit("nurse-a", put(record)).code == "category.epoch_not_current"
-        assert harness.submit("nurse-a", rotation(1, person(patient))).code == OK
+        assert harness.submit("gateway-a", put(record)).code == "category.epoch_not_current"
+        assert harness.submit("gateway-a", rotation(1, person(patient))).code == OK
 
 
 def test_patient_reads_under_both_ids_until_they_are_separated(harness: Harness) -> None:

@@ -55,7 +55,7 @@ def test_enrolled_staff_can_sign(harness: Harness) -> None:
     assert entry is not None
     assert (entry.organization, entry.kind) == ("hospital-a", "clinician")
     assert keys_of(harness, "doctor-new") == (key("doctor-new").public,)
-    assert harness.register("anna", registrar="doctor-new") == OK
+    assert harness.submit("doctor-new", opening(organization_owner("hospital-a"))) == OK
 
 
 def test_only_administrators_enroll(harness: Harness) -> None:
@@ -100,29 +100,28 @@ def test_first_keys_require_the_patients_cosignature(harness: Harness) -> None:
 
 
 def test_only_hospital_registrars_register_patients(harness: Harness) -> None:
-    for registrar in ("doctor-a", "admin-a", "gateway-a"):
-        assert harness.register(f"patient of {registrar}", registrar) == OK
-    assert harness.bars(registration("ben"), "sensor-a", "auditor-a", "guardian-a")
-    for other in ("gateway-w", "admin-w"):
-        assert harness.register(f"patient of {other}", other) == Result(
-            "patient.not_registrar", "actions[0].patient"
-        )
-    assert harness.register("ben", "patient of doctor-a").code == "sender.wrong_kind"
+    assert harness.register("anna", "gateway-a") == OK
+    staff = ("doctor-a", "admin-a", "sensor-a", "auditor-a")
+    assert harness.bars(registration("ben"), *staff, "guardian-a", "anna")
+    assert harness.submit("gateway-w", registration("ben")) == Result(
+        "patient.not_registrar", "actions[0].patient"
+    )
 
 
 def test_category_opens_once_per_author(harness: Harness) -> None:
     harness.register("anna")
-    assert harness.submit("doctor-a", opening(person("anna"))) == Result(
+    assert harness.submit("gateway-a", opening(person("anna"))) == Result(
         "category.already_open", "actions[0].category"
     )
-    assert harness.submit("admin-b", opening(person("anna"))) == OK
+    assert harness.submit("admin-b", opening(person("anna"))).code == "category.not_service"
+    assert harness.submit("gateway-b", opening(person("anna"))) == OK
     assert harness.submit("gateway-w", opening(person("anna"))).code == "owner.not_permitted"
     assert harness.submit("anna", opening(person("anna"))) == OK
-    assert harness.submit("doctor-b", opening(person("anna"))).code == "category.already_open"
+    assert harness.submit("gateway-b", opening(person("anna"))).code == "category.already_open"
     assert harness.submit("guardian-a", opening(person("anna"))) == Result(
         "sender.wrong_kind", "actions[0].type"
     )
-    assert harness.submit("doctor-a", opening(person("nobody"))).code == "owner.unknown"
+    assert harness.submit("gateway-a", opening(person("nobody"))).code == "owner.unknown"
     harness.register("ben")
     assert harness.submit("ben", opening(person("anna"))).code == "owner.foreign"
 
@@ -256,24 +255,24 @@ def test_approvals_must_use_their_principals_keys(harness: Harness) -> None:
     harness.register("anna")
     record = put(record_of("anna", "x"))
     stranger = [("nobody", key("nobody"))]
-    assert harness.submit("doctor-a", record, approvals=stranger) == Result(
+    assert harness.submit("gateway-a", record, approvals=stranger) == Result(
         "approval.unknown_principal", "approvals[0].principal"
     )
     forged = [("anna", key("anna")), ("nurse-a", NEW)]
-    assert harness.submit("doctor-a", record, approvals=forged) == Result(
+    assert harness.submit("gateway-a", record, approvals=forged) == Result(
         "approval.key_not_valid", "approvals[1].public_key"
     )
     assert queries.record(harness.state, record.record) is None
-    assert harness.submit("doctor-a", record, approvals=[("nurse-a", key("nurse-a"))]) == OK
+    assert harness.submit("gateway-a", record, approvals=[("nurse-a", key("nurse-a"))]) == OK
 
 
 def test_rejects_approval_with_an_expired_key(harness: Harness) -> None:
     harness.register("anna")
     harness.submit("nurse-a", rotation("nurse-a"), approvals=[("nurse-a", NEW)])
     record = put(record_of("anna", "x"))
-    late = harness.submit("doctor-a", record, approvals=[("nurse-a", key("nurse-a"))])
+    late = harness.submit("gateway-a", record, approvals=[("nurse-a", key("nurse-a"))])
     assert late.code == "approval.key_not_valid"
-    assert harness.submit("doctor-a", record, approvals=[("nurse-a", NEW)]) == OK
+    assert harness.submit("gateway-a", record, approvals=[("nurse-a", NEW)]) == OK
 
 
 def test_keys_resolve_in_the_state_before_the_block(harness: Harness) -> None:

@@ -30,7 +30,7 @@ def harness() -> Harness:
     harness = Harness()
     harness.register("anna")
     harness.register("ben")
-    harness.submit("doctor-a", put(RECORD))
+    harness.submit("gateway-a", put(RECORD))
     return harness
 
 

@@ -8,7 +8,7 @@ from chain.keys import EncryptionKey
 from ledger import queries
 from ledger.identity.rekeying import INTERVAL_MS_MIN
 from ledger.ids import organization_owner, owner_of
-from ledger.schema.identity import OrganizationRekey
+from ledger.schema.identity import OrganizationRekey, PrincipalEnroll
 from ledger.schema.record import CategoryRotate
 from tests.ledger.harness import (
     BLOCK_MS,
@@ -16,6 +16,7 @@ from tests.ledger.harness import (
     GENERAL,
     Harness,
     digest,
+    key,
     opening,
     person,
     put,
@@ -31,8 +32,8 @@ ENDED = Result("category.epoch_not_current", "actions[0].epoch")
 @pytest.mark.parametrize(
     ("author", "record"),
     [
-        ("doctor-a", record_of("anna", "another author's")),
-        ("doctor-b", record_of("anna", "the member's")),
+        ("gateway-a", record_of("anna", "another author's")),
+        ("gateway-b", record_of("anna", "the member's")),
         ("anna", record_of("anna", "a self-report")),
         ("gateway-w", record_by("wholesaler", "about no patient")),
     ],
@@ -42,7 +43,7 @@ def test_epochs_of_every_author_end_immediately(
     harness: Harness, author: str, record: bytes
 ) -> None:
     harness.register("anna")
-    for each in ("doctor-b", "anna"):
+    for each in ("gateway-b", "anna"):
         assert harness.submit(each, opening(person("anna"))) == OK
     assert harness.submit("gateway-w", opening(organization_owner("wholesaler"))) == OK
     assert harness.submit("admin-b", OrganizationRekey(NEW, 60_000)) == OK
@@ -65,10 +66,10 @@ def test_epoch_opened_during_the_overlap_ends_with_it(harness: Harness) -> None:
     assert harness.submit("admin-b", OrganizationRekey(NEW, 4 * BLOCK_MS)) == OK
     assert harness.submit("admin-a", OrganizationRekey(NEW, 0)) == OK
     assert harness.register("anna") == OK
-    assert harness.submit("doctor-a", put(record_of("anna", "during"))) == OK
-    assert harness.submit("doctor-a", put(record_of("anna", "after"))) == ENDED
+    assert harness.submit("gateway-a", put(record_of("anna", "during"))) == OK
+    assert harness.submit("gateway-a", put(record_of("anna", "after"))) == ENDED
     assert harness.register("bert") == OK
-    assert harness.submit("doctor-a", put(record_of("bert", "after"))) == OK
+    assert harness.submit("gateway-a", put(record_of("bert", "after"))) == OK
 
 
 def test_only_an_administrator_rekeys_and_at_most_hourly(harness: Harness) -> None:
@@ -85,3 +86,13 @@ def test_only_an_administrator_rekeys_and_at_most_hourly(harness: Harness) -> No
     assert code("admin-b", EncryptionKey(1, b"3" * 32)) == "organization.rekey_too_soon"
     harness.pass_time(INTERVAL_MS_MIN)
     assert code("admin-b", NEW) == "key.in_use", "an earlier key may have been stolen"
+
+
+def test_another_administrator_can_replace_the_key_once_within_the_hour(harness: Harness) -> None:
+    second = PrincipalEnroll(person("second"), "administrator", key("second").public, ENCRYPTION)
+    assert harness.submit("admin-b", second) == OK
+    assert harness.submit("admin-b", OrganizationRekey(NEW, 0)) == OK
+    assert harness.submit("second", OrganizationRekey(NEWER, 0)) == OK
+    third = OrganizationRekey(EncryptionKey(1, b"3" * 32), 0)
+    for sender in ("admin-b", "second"):
+        assert harness.submit(sender, third).code == "organization.rekey_too_soon"

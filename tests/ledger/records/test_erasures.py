@@ -77,8 +77,8 @@ def harness() -> Harness:
     """Sets up a two-version record and an image of Anna's, in separate categories."""
     harness = Harness()
     harness.register("anna")
-    harness.submit("doctor-a", put(RECORD, "x-ray"), amendment(2))
-    harness.submit("doctor-a", opening(ANNA, IMAGING), put(SCAN, "scan", IMAGING))
+    harness.submit("gateway-a", put(RECORD, "x-ray"), amendment(2))
+    harness.submit("gateway-a", opening(ANNA, IMAGING), put(SCAN, "scan", IMAGING))
     return harness
 
 
@@ -136,10 +136,10 @@ def test_rejects_actions_on_an_erased_patient(harness: Harness) -> None:
     standing = StandingKey(GENERAL, HOSPITAL_A, 0, digest("standing"))
     other = consent_of("anna", "hospital-b", "other")
     for sender, action in (
-        ("doctor-a", put(record_of("anna", "new"), "new")),
-        ("doctor-a", amendment(3, content="newest")),
-        ("doctor-a", RecordRetract(RECORD, 3)),
-        ("doctor-b", CategoryOpen(ANNA, GENERAL, digest("other seals"))),
+        ("gateway-a", put(record_of("anna", "new"), "new")),
+        ("gateway-a", amendment(3, content="newest")),
+        ("gateway-a", RecordRetract(RECORD, 3)),
+        ("gateway-b", CategoryOpen(ANNA, GENERAL, digest("other seals"))),
         ("gateway-a", rotation(1)),
         ("gateway-a", release(at)),
         ("anna", grant(other)),
@@ -162,7 +162,7 @@ def test_rejects_actions_on_an_erased_patient(harness: Harness) -> None:
 def test_first_tombstone_takes_effect_within_its_block(harness: Harness) -> None:
     harness.register("ben")
     assert harness.submit("anna", erasure()) == OK
-    again = harness.prepared("doctor-a", put(record_of("ben", "scan"), "scan"))
+    again = harness.prepared("gateway-a", put(record_of("ben", "scan"), "scan"))
     assert harness.commit(harness.prepared("admin-a", APPROVAL), again).results == (
         OK,
         Result("attachment.erased", "attachments[0].hash"),
@@ -173,13 +173,13 @@ def test_erased_hash_cannot_be_referenced_again(harness: Harness) -> None:
     harness.register("ben")
     erase(harness)
     for content in ("x-ray", "amended", "scan"):
-        assert harness.submit("doctor-a", put(record_of("ben", content), content)) == Result(
+        assert harness.submit("gateway-a", put(record_of("ben", content), content)) == Result(
             "attachment.erased", "attachments[0].hash"
         )
         assert queries.is_erased(harness.state, digest(content))
     fine, erased = put(record_of("ben", "a"), "fine"), put(record_of("ben", "b"), "scan")
-    assert harness.submit("doctor-a", fine, erased).field == "attachments[1].hash"
-    assert harness.submit("doctor-a", fine) == OK
+    assert harness.submit("gateway-a", fine, erased).field == "attachments[1].hash"
+    assert harness.submit("gateway-a", fine) == OK
 
 
 def test_erases_one_category_only(harness: Harness) -> None:
@@ -190,21 +190,21 @@ def test_erases_one_category_only(harness: Harness) -> None:
     assert decision(harness, "doctor-a", SCAN).why == "scope.erased"
     assert decision(harness, "doctor-a", RECORD).permit
     reopened = CategoryOpen(ANNA, IMAGING, digest("other seals"))
-    assert harness.submit("doctor-b", reopened).code == "scope.erased"
+    assert harness.submit("gateway-b", reopened).code == "scope.erased"
     assert harness.submit("anna", grant(FOR_B, categories=[IMAGING])).code == "scope.erased"
     into = RecordPut(record_of("anna", "n"), IMAGING, 0, digest("n"), digest("k"))
-    assert harness.submit("doctor-a", into).code == "scope.erased"
+    assert harness.submit("gateway-a", into).code == "scope.erased"
     out_of = RecordAmend(SCAN, 2, GENERAL, 0, digest("moved"), digest("k"))
-    assert harness.submit("doctor-a", out_of) == Result("scope.erased", "actions[0].record")
+    assert harness.submit("gateway-a", out_of) == Result("scope.erased", "actions[0].record")
     assert harness.submit("anna", grant(FOR_B)) == OK
     assert decision(harness, "doctor-b", RECORD).permit
     assert not decision(harness, "doctor-b", SCAN).permit
-    assert harness.submit("doctor-a", amendment(3, content="newest")) == OK
+    assert harness.submit("gateway-a", amendment(3, content="newest")) == OK
 
 
 def test_erases_all_versions_of_one_record_only(harness: Harness) -> None:
     other = record_of("anna", "other")
-    harness.submit("doctor-a", put(other, "other"))
+    harness.submit("gateway-a", put(other, "other"))
     erase(harness, record=RECORD)
     assert queries.erased_hashes(harness.state, CASE, limit=9) == tuple(
         sorted((digest("x-ray"), digest("amended")))
@@ -212,17 +212,17 @@ def test_erases_all_versions_of_one_record_only(harness: Harness) -> None:
     assert decision(harness, "doctor-a", RECORD).why == "scope.erased"
     assert decision(harness, "doctor-a", other).permit
     for action in (amendment(3, content="newest"), RecordRetract(RECORD, 3)):
-        assert harness.submit("doctor-a", action) == Result("scope.erased", "actions[0].record")
+        assert harness.submit("gateway-a", action) == Result("scope.erased", "actions[0].record")
     claim = access("own", RECORD, actor="doctor-a", basis="author")
     assert harness.submit("doctor-a", claim).code == "scope.erased"
     assert harness.submit("anna", erasure("again", record=RECORD)) == Result(
         "scope.erased", "actions[0].record"
     )
-    assert harness.submit("doctor-a", put(record_of("anna", "n"), "n")) == OK
+    assert harness.submit("gateway-a", put(record_of("anna", "n"), "n")) == OK
 
 
 def test_erased_emergency_summary_cannot_be_opened(harness: Harness) -> None:
-    harness.submit("doctor-a", opening(ANNA, SUMMARY))
+    harness.submit("gateway-a", opening(ANNA, SUMMARY))
     harness.submit("doctor-b", emergency("crash"))
     erase(harness, category=SUMMARY)
     assert (
@@ -247,13 +247,15 @@ def test_erases_key_grants_and_earlier_seals(harness: Harness) -> None:
 
 def test_large_scope_closes_first_and_takes_several_steps(harness: Harness) -> None:
     many = [put(record_of("anna", str(number)), str(number)) for number in range(300)]
-    harness.submit("doctor-a", *many)
+    harness.submit("gateway-a", *many)
     harness.submit("anna", erasure())
     assert harness.submit("admin-a", APPROVAL) == OK
     entry = queries.erasure(harness.state, CASE)
     assert entry is not None
     assert (entry.status, entry.hashes) == ("burying", STEP_HASHES_MAX)
-    assert harness.submit("doctor-a", put(record_of("anna", "late"), "late")).code == "scope.erased"
+    assert (
+        harness.submit("gateway-a", put(record_of("anna", "late"), "late")).code == "scope.erased"
+    )
     assert harness.submit("admin-r", hold()).code == "scope.erased"
     assert harness.submit("gateway-a", ATTESTATION).code == "erasure.not_erased"
     assert harness.submit("admin-r", *[APPROVAL] * 4) == OK
@@ -268,7 +270,7 @@ def test_large_scope_closes_first_and_takes_several_steps(harness: Harness) -> N
 def test_erases_records_written_earlier_in_the_same_block(harness: Harness) -> None:
     harness.submit("anna", erasure())
     results = harness.commit(
-        harness.prepared("doctor-a", put(record_of("anna", "late"), "late")),
+        harness.prepared("gateway-a", put(record_of("anna", "late"), "late")),
         harness.prepared("admin-a", APPROVAL),
     ).results
     assert results == (OK, OK)
@@ -303,19 +305,19 @@ def test_retention_found_in_a_later_step_reopens_the_scope(
 ) -> None:
     harness.set_policies(Policies(retention_ms=DAY_MS))
     many = [put(record_of("anna", str(number)), str(number)) for number in range(400)]
-    harness.submit("doctor-a", *many)
+    harness.submit("gateway-a", *many)
     last = max(each.record for each in many)
     harness.pass_time(DAY_MS)
     version = 3 if last == RECORD else 2
-    harness.submit("doctor-a", amendment(version, last, "young"))
+    harness.submit("gateway-a", amendment(version, last, "young"))
     harness.submit("anna", erasure(category=category))
     assert harness.submit("admin-a", APPROVAL) == OK
-    assert harness.submit("doctor-a", put(record_of("anna", "n"), "n")).code == "scope.erased"
+    assert harness.submit("gateway-a", put(record_of("anna", "n"), "n")).code == "scope.erased"
     assert harness.submit("admin-a", APPROVAL) == OK
     entry = queries.erasure(harness.state, CASE)
     assert entry is not None
     assert (entry.status, entry.hashes) == ("refused", 0)
-    assert harness.submit("doctor-a", put(record_of("anna", "n"), "n")) == OK
+    assert harness.submit("gateway-a", put(record_of("anna", "n"), "n")) == OK
     assert harness.submit("admin-a", APPROVAL).code == "erasure.not_pending"
     assert harness.submit("gateway-a", ATTESTATION).code == "erasure.not_erased"
 
@@ -413,7 +415,7 @@ def test_erasing_a_record_keeps_an_attachment_with_the_same_hash(
     with patch.object(
         harness_module, "person", lambda name: patient if name == "x" else person(name)
     ):
-        assert harness.commit(harness.registering("x", "doctor-b", put(victim))).results == (OK,)
+        assert harness.commit(harness.registering("x", "gateway-b", put(victim))).results == (OK,)
         assert harness.submit("x", ErasureRequest(case, None, victim)) == OK
     assert harness.submit("admin-b", ErasureApprove(case)) == OK
     assert is_record_erased(decoded(harness.state), victim)

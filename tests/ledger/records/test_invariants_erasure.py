@@ -73,7 +73,7 @@ class Erasures(RuleBasedStateMachine):
         for patient in PATIENTS:
             self.harness.register(patient)
             opened = [opening(person(patient), each) for each in CATEGORIES]
-            assert self.harness.submit("doctor-a", *opened).ok
+            assert self.harness.submit("gateway-a", *opened).ok
 
     @property
     def now(self) -> int:
@@ -130,7 +130,7 @@ class Erasures(RuleBasedStateMachine):
         record = record_of(patient, name)
         allowed = not self.gone(patient, category)
         action = RecordPut(record, category, 0, digest(name), digest("k"))
-        assert self.harness.submit("doctor-a", action).ok == allowed
+        assert self.harness.submit("gateway-a", action).ok == allowed
         if allowed:
             self.records[record] = Written(patient, category, [digest(name)], now)
 
@@ -143,7 +143,7 @@ class Erasures(RuleBasedStateMachine):
         version = len(written.hashes) + 1
         action = RecordAmend(record, version, written.category, 0, digest(name), digest("k"))
         allowed = not self.record_gone(record)
-        assert self.harness.submit("doctor-a", action).ok == allowed
+        assert self.harness.submit("gateway-a", action).ok == allowed
         if allowed:
             written.hashes.append(digest(name))
             written.at_ms = now
@@ -154,7 +154,7 @@ class Erasures(RuleBasedStateMachine):
         hash_again = data.draw(st.sampled_from(sorted(self.tombstoned())))
         record = record_of(patient, self.name())
         action = RecordPut(record, CATEGORIES[0], 0, hash_again, digest("k"))
-        assert self.harness.submit("doctor-a", action).code == "attachment.erased"
+        assert self.harness.submit("gateway-a", action).code == "attachment.erased"
 
     @rule(
         sender=st.sampled_from((*PATIENTS, "admin-a")),
@@ -280,7 +280,7 @@ class Erasures(RuleBasedStateMachine):
                 found = decision(self.harness, "doctor-a", everything(patient, category))
                 assert found.why == ("scope.erased" if closed else "author")
                 opened = CategoryOpen(person(patient), category, digest("other seals"))
-                prepared = self.harness.prepared("doctor-b", opened)
+                prepared = self.harness.prepared("gateway-b", opened)
                 (result,) = execute(self.harness.state, self.harness.next_block, [prepared]).results
                 assert (result.code == "scope.erased") == closed
 

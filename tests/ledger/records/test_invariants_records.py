@@ -19,8 +19,8 @@ from tests.ledger.harness import (
 )
 
 PATIENTS = ("anna", "ben")
-WRITERS = {"doctor-a": "hospital-a", "nurse-a": "hospital-a", "doctor-b": "hospital-b"}
-SENDERS = st.sampled_from((*PATIENTS, *WRITERS))
+WRITERS = {"gateway-a": "hospital-a", "gateway-b": "hospital-b"}
+SENDERS = st.sampled_from((*PATIENTS, *WRITERS, "doctor-a"))
 OWNERS = st.sampled_from(PATIENTS)
 NAMES = st.sampled_from(("x", "y"))
 VERSIONS = st.integers(1, 6)
@@ -44,7 +44,7 @@ class Records(RuleBasedStateMachine):
         self.contents = 0
         for patient in PATIENTS:
             self.harness.register(patient)
-            self.harness.submit("doctor-b", opening(person(patient)))
+            self.harness.submit("gateway-b", opening(person(patient)))
             self.harness.submit(patient, opening(person(patient)))
 
     def content(self) -> str:

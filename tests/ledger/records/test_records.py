@@ -32,9 +32,9 @@ def retract(version: int, record: bytes = X_RAY) -> RecordRetract:
     return RecordRetract(record, version)
 
 
-def test_clinician_writes_a_patient_record(harness: Harness) -> None:
+def test_service_writes_a_patient_record(harness: Harness) -> None:
     harness.register("anna")
-    prepared = harness.prepared("doctor-a", put(X_RAY, "x-ray"))
+    prepared = harness.prepared("gateway-a", put(X_RAY, "x-ray"))
     assert harness.commit(prepared).results == (OK,)
     entry = queries.record(harness.state, X_RAY)
     assert entry is not None
@@ -42,7 +42,7 @@ def test_clinician_writes_a_patient_record(harness: Harness) -> None:
     assert (entry.version, entry.organization, entry.signer) == (
         1,
         "hospital-a",
-        person("doctor-a"),
+        person("gateway-a"),
     )
     assert (entry.transaction, entry.timestamp_ms) == (prepared.id, harness.timestamp_ms)
     assert entry.content.ciphertext == digest("x-ray")
@@ -51,16 +51,16 @@ def test_clinician_writes_a_patient_record(harness: Harness) -> None:
 
 def test_record_ids_are_unique(harness: Harness) -> None:
     harness.register("anna")
-    harness.submit("doctor-a", put(X_RAY))
+    harness.submit("gateway-a", put(X_RAY))
     before = dict(harness.state.entries)
-    assert harness.submit("doctor-a", put(X_RAY, "other")).code == "record.exists"
+    assert harness.submit("gateway-a", put(X_RAY, "other")).code == "record.exists"
     assert harness.state.entries == before
 
 
 def test_versions_are_consecutive_and_all_are_kept(harness: Harness) -> None:
     harness.register("anna")
-    harness.submit("doctor-a", put(X_RAY, "one"))
-    assert harness.submit("nurse-a", amend(2, "two")) == OK
+    harness.submit("gateway-a", put(X_RAY, "one"))
+    assert harness.submit("gateway-a", amend(2, "two")) == OK
     assert harness.submit("gateway-a", amend(3, "three")) == OK
     versions = queries.record_versions(harness.state, X_RAY, limit=10)
     assert [entry.version for entry in versions] == [1, 2, 3]
@@ -69,31 +69,27 @@ def test_versions_are_consecutive_and_all_are_kept(harness: Harness) -> None:
         digest("two"),
         digest("three"),
     ]
-    assert [entry.signer for entry in versions] == [
-        person("doctor-a"),
-        person("nurse-a"),
-        person("gateway-a"),
-    ]
+    assert [entry.signer for entry in versions] == [person("gateway-a")] * 3
 
 
 def test_rejects_a_version_out_of_order(harness: Harness) -> None:
     harness.register("anna")
-    harness.submit("doctor-a", put(X_RAY))
+    harness.submit("gateway-a", put(X_RAY))
     for version in (1, 3, 2**32 - 1):
-        assert harness.submit("doctor-a", amend(version)) == Result(
+        assert harness.submit("gateway-a", amend(version)) == Result(
             "record.version_out_of_order", "actions[0].version"
         )
-        assert harness.submit("doctor-a", retract(version)).code == "record.version_out_of_order"
-    assert harness.submit("doctor-a", amend(2)) == OK
-    assert harness.submit("doctor-a", amend(2)).code == "record.version_out_of_order"
+        assert harness.submit("gateway-a", retract(version)).code == "record.version_out_of_order"
+    assert harness.submit("gateway-a", amend(2)) == OK
+    assert harness.submit("gateway-a", amend(2)).code == "record.version_out_of_order"
 
 
 def test_only_the_authors_organization_amends_or_retracts(harness: Harness) -> None:
     harness.register("anna")
-    harness.submit("doctor-a", put(X_RAY))
-    harness.submit("doctor-b", opening(person("anna")))
+    harness.submit("gateway-a", put(X_RAY))
+    harness.submit("gateway-b", opening(person("anna")))
     harness.submit("anna", opening(person("anna")))
-    for stranger in ("doctor-b", "anna"):
+    for stranger in ("gateway-b", "anna"):
         assert harness.submit(stranger, amend(2)) == Result(
             "record.not_author", "actions[0].record"
         )
@@ -106,14 +102,14 @@ def test_only_the_patient_changes_a_self_report(harness: Harness) -> None:
     entry = queries.record(harness.state, X_RAY)
     assert entry is not None
     assert entry.organization is None
-    assert harness.submit("doctor-a", amend(2)).code == "record.not_author"
-    assert harness.submit("doctor-a", retract(2)).code == "record.not_author"
+    assert harness.submit("gateway-a", amend(2)).code == "record.not_author"
+    assert harness.submit("gateway-a", retract(2)).code == "record.not_author"
     assert harness.submit("anna", amend(2)) == OK
 
 
 def test_self_report_cannot_overwrite_a_clinicians_record(harness: Harness) -> None:
     harness.register("anna")
-    harness.submit("doctor-a", put(X_RAY))
+    harness.submit("gateway-a", put(X_RAY))
     assert harness.submit("anna", opening(person("anna")), put(X_RAY)).code == "record.exists"
 
 
@@ -125,8 +121,8 @@ def test_patient_cannot_write_about_others(harness: Harness) -> None:
 
 def test_retraction_is_the_last_version(harness: Harness) -> None:
     harness.register("anna")
-    harness.submit("doctor-a", put(X_RAY))
-    assert harness.submit("nurse-a", retract(2)) == OK
+    harness.submit("gateway-a", put(X_RAY))
+    assert harness.submit("gateway-a", retract(2)) == OK
     entry = queries.record(harness.state, X_RAY)
     assert entry is not None
     assert (entry.version, entry.retracted) == (2, True)
@@ -134,37 +130,36 @@ def test_retraction_is_the_last_version(harness: Harness) -> None:
     assert first is not None
     assert not first.retracted
     for version in (2, 3):
-        assert harness.submit("doctor-a", amend(version)).code == "record.retracted"
-        assert harness.submit("doctor-a", retract(version)).code == "record.retracted"
-    assert harness.submit("doctor-a", put(X_RAY)).code == "record.exists"
+        assert harness.submit("gateway-a", amend(version)).code == "record.retracted"
+        assert harness.submit("gateway-a", retract(version)).code == "record.retracted"
+    assert harness.submit("gateway-a", put(X_RAY)).code == "record.exists"
 
 
 def test_rejects_amending_an_unknown_record(harness: Harness) -> None:
     harness.register("anna")
-    assert harness.submit("doctor-a", amend(2)).code == "record.unknown"
-    assert harness.submit("doctor-a", retract(2)).code == "record.unknown"
+    assert harness.submit("gateway-a", amend(2)).code == "record.unknown"
+    assert harness.submit("gateway-a", retract(2)).code == "record.unknown"
 
 
 def test_only_an_organization_writes_its_own_records(harness: Harness) -> None:
     owned = record_by("hospital-a", "formulary")
     hospital = organization_owner("hospital-a")
-    assert harness.submit("doctor-a", opening(hospital), put(owned)) == OK
+    assert harness.submit("gateway-a", opening(hospital), put(owned)) == OK
     assert [record for record, _ in RECORD.page(harness.state, hospital, limit=9)] == [owned]
-    assert harness.submit("doctor-b", opening(hospital)).code == "owner.foreign"
-    assert harness.submit("doctor-b", put(record_by("hospital-a", "fake"))).code == "owner.foreign"
+    assert harness.submit("gateway-b", opening(hospital)).code == "owner.foreign"
+    assert harness.submit("gateway-b", put(record_by("hospital-a", "fake"))).code == "owner.foreign"
 
 
 def test_owner_must_be_a_known_patient_or_organization(harness: Harness) -> None:
-    assert harness.submit("doctor-a", put(record_of("nobody", "x"))).code == "owner.unknown"
-    assert harness.submit("doctor-a", put(record_of("nurse-a", "x"))).code == "owner.unknown"
-    assert harness.submit("doctor-a", put(record_of("doctor-a", "x"))).code == "owner.unknown"
+    assert harness.submit("gateway-a", put(record_of("nobody", "x"))).code == "owner.unknown"
+    assert harness.submit("gateway-a", put(record_of("nurse-a", "x"))).code == "owner.unknown"
+    assert harness.submit("gateway-a", put(record_of("doctor-a", "x"))).code == "owner.unknown"
 
 
 def test_checks_which_kinds_write_records(harness: Harness) -> None:
     harness.register("anna")
-    for writer in ("doctor-a", "gateway-a", "sensor-a"):
-        assert harness.submit(writer, put(record_of("anna", writer))) == OK
-    for other in ("admin-a", "auditor-a", "guardian-a"):
+    assert harness.submit("gateway-a", put(record_of("anna", "gateway-a"))) == OK
+    for other in ("doctor-a", "sensor-a", "admin-a", "auditor-a", "guardian-a"):
         result = harness.submit(other, put(record_of("anna", other)))
         assert result == Result("sender.wrong_kind", "actions[0].type")
         assert harness.submit(other, amend(2)).code == "sender.wrong_kind"
@@ -173,27 +168,27 @@ def test_checks_which_kinds_write_records(harness: Harness) -> None:
 
 def test_content_needs_the_authors_current_epoch(harness: Harness) -> None:
     harness.register("anna")
-    assert harness.submit("doctor-b", put(X_RAY)) == Result(
+    assert harness.submit("gateway-b", put(X_RAY)) == Result(
         "category.not_open", "actions[0].category"
     )
     stale = put(X_RAY)
     ahead = type(stale)(X_RAY, GENERAL, 1, stale.ciphertext, stale.key_commitment)
-    assert harness.submit("doctor-a", ahead) == Result(
+    assert harness.submit("gateway-a", ahead) == Result(
         "category.epoch_not_current", "actions[0].epoch"
     )
     other = put(X_RAY, category=b"imaging".ljust(16, b"."))
-    assert harness.submit("doctor-a", other).code == "category.not_open"
-    harness.submit("doctor-a", put(X_RAY))
+    assert harness.submit("gateway-a", other).code == "category.not_open"
+    harness.submit("gateway-a", put(X_RAY))
     moved = RecordAmend(X_RAY, 2, other.category, 0, digest("c"), digest("k"))
-    assert harness.submit("doctor-a", moved).code == "category.not_open"
-    assert harness.submit("doctor-a", opening(person("anna"), other.category), moved) == OK
+    assert harness.submit("gateway-a", moved).code == "category.not_open"
+    assert harness.submit("gateway-a", opening(person("anna"), other.category), moved) == OK
 
 
 def test_checks_the_epoch_of_each_record_in_a_transaction(
     harness: Harness,
 ) -> None:
     harness.register("anna")
-    harness.register("ben", "doctor-b")
+    harness.register("ben", "gateway-b")
     first, second = put(X_RAY, "one"), put(record_of("anna", "scan"), "two")
     rotation = CategoryRotate(person("anna"), GENERAL, 1, digest("next seals"))
     for following, code, field in (
@@ -202,14 +197,14 @@ def test_checks_the_epoch_of_each_record_in_a_transaction(
         ([put(record_of("ben", "scan"), "two")], "category.not_open", "actions[1].category"),
         ([rotation, second], "category.epoch_not_current", "actions[2].epoch"),
     ):
-        assert harness.submit("doctor-a", first, *following) == Result(code, field)
-    assert harness.submit("doctor-a", first, second) == OK
+        assert harness.submit("gateway-a", first, *following) == Result(code, field)
+    assert harness.submit("gateway-a", first, second) == OK
 
 
 def test_registers_a_patient_and_writes_a_bundle_atomically(harness: Harness) -> None:
     records = [put(record_of("anna", str(number)), str(number)) for number in range(300)]
     result = harness.submit(
-        "doctor-a",
+        "gateway-a",
         registration("anna"),
         *records,
     )
@@ -219,7 +214,7 @@ def test_registers_a_patient_and_writes_a_bundle_atomically(harness: Harness) ->
 
 def test_actions_see_earlier_actions_of_their_transaction(harness: Harness) -> None:
     harness.register("anna")
-    assert harness.submit("doctor-a", put(X_RAY), amend(2), amend(3), retract(4)) == OK
+    assert harness.submit("gateway-a", put(X_RAY), amend(2), amend(3), retract(4)) == OK
     versions = queries.record_versions(harness.state, X_RAY, limit=9)
     assert [(entry.version, entry.retracted) for entry in versions] == [
         (1, False),

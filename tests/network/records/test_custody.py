@@ -14,8 +14,8 @@ from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.content import content_id_of, reference_of
 from client.errors import ApiError, NotARecipient, Tampered
 from client.genesis_file import load_genesis
-from client.submission import organization_recipient
 from client.wallets.wallet import Wallet, card, new_wallet
+from client.writing import organization_recipient
 from ledger.ids import access_id, organization_owner
 from ledger.schema.care import ATTESTATION, ErasureApprove, ErasureRequest
 from ledger.schema.consent import ConsentRevoke

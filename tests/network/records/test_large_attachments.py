@@ -6,7 +6,7 @@ import pytest
 
 from chain.transaction import BODY, AttachmentRef
 from client.builder import BuiltTransaction, TransactionBuilder
-from client.submission import organization_recipient
+from client.writing import organization_recipient
 from ledger.ids import organization_owner
 from tests.network.harness import NODES, Testnet, in_half_an_hour_ms
 from tests.support.randomness import random_bytes

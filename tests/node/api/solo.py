@@ -363,7 +363,8 @@ class TransactionFactory:
         """Registers `patient` and puts a record for each of `contents`; returns the records'
         ids."""
         cast = self.consortium.cast
-        builder = self.builder(cast.clinician)
+        builder = self.builder(cast.service)
+        builder.actor = cast.clinician.principal
         key = builder.register_patient(
             card(patient), patient.signing_key, self.author(), cast.auditor
         )
@@ -379,7 +380,7 @@ class TransactionFactory:
         return new_wallet("clinician", ME, self.consortium.random, suite=Suite.X25519)
 
     def open_category(self) -> tuple[BuiltTransaction, CategoryKey]:
-        builder = self.builder(self.consortium.cast.clinician)
+        builder = self.builder(self.consortium.cast.service)
         key = builder.open_category(organization_owner(ME), (self.author(),))
         return self.finish(builder), key
 

@@ -131,8 +131,8 @@ async def test_client_decodes_every_patient_endpoint(node: Node) -> None:
 async def test_client_decodes_the_general_endpoints(node: Node) -> None:
     node.solo.autocommit = True
     node.clock.follow_real_time()
-    clinician = node.cast.clinician
-    async with connect(node.runner.url, (clinician.principal, clinician.signing_key)) as api:
+    service = node.cast.service
+    async with connect(node.runner.url, (service.principal, service.signing_key)) as api:
         await use_every_call(node, api)
 
 

@@ -61,7 +61,7 @@ async def test_the_documented_example_runs(
 async def test_commit_raises_the_code_of_a_rejection(node: Node) -> None:
     node.solo.autocommit = True
     node.clock.follow_real_time()
-    wallet = node.cast.clinician
+    wallet = node.cast.service
     builder = node.transactions.builder(wallet)
     builder.retract(bytes(32), 2)
     async with medlock.connect(node.runner.url, (wallet.principal, wallet.signing_key)) as client:

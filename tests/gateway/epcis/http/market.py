@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
-from client.submission import organization_recipient
+from client.writing import organization_recipient
 from ledger import queries
 from ledger.schema.goods import EVENT, ITEM, ProductRegister
 from ledger.state import decoded

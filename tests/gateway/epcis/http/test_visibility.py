@@ -93,7 +93,7 @@ async def test_event_of_an_earlier_epoch_can_be_declared_erroneous(
 ) -> None:
     await market.a.captured(commissioned(1))
     assert (await market.a.post("/events", document(shipment(2)), headers=PARTIES)).status == 201
-    new = await market.harness.b.gateway.service_keys.prepare_organization_key()
+    new = await market.harness.b.gateway.service_keys.prepare_organization_key(bytes(16))
     await market.harness.submit(market.harness.b.staff["administrator"], OrganizationRekey(new, 0))
     wrong = shipment(2, errorDeclaration={"declarationTime": "2023-11-14T22:13:20Z"})
     with no_warnings(caplog):

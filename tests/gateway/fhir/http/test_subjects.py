@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from client.bundle import ADMINISTRATIVE_TYPES
 from gateway.fhir.http.ledger_resources import LEDGER_TYPES
+from gateway.fhir.model.ownership import ADMINISTRATIVE_TYPES
 from gateway.fhir.model.supported import SUPPORTED
 from ledger.access import patient_queries
 from tests.gateway.fhir.http.subjects import (

@@ -9,7 +9,8 @@ from urllib.parse import quote
 
 import pytest
 
-from client.bundle import read_bundle
+from client.bundle import read_entries
+from client.fhir_json import canonical
 from gateway.database import Database
 from gateway.fhir.model.search.entry import ENTRY, Entry
 from gateway.fhir.model.search.extract import extract, extract_bytes
@@ -51,12 +52,12 @@ def loaded(fhir: Path, database: Database) -> Loaded:
 
 def _load(made: Loaded, path: Path, owner: bytes) -> None:
     listings = []
-    for resource in read_bundle(path.read_bytes()).resources:
-        record = owner + sha256(resource.content).digest()[:16]
-        entry = extract_bytes(resource.value)
+    for _, resource in read_entries(path.read_bytes()):
+        record = owner + sha256(canonical(resource)).digest()[:16]
+        entry = extract_bytes(resource)
         listings.append(SearchItem(record, 1, GENERAL, HOSPITAL_A, NOW_MS, entry))
-        made.entries[record] = extract(resource.value)
-        made.records[f"{path.stem}/{resource.id}"] = record
+        made.entries[record] = extract(resource)
+        made.records[f"{path.stem}/{resource.get('id')}"] = record
     made.index.add(*listings)
 
 

@@ -49,7 +49,7 @@ def test_administrators_clinicians_services_and_devices_capture(chain: SupplyHar
     assert chain.submit("manufacturer-auditor", event) == Result(
         "sender.wrong_kind", "actions[0].type"
     )
-    assert chain.register("anna", "hospital-nurse") == OK
+    assert chain.register("anna", "hospital-service") == OK
     assert chain.submit("anna", event).code == "sender.wrong_kind"
 
 

@@ -124,11 +124,11 @@ async def test_an_owner_without_records_has_an_empty_page(node: Node) -> None:
 async def test_lists_record_versions_oldest_first(node: Node) -> None:
     opening, key = node.transactions.open_category()
     await node.solo.committed_now(opening)
-    builder = node.transactions.builder(node.cast.clinician)
+    builder = node.transactions.builder(node.cast.service)
     record = builder.put(b"one", key)
     await node.solo.committed_now(node.transactions.finish(builder))
     for version in (2, 3):
-        builder = node.transactions.builder(node.cast.clinician)
+        builder = node.transactions.builder(node.cast.service)
         builder.amend(record, version, b"more", key)
         assert (await node.solo.committed_now(node.transactions.finish(builder))).ok
     found = await pages(node, f"/v1/records/{record.hex()}/versions")

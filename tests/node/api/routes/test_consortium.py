@@ -1,12 +1,11 @@
 """Governance over HTTP: proposals, votes, suspended members, and rejections."""
 
-import msgspec
-
 from chain.document import from_document
 from chain.readiness import Readiness, sign_readiness
 from client.builder import TransactionBuilder
 from client.models.consortium import CountedProposal
 from client.wallets.wallet import Wallet
+from ledger.codes import REJECTIONS
 from ledger.schema.consortium import (
     OrganizationReinstate,
     OrganizationSuspend,
@@ -105,5 +104,5 @@ async def test_rejection_names_the_rule_and_the_fix(node: Node) -> None:
     builder.add(ProposalVote(proposal, "for"))
     reply = await node.submit(node.transactions.finish(builder).raw)
     assert (reply.status, reply.code) == (422, "sender.wrong_kind")
-    assert reply.document["field"] == "actions[0].proposal"
-    assert msgspec.json.decode(reply.body)["fix"] == "Send the transaction as an administrator."
+    assert reply.document["field"] == "actions[0].type"
+    assert reply.document["fix"] == REJECTIONS["sender.wrong_kind"].fix

@@ -24,7 +24,7 @@ async def invite(node: Node, sender: Wallet, purpose: Any = "patient.activate") 
 
 @pytest.fixture
 async def opened(node: Node) -> Cosigning:
-    builder = node.transactions.builder(node.cast.clinician)
+    builder = node.transactions.builder(node.cast.service)
     builder.register_without_keys(node.cast.patient.principal, node.transactions.author())
     await committed(node, builder)
     return from_document(Cosigning, (await invite(node, node.cast.clinician)).document)

@@ -109,7 +109,7 @@ async def test_proxy_for_one_category_lists_only_that_category(
     monkeypatch.setattr(record_routes, "RECORDS_SCAN_MAX", scanned)
     owner, _ = await with_a_record(node)
     (other,) = await listed(node, "categories")
-    builder = node.transactions.builder(node.cast.clinician)
+    builder = node.transactions.builder(node.cast.service)
     key = builder.open_category(node.cast.patient.principal, (recipient(node.cast.patient),))
     records = sorted(builder.put(b"{}", key).hex() for _ in range(3))
     await commit(node, builder)

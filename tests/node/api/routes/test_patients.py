@@ -154,7 +154,7 @@ async def test_lists_legal_holds_including_lifted_ones(node: Node) -> None:
 async def test_lists_key_grants(node: Node) -> None:
     owner, _ = await with_a_record(node)
     patient, author = node.cast.patient.principal, organization_owner("hospital-a")
-    builder = node.transactions.builder(node.cast.clinician)
+    builder = node.transactions.builder(node.cast.service)
     reader = Recipient(HOSPITAL_B, patient_key(node))
     keys = [builder.open_category(patient, (reader,)) for _ in range(3)]
     await committed(node, builder)
@@ -198,10 +198,10 @@ async def test_returns_an_earlier_epoch_by_number(node: Node) -> None:
     await with_a_record(node)
     patient = node.cast.patient.principal
     ours = (node.transactions.author(),)
-    builder = node.transactions.builder(node.cast.clinician)
+    builder = node.transactions.builder(node.cast.service)
     key = builder.open_category(patient, ours)
     await committed(node, builder)
-    builder = node.transactions.builder(node.cast.clinician)
+    builder = node.transactions.builder(node.cast.service)
     builder.rotate_category(key, ours)
     await committed(node, builder)
     place = f"{patient.hex()}/categories/{key.name.category.hex()}/{key.name.author.hex()}"

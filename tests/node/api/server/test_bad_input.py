@@ -234,7 +234,7 @@ async def transaction_cases(node: Node) -> list[tuple[str, bytes, tuple[bytes, .
     builder.rotate_keys(
         node.cast.unenrolled.principal, None, node.cast.unenrolled.encryption_keys[0].public, 0
     )
-    late = transactions.builder(node.cast.administrator)
+    late = transactions.builder(node.cast.service)
     late.retract(b"r" * 32, 2)
     registration, _ = transactions.register(node.cast.patient, b"{}")
     swapped = (*registration.attachments[:-1], b"other")
