@@ -1,0 +1,202 @@
+"""Compares the outcome of every action for every kind of principal with `senders.txt`.
+
+Each action is the example of an edge-case scenario, about a patient of hospital A. After a change,
+review each difference: may that principal really do this? Then regenerate the file with
+`--rewrite-transcripts`. Leased keys are invariant 19 of docs/ledger.md.
+"""
+
+from collections.abc import Iterator
+from copy import copy
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import pytest
+from msgspec.structs import replace
+
+from ledger.access.decision import Actor, Target, decide
+from ledger.execute import execute
+from ledger.ids import OWNER_BYTES, owner_of
+from ledger.prepare import prepare
+from ledger.rules import RULES
+from ledger.schema.consent import ACCESS
+from ledger.schema.identity import ORGANIZATION, PRINCIPAL, PrincipalEntry, ValidKey
+from ledger.schema.record import CATEGORY, RECORD, RELEASE
+from ledger.state import decoded
+from tests.ledger.consent_harness import consent_of, grant
+from tests.ledger.edge_cases.harness import KINDS, EdgeCaseHarness, Step
+from tests.ledger.edge_cases.scenarios import SCENARIOS, founding
+from tests.ledger.edge_cases.trials import tag_of
+from tests.ledger.harness import ENCRYPTION, DictState, key, person
+
+TABLE: Final = Path(__file__).with_name("senders.txt")
+HEADER: Final = """\
+Who is accepted as the sender of each example action. All other principals are rejected.
+"leased" is a key from an identity provider, and "denied" means that the patient has denied the
+clinician, or the organization of any other staff. The wholesaler stands for all members that treat
+no patients. "own sender" is the scenario's sender, if that is none of the other principals.
+"""
+MEMBERS: Final = ("hospital-a", "hospital-b", "wholesaler")
+PATIENT: Final = "anna "
+LEASABLE: Final = ("administrator", "auditor", "clinician")
+
+
+class Sender(NamedTuple):
+    member: str
+    kind: str
+    name: str
+    leased: bool = False
+    denied: bool = False
+
+
+class Accepted(NamedTuple):
+    """An accepted example, with the ledger before it and the entries that it wrote."""
+
+    example: str
+    sender: Sender
+    before: EdgeCaseHarness
+    writes: dict[bytes, bytes | None]
+
+
+STAFF: Final = tuple(
+    Sender(member, kind, f"{member}-{word}", leased, denied)
+    for member in MEMBERS
+    for denied in (False, True)
+    for leased in (False, True)
+    for word, kind in KINDS.items()
+    if kind in LEASABLE or not leased
+)
+OTHERS: Final = (
+    Sender("others", "the patient", PATIENT),
+    Sender("others", "another patient", "another patient"),
+    Sender("others", "another's proxy", "another's proxy"),
+)
+
+
+def prepared_for(harness: EdgeCaseHarness, sender: Sender) -> EdgeCaseHarness:
+    """Returns a copy of the ledger in which `sender` is denied or has a leased key."""
+    then = copy(harness)
+    then.state = DictState(harness.state.entries)
+    if sender.denied and PRINCIPAL.key(person(PATIENT)) in then.state.entries:
+        grantee = sender.name if sender.kind == "clinician" else sender.member
+        denial = Step(PATIENT, (grant(consent_of(PATIENT, grantee, "no"), "deny"),), {})
+        if then.outcome(denial) == "ok":  # A patient without keys or data cannot deny anyone.
+            then.apply(denial)
+    if sender.leased:
+        state_key = PRINCIPAL.key(person(sender.name))
+        lease = (ValidKey(key(sender.name).public, then.timestamp_ms + 60_000),)
+        entry = replace(PRINCIPAL.decode(then.state.entries[state_key]), signing_keys=lease)
+        then.state.entries[state_key] = PRINCIPAL.encode(entry)
+    return then
+
+
+def sent_by(step: Step, sender: Sender) -> Step:
+    """Returns the example as `sender` would send it: a person acts in their own name."""
+    action, name = step.actions[-1], sender.name
+    for field in ("actor", "officer"):
+        if getattr(action, field, None) and sender.kind != "service" and name != step.sender:
+            action = replace(action, **{field: person(name)})
+    return step._replace(sender=name, actions=(*step.actions[:-1], action))
+
+
+def try_senders(harness: EdgeCaseHarness, example: str, step: Step) -> Iterator[Accepted]:
+    senders = [*STAFF, *OTHERS]
+    if step.sender not in {each.name for each in senders}:
+        senders.append(Sender("others", "own sender", step.sender))
+    for sender in senders:
+        if PRINCIPAL.key(person(sender.name)) not in harness.state.entries:
+            continue
+        then = prepared_for(harness, sender)
+        attempt = sent_by(step, sender)
+        if then.outcome(attempt) == "ok":
+            transaction = prepare(then.signed(attempt), then.parameters)
+            writes = execute(then.state, then.next_block, [transaction]).writes
+            yield Accepted(example, sender, then, writes)
+
+
+@pytest.fixture(scope="module")
+def accepted() -> list[Accepted]:
+    harness = EdgeCaseHarness()
+    harness.apply(harness.run_until_example(founding(harness)))
+    for name, kind in (("another patient", "patient"), ("another's proxy", "proxy")):
+        entry = PrincipalEntry("hospital-a", kind, (ValidKey(key(name).public, None),), ENCRYPTION)  # type: ignore[arg-type]
+        harness.state.entries[PRINCIPAL.key(person(name))] = PRINCIPAL.encode(entry)
+    founded, founded_ms = harness.state, harness.timestamp_ms
+    found: list[Accepted] = []
+    seen: set[str] = set()
+    for scenario in SCENARIOS:
+        harness.state, harness.timestamp_ms = DictState(founded.entries), founded_ms
+        step = harness.run_until_example(scenario(harness, ""))
+        if tag_of(step) not in seen or tag_of(step) == "access.log":
+            seen.add(tag_of(step))
+            found += try_senders(harness, f"{tag_of(step)} ({scenario.__name__})", step)
+    return found
+
+
+def test_every_action_has_a_row(accepted: list[Accepted]) -> None:
+    tags = {str(kind.__struct_config__.tag) for kind in RULES}
+    assert {each.example.split()[0] for each in accepted} == tags, (
+        "add an example of each new action to SCENARIOS in tests/ledger/edge_cases/scenarios.py"
+    )
+
+
+def test_accepted_senders_are_unchanged(
+    accepted: list[Accepted], request: pytest.FixtureRequest
+) -> None:
+    rows: dict[str, dict[str, list[str]]] = {}
+    for example, sender, _, _ in accepted:
+        group = f"{sender.member}{', denied' * sender.denied}"
+        names = rows.setdefault(example, {}).setdefault(group, [])
+        names.append(f"{'leased ' * sender.leased}{sender.kind}")
+    now = HEADER + "".join(
+        f"\n{example}\n"
+        + "".join(f"  {group}: {', '.join(names)}\n" for group, names in row.items())
+        for example, row in sorted(rows.items())
+    )
+    if request.config.getoption("--rewrite-transcripts"):
+        TABLE.write_text(now, "utf-8")
+    assert now == TABLE.read_text("utf-8"), (
+        "run this file with --rewrite-transcripts, and review the diff of senders.txt"
+    )
+
+
+def is_person_on_staff(each: Accepted) -> bool:
+    return each.sender.member in MEMBERS and each.sender.kind != "service"
+
+
+def test_no_action_gives_staff_a_patients_key_or_an_unlogged_read(accepted: list[Accepted]) -> None:
+    """Staff open a patient's next record only with a category key, or through an access that the
+    decision permitted beforehand and that the patient's log shows under their name."""
+    logged = 0
+    for each in filter(is_person_on_staff, accepted):
+        state, principal = decoded(each.before.state), person(each.sender.name)
+        for state_key, raw in each.writes.items():
+            for table in (CATEGORY, RELEASE, RECORD):
+                if state_key.startswith(table.prefix):
+                    owner = state_key.removeprefix(table.prefix)[:OWNER_BYTES]
+                    assert PRINCIPAL.get(state, owner) is None, (each.example, each.sender)
+            if raw is not None and state_key.startswith(ACCESS.prefix):
+                entry, logged = ACCESS.decode(raw), logged + 1
+                assert (entry.actor, entry.deferred) == (principal, None)
+                patient = owner_of(state_key.removeprefix(ACCESS.prefix))
+                actor, at_ms = Actor(principal, each.sender.member), each.before.timestamp_ms
+                for content in entry.contents:
+                    target = Target(patient, content.category, content.author, None, None)
+                    assert decide(state, actor, target, entry.purpose, at_ms).permit, each.sender
+    assert logged
+
+
+def test_no_action_of_one_person_changes_a_patients_keys(accepted: list[Accepted]) -> None:
+    """Only the second step of an identity change may do so."""
+    for each in filter(is_person_on_staff, accepted):
+        if PRINCIPAL.key(person(PATIENT)) in each.writes:
+            assert each.example.startswith(("identity.approve", "identity.complete")), each.example
+
+
+def test_leased_key_sets_no_key_for_its_organization(accepted: list[Accepted]) -> None:
+    leased = [each for each in accepted if each.sender.leased]
+    assert leased
+    for each in leased:
+        if each.example.startswith(("proposal.", "identity.")):
+            continue  # The other members, or a privacy officer with a wallet, approve these.
+        lasting = (PRINCIPAL.prefix, ORGANIZATION.prefix, CATEGORY.prefix, RELEASE.prefix)
+        assert not [it for it in each.writes if it.startswith(lasting)], (each.example, each.sender)
