@@ -4,12 +4,14 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from client.wallets.wallet import card, new_wallet
 from gateway import failures
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.rules import TABLES
+from ledger.schema.record import CategoryEntry
 from tests.gateway.following import log, running, settled
 from tests.gateway.harness import Harness, Hospitals
 from tests.gateway.unusual_blocks import arbitrary_values, set_entry
@@ -68,8 +70,12 @@ async def test_corrupt_entry_of_one_patient_affects_no_other(
             start = prefix.encode() + harness.anna.principal
             found = list(harness.solo.store.state.scan(start))
             assert found
+            corrupt = arbitrary_values(codec.shape, 3)[-1]
+            if isinstance(corrupt, CategoryEntry):
+                # Each rotation adds one epoch, so no chain can have a huge number of them.
+                corrupt = replace(corrupt, epoch=corrupt.epoch % 100)
             for key, _ in found:
-                set_entry(harness.solo, key, codec.encode(arbitrary_values(codec.shape, 3)[-1]))
+                set_entry(harness.solo, key, codec.encode(corrupt))
             async with running(harness) as gateway:
                 await settled(harness, gateway)
                 assert is_served(harness, bert), prefix

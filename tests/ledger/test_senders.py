@@ -15,14 +15,14 @@ from msgspec.structs import replace
 
 from ledger.access.decision import Actor, Target, decide
 from ledger.execute import execute
-from ledger.ids import OWNER_BYTES, owner_of
+from ledger.ids import OWNER_BYTES, new_consent_id, organization_owner, owner_of
 from ledger.prepare import prepare
 from ledger.rules import RULES
 from ledger.schema.consent import ACCESS
 from ledger.schema.identity import ORGANIZATION, PRINCIPAL, PrincipalEntry, ValidKey
 from ledger.schema.record import CATEGORY, RECORD, RELEASE
 from ledger.state import decoded
-from tests.ledger.consent_harness import consent_of, grant
+from tests.ledger.consent_harness import grant
 from tests.ledger.edge_cases.harness import KINDS, EdgeCaseHarness, Step
 from tests.ledger.edge_cases.scenarios import SCENARIOS, founding
 from tests.ledger.edge_cases.trials import tag_of
@@ -77,9 +77,14 @@ def prepared_for(harness: EdgeCaseHarness, sender: Sender) -> EdgeCaseHarness:
     then = copy(harness)
     then.state = DictState(harness.state.entries)
     if sender.denied and PRINCIPAL.key(person(PATIENT)) in then.state.entries:
-        grantee = sender.name if sender.kind == "clinician" else sender.member
-        denial = Step(PATIENT, (grant(consent_of(PATIENT, grantee, "no"), "deny"),), {})
-        if then.outcome(denial) == "ok":  # A patient without keys or data cannot deny anyone.
+        grantee = organization_owner(sender.member)
+        if sender.kind == "clinician":
+            grantee = person(sender.name)
+        denial = Step(
+            PATIENT, (grant(new_consent_id(person(PATIENT), grantee, bytes(16)), "deny"),), {}
+        )
+        # A patient without keys, or whose data is erased, cannot deny anyone.
+        if then.outcome(denial) not in {"transaction.unknown_sender", "scope.erased"}:
             then.apply(denial)
     if sender.leased:
         state_key = PRINCIPAL.key(person(sender.name))

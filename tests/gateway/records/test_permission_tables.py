@@ -77,7 +77,7 @@ class Hospital(Harness):
         for patient in PATIENTS:
             self.register(patient)
             for author, category in product("ab", categories(patient)):
-                self.submit(f"doctor-{author}", opening(person(patient), category))
+                self.submit(f"gateway-{author}", opening(person(patient), category))
             for author in "ab":
                 self.write(patient, author)
 
@@ -111,7 +111,7 @@ class Hospital(Harness):
     def put(self, patient: str, author: str, category: bytes) -> bytes:
         name = next(self.names)
         record = record_of(patient, name)
-        assert self.submit(f"doctor-{author}", put(record, name, category)).ok
+        assert self.submit(f"gateway-{author}", put(record, name, category)).ok
         return record
 
     def index(self, record: bytes) -> None:
