@@ -120,8 +120,8 @@ def _register(runner: DemoRunner, sample: dict[str, str]) -> Patient:
     pseudonym = put["records"][0]["patient"]
     record = next(each["id"] for each in put["records"] if each["type"] == "Observation")
     summary = runner.expect_success(
-        "Hospital A adds an emergency summary in a separate category.",
-        *("record", "put", sample["emergency-summary"], "--category", "emergency-summary"),
+        "Hospital A adds an allergy and a medication, which enter the emergency summary.",
+        *("record", "put", sample["emergency-summary"]),
         *("--patient", pseudonym, "--as", HOSPITAL),
         outcome=lambda put: f"{len(put['records'])} records at height {put['height']}",
     )

@@ -23,7 +23,7 @@ from client.api import Client, Submitted
 from client.builder import Network
 from client.bundle import objects_at, read_entries
 from client.errors import ApiError
-from client.fhir_json import Value, canonical
+from client.fhir_json import Value, canonical, parse
 from client.intent import Intent, IntentFile
 from client.wallets.wallet import update_wallet
 from client.wire import PATIENT_HEADER
@@ -86,11 +86,14 @@ async def put_bundle(api: Client, raw: bytes, destination: Destination) -> dict[
     entries = read_entries(raw)
     for _, resource in entries:
         _address(resource, destination)
-    bundle: Value = {
+    bundle: dict[str, Value] = {
         "resourceType": "Bundle",
         "type": "transaction",
         "entry": [each for each, _ in entries],
     }
+    match parse(raw):
+        case {"resourceType": "Bundle", "meta": meta}:
+            bundle["meta"] = meta  # Its security labels apply to every entry.
     headers = {} if destination.demo_wallet else {"Prefer": "no-demo-wallet"}
     if destination.patient is not None:
         headers[PATIENT_HEADER] = destination.patient.hex()

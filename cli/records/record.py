@@ -15,9 +15,10 @@ from cli.records.record_opening import KEY_GRANT_S, Claim, open_record
 from cli.session import Session, member_command
 from client import endpoints
 from client.bundle import read_entries
-from client.fhir_json import DOCUMENT_BYTES_MAX, canonical
+from client.fhir_json import DOCUMENT_BYTES_MAX, canonical, parse
 from client.files import read_bounded
 from client.writing import category_target
+from gateway.fhir.model.labels import is_labeled
 from ledger.schema.fields import Purpose
 from ledger.schema.record import RecordEntry
 
@@ -38,24 +39,30 @@ record = click.Group("record")
 )
 @click.option(
     "--category",
-    default=GENERAL,
-    show_default=True,
-    help="general, emergency-summary, restricted, or a category ID. Created if it does not exist.",
+    help="general, emergency-summary, restricted, or a category ID (default: chosen by content).",
 )
 @member_command
 async def put(
-    session: Session, *, file: Path, no_demo_wallet: bool, patient: bytes | None, category: str
+    session: Session,
+    *,
+    file: Path,
+    no_demo_wallet: bool,
+    patient: bytes | None,
+    category: str | None,
 ) -> None:
     """Store a FHIR bundle or resource in one transaction.
 
     Staff and services write through their organization's gateway, which decides whose record each
-    resource is. Patients encrypt their own reports.
+    resource is. Patients encrypt their own reports. A restricting security label overrides
+    --category.
     """
     raw = read_bounded(file, DOCUMENT_BYTES_MAX)
     if session.wallet.kind == "patient":
-        done = await _report(session, raw, session.patient(patient), category)
+        name = "restricted" if is_labeled(parse(raw), ()) else category or GENERAL
+        done = await _report(session, raw, session.patient(patient), name)
     else:
-        destination = Destination(patient, category_tag(category), not no_demo_wallet)
+        tag = category and (category_tag(category) or GENERAL)
+        destination = Destination(patient, tag, not no_demo_wallet)
         done = await put_bundle(session.api, raw, destination)
     records = column_table(done["records"], type="type", record="id", patient="patient")
     print_document(done, f"transaction {done['transaction']} at height {done['height']}\n{records}")

@@ -9,7 +9,7 @@ from gateway.fhir.model.names import ACT_CODE
 from tests.gateway.fhir.http.subjects import about, to
 from tests.network.gateways import A, B, Gateways
 from tests.web.checks import check
-from tests.web.harness import Consortium, Devices, wait
+from tests.web.harness import SAMPLES, Consortium, Devices, wait
 from tests.web.patients import Patient, go, press, shows
 from tests.web.staff import named_clinician, open_emergency, scan
 
@@ -44,6 +44,14 @@ def test_posted_allergy_is_on_the_card_and_seen_in_an_emergency_that_the_patient
 
     go(phone, "Who looked")
     shows(phone, "Dr Eva Rask at Hospital B", "Emergency card")
+
+
+def test_demo_patients_card_has_their_allergy_and_medicine(
+    devices: Devices, consortium: Consortium
+) -> None:
+    put = consortium.do(A, "record", "put", SAMPLES.parent / "demo-patient.json")
+    phone = devices.open(f"patient-{put['records'][0]['patient']}", "patient/card")
+    shows(phone, "the 2 entries below", "penicillin", "etformin")
 
 
 def test_restricted_entries_are_shared_only_by_their_own_box(

@@ -13,6 +13,7 @@ from client.builder import TransactionBuilder
 from client.genesis_file import save_genesis
 from client.wallets.wallet import load_wallet, recipient, update_wallet
 from ledger.codes import REJECTIONS
+from ledger.ids import derived_categories
 from ledger.schema.care import ErasureAttest
 from ledger.schema.consent import ReaderIntroduce
 from ledger.schema.record import KeyRelease
@@ -580,6 +581,22 @@ def test_put_rejects_a_file_about_anyone_but_the_given_patient(cli: PatientComma
         assert failure["cause"].startswith("patient.another_person")
     listed = cli.ok("record", "list", "--patient", brother["patient"], "--as", "hospital-a")
     assert [each["id"] for each in listed["records"]] == [brother["id"]]
+
+
+def test_put_follows_labels_and_fills_the_emergency_summary(cli: PatientCommands) -> None:
+    plain = json.loads((SAMPLES / "emergency-summary.json").read_bytes())
+    labeled = plain | {"meta": {"security": [{"code": "R"}]}}
+    derived = derived_categories(bytes.fromhex(cli.pseudonym))
+    for bundle, options, expected in (
+        (plain, ("--as", "hospital-a"), derived["emergency-summary"].hex()),
+        (plain, ("--as", "hospital-a", "--category", "general"), cli.category),
+        (labeled, ("--as", "hospital-a"), derived["restricted"].hex()),
+        (labeled, ("--as", cli.patient), derived["restricted"].hex()),
+    ):
+        file = cli.file("bundle.json", json.dumps(bundle))
+        put = cli.ok("record", "put", file, "--patient", cli.pseudonym, *options)
+        history = cli.ok("record", "history", put["records"][0]["id"], "--as", cli.patient)
+        assert history["versions"][0]["category"] == expected, options
 
 
 def test_patient_writes_a_self_report(cli: PatientCommands) -> None:
