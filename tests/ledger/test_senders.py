@@ -34,6 +34,7 @@ Who is accepted as the sender of each example action. All other principals are r
 "leased" is a key from an identity provider, and "denied" means that the patient has denied the
 clinician, or the organization of any other staff. The wholesaler stands for all members that treat
 no patients. "own sender" is the scenario's sender, if that is none of the other principals.
+A patient without keys cannot deny anyone, so "denied" has no effect in their examples.
 """
 MEMBERS: Final = ("hospital-a", "hospital-b", "wholesaler")
 PATIENT: Final = "anna "

@@ -105,7 +105,7 @@ async def test_lines_of_a_broken_local_log_reach_the_chain(harness: Harness, fau
     harness.a = harness.hospital("hospital-a")
     with pytest.raises(LocalLogBroken):
         await DeferredAccesses(
-            harness.a.submitter, harness.a.local_log, LocalLogBroken
+            harness.a.submitter, harness.a.local_log
         ).commit_all()
 
     # The procedure of docs/gateway.md.
@@ -115,6 +115,6 @@ async def test_lines_of_a_broken_local_log_reach_the_chain(harness: Harness, fau
     harness.a = harness.hospital("hospital-a")
     for _ in range(2):
         await DeferredAccesses(
-            harness.a.submitter, harness.a.local_log, LocalLogBroken
+            harness.a.submitter, harness.a.local_log
         ).commit_all()
         assert sorted(each.purpose for each in harness.accesses()) == expected
