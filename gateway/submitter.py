@@ -19,6 +19,7 @@ from ledger.access.decision import Actor, is_suspended
 from ledger.actions import Action
 from ledger.ids import organization_owner
 from ledger.prepare import prepare
+from ledger.state import decoded
 from node.backend import Backend, Busy, Committed
 from node.blocks.admission import QUOTA_EXCEEDED, account_of
 from node.clock import Clock, next_block_ms

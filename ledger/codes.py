@@ -399,10 +399,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Use the id of the patient they were merged into.",
         ),
         "patient.not_registrar": Explanation(
-            (
-                "Only clinicians, administrators and services of hospitals and clinics can "
-                "register and manage patients."
-            ),
+            ("Only a service of a hospital or clinic can register patients."),
             "Send the transaction as a principal with that role.",
         ),
         "patient.not_sender": Explanation(

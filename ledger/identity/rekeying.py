@@ -43,7 +43,8 @@ def check_interval(state: EntryReader, member: str, administrator: bytes, at_ms:
     if last is None or at_ms >= last.replaced_ms + INTERVAL_MS_MIN:
         return False
     entry = ORGANIZATION.get(state, member)
-    current = entry and ORGANIZATION_KEY.get(state, member, entry.encryption_key.hash)
+    assert entry is not None, "the organization is missing from the state"
+    current = ORGANIZATION_KEY.get(state, member, entry.encryption_key.hash)
     if current is None or current.chosen_by in {None, administrator}:
         raise Rejected("organization.rekey_too_soon", "encryption_key")
     return True
