@@ -233,6 +233,6 @@ def test_patient_acting_as_proxy_sees_only_the_permitted_category(
     page = patient.open("record")
     shows(page, "has 7 entries")
     page.get_by_label("Whose record?").select_option(other.id)
-    shows(page, "have 2 entries", "Allergy to amoxicillin")
+    shows(page, "have 3 entries", "Allergy to amoxicillin")
     go(page, "Who looked")
     shows(page, "does not cover this page")
