@@ -38,7 +38,7 @@ def open_category(request: Request, action: CategoryOpen) -> None:
 
 
 def _check_opener(request: Request, owner: bytes) -> None:
-    """Whoever opens an epoch knows its key, so staff must not open one for a patient."""
+    """Rejects staff who open an epoch for a patient, because they would know its key."""
     if owner != request.author and request.principal.kind not in {"service", "patient"}:
         raise Rejected("category.not_service", "owner")
 

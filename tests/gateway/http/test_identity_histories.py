@@ -91,7 +91,11 @@ class HospitalTransport:
             headers=call.headers,
         )
         if reply.status >= 400:
-            raise ApiError(reply.document["code"], "refused", status=reply.status)
+            raise ApiError(
+                reply.reason if "/fhir/" in url else reply.document["code"],
+                "refused",
+                status=reply.status,
+            )
         return Response(reply.status, reply.body)
 
 

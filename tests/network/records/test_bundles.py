@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -37,7 +36,7 @@ def put(uncompressed: Testnet, fhir: Path) -> dict[str, Any]:
         name: uncompressed.run(
             "record", "put", fhir / f"{name}.json", "--as", "hospital-a", "--json"
         ).document
-        for name in (*PATIENT_BUNDLES, *ORGANIZATION_BUNDLES)
+        for name in (*ORGANIZATION_BUNDLES, *PATIENT_BUNDLES)
     }
     asyncio.run(uncompressed.wait_for_agreement(max(each["height"] for each in printed.values())))
     return printed
@@ -76,7 +75,7 @@ async def test_the_patient_reads_every_record_at_another_hospital(
     (patient,) = {record["patient"] for record in printed["records"]}
     wallet = f"patient-{patient}"
     contents = await read_all(uncompressed, "hospital-b", wallet, printed)
-    assert contents == [canonical(each) for each in resources(fhir / f"{name}.json")]
+    assert list(map(stored, contents)) == unlinked(resources(fhir / f"{name}.json"))
 
     first = printed["records"][0]["id"]
     output = uncompressed.run("record", "get", first, "--as", wallet, "--node", "hospital-b")
@@ -106,10 +105,11 @@ async def test_every_member_can_read_records_without_a_patient(
     assert {record["patient"] for record in printed["records"]} == {None}
     owner = organization_owner("hospital-a").hex()
     assert all(record["id"].startswith(owner) for record in printed["records"])
-    expected = [canonical(each) for each in resources(fhir / f"{name}.json")]
+    expected = unlinked(resources(fhir / f"{name}.json"))
     for organization in ORGANIZATIONS:
         node = organization if organization in NODES else "manufacturer"
-        assert await read_all(uncompressed, node, organization, printed) == expected
+        contents = await read_all(uncompressed, node, organization, printed)
+        assert list(map(stored, contents)) == expected
 
 
 def test_no_node_stores_personal_data_in_plaintext(
@@ -144,6 +144,17 @@ async def read_all(network: Testnet, node: str, wallet: str, printed: Any) -> li
         return [each.content for each in (first, *rest)]
 
 
+def stored(content: bytes) -> Any:
+    return unlinked(json.loads(content, parse_float=marked, parse_int=marked))
+
+
+def unlinked(value: Any) -> Any:
+    """Returns `value` without its ids and references, which the gateway assigns."""
+    if isinstance(value, dict):
+        return {name: unlinked(it) for name, it in value.items() if name not in {"id", "reference"}}
+    return [unlinked(each) for each in value] if isinstance(value, list) else value
+
+
 def resources(path: Path) -> list[Any]:
     """Returns the bundle's resources, with numbers kept as marked text so that none is rounded."""
     document = json.loads(path.read_bytes(), parse_float=marked, parse_int=marked)
@@ -152,9 +163,3 @@ def resources(path: Path) -> list[Any]:
 
 def marked(number: str) -> str:
     return f"\0{number}\0"
-
-
-def canonical(resource: Any) -> bytes:
-    """Returns canonical JSON without using product code: sorted keys, no spaces, exact numbers."""
-    text = json.dumps(resource, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
-    return re.sub(r'"\\u0000([^"]*?)\\u0000"', r"\1", text).encode()
