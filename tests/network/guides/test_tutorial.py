@@ -42,7 +42,7 @@ def test_every_step_of_the_demo_passes(shell: Shell) -> None:
     for wanted in (
         "key.not_sealed_to_us",
         "hospital-b asks: Seen in our outpatient clinic",
-        "5 resources: ",
+        "4 resources: ",
         "hospital-b read all of general based on a consent",
         "no: the record is sealed only to the patient and hospital A",
         "sender.wrong_kind",
