@@ -6,7 +6,7 @@ import { demoSession, takeDemoKey } from "./lib/demo.js";
 import { NODES, knownNetwork, nodeCondition, ownNode } from "./lib/node.js";
 import { Problem } from "./lib/problems.js";
 import { Button, Failure, Field, Loaded, Page, href, html, useLoad } from "./lib/ui.js";
-import { LANGUAGES, language, loadTexts, t } from "./lib/i18n.js";
+import { LANGUAGES, language, loadPart, loadTexts, t } from "./lib/i18n.js";
 import { pagesFor } from "./sections.js";
 /** @import {Network} from "./lib/node.js" */
 /** @import {Session} from "./lib/session.js" */
@@ -146,7 +146,10 @@ function Module({ path, isGuarded, ...props }) {
   const [defect] = useErrorBoundary((error) => reportError(error));
   const load = useLoad(
     () =>
-      import(`./${isOpen ? path : "account/confirm"}.js`).catch((cause) => {
+      Promise.all([
+        import(`./${isOpen ? path : "account/confirm"}.js`),
+        path.startsWith("account/") && loadPart("account"),
+      ]).catch((cause) => {
         throw cause instanceof TypeError ? new Problem("node.unreachable", { cause }) : cause;
       }),
     [isOpen],
@@ -155,7 +158,7 @@ function Module({ path, isGuarded, ...props }) {
   // Browsers cache a failed import until the document is reloaded.
   if (error) return html`<${Failure} error=${error} retry=${() => location.reload()} />`;
   return html`<${Loaded} load=${load}
-    >${() => html`<${load.data.default} ...${props} confirmed=${() => setOpen(true)} />`}<//
+    >${() => html`<${load.data?.[0].default} ...${props} confirmed=${() => setOpen(true)} />`}<//
   >`;
 }
 

@@ -5,18 +5,19 @@ export const LANGUAGES = { en: "English", de: "Deutsch" };
 
 export let language = "en";
 let locale = language;
-/** @type {any} */
-const texts = {};
+/** The contents of each loaded translation file. @type {any[]} */
+let texts = [];
 /** The translation files to load. Patients do not load the staff texts. */
 const parts = new Set(["common"]);
 
 /** @param {string} tag @param {string} part */
 const fetchTexts = async (tag, part) => (await fetch(`locales/${tag}.${part}.json`)).json();
 
-/** Loads the translations for the staff sections. */
-export async function loadStaffTexts() {
-  parts.add("staff");
-  Object.assign(texts, await fetchTexts(wantedLanguage(), "staff"));
+/** Loads translations that a patient's first view does not need. @param {string} part */
+export async function loadPart(part) {
+  if (parts.has(part)) return;
+  texts.push(await fetchTexts(wantedLanguage(), part));
+  parts.add(part);
 }
 
 /** Returns the language that the user chose, or else the browser's. @param {string} [chosen] */
@@ -28,7 +29,7 @@ function wantedLanguage(chosen) {
 /** @param {string} [chosen] A language to use and remember. */
 export async function loadTexts(chosen) {
   const found = wantedLanguage(chosen);
-  Object.assign(texts, ...(await Promise.all([...parts].map((part) => fetchTexts(found, part)))));
+  texts = await Promise.all([...parts].map((part) => fetchTexts(found, part)));
   if (chosen) localStorage.setItem("language", chosen);
   document.documentElement.lang = language = found;
   // Some systems report tags such as en-US@posix, which Intl rejects.
@@ -37,12 +38,10 @@ export async function loadTexts(chosen) {
 
 /** @param {string} key */
 const lookUp = (key) =>
-  key
-    .split(".")
-    .reduce(
-      (group, part) => (group && Object.hasOwn(group, part) ? group[part] : undefined),
-      texts,
-    );
+  texts.map((file) => key.split(".").reduce(child, file)).find((text) => text !== undefined);
+
+/** @param {any} group @param {string} name */
+const child = (group, name) => (group && Object.hasOwn(group, name) ? group[name] : undefined);
 
 /**
  * Returns whether `key` is translated. Call this before `t` if the key has untrusted parts.

@@ -5,7 +5,7 @@ import { decrypt, encrypt, hmac, sha256, sign } from "./crypto.js";
 import { stored } from "./database.js";
 import { fetchNetwork, isUnreachable, request } from "./node.js";
 import { Problem } from "./problems.js";
-import { loadStaffTexts } from "./i18n.js";
+import { loadPart } from "./i18n.js";
 /** @import {Action} from "./actions.js" */
 /** @import {Bytes} from "./bytes.js" */
 /** @import {Recipient} from "./hpke.js" */
@@ -52,7 +52,7 @@ export class Session {
   async start() {
     this.organizations = (await this.get("/v1/organizations", { offline: true })).organizations;
     this.members = this.organizations.filter(({ former }) => !former);
-    if (this.wallet.organization) await loadStaffTexts();
+    if (this.wallet.organization) await loadPart("staff");
     return this;
   }
 

@@ -1,10 +1,9 @@
 /** Tells a patient and their guardians about an identity change, and lets them object or agree. */
 
-import { Unlock } from "../account/confirm.js";
-import { Fingerprint } from "../lib/cosigning.js";
-import { Button, Form, href, html } from "../lib/ui.js";
+import { Button, Loaded, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
 import { Reveal } from "./frame.js";
+import { unreachable } from "./patient.js";
 /** @import {View} from "./frame.js" */
 
 /** @param {{view: View, id: string, change: any}} props */
@@ -26,18 +25,8 @@ export function ChangeNotice({ view: { patient, done }, id, change }) {
     await done(t("patient.changes.objected", values));
   }
 
-  async function agree() {
-    await session.submit([{ type: "identity.complete", change: id }]);
-    if (kind === "recovery" && status === "waiting") await session.end();
-    else await done(t("patient.changes.agreed"));
-  }
-
-  const submit = t("patient.changes.agree_now");
-  /** @param {() => void} close */
-  const form = (close) =>
-    html`<p>${t(`patient.changes.${kind === "recovery" ? "compare" : "only_if"}`)}</p>
-      ${kind === "recovery" && html`<${Fingerprint} card=${{ ...change, id: patient.id }} />`}
-      ${session.locked ? html`<${Unlock} entry=${session.locked} submit=${submit} then=${agree} />` : html`<${Form} submit=${submit} action=${agree} cancel=${close} />`}`;
+  const form = (/** @type {() => void} */ close) =>
+    html`<${LazyConsent} ...${{ patient, done, id, change, close }} />`;
   const objection =
     !change.overruled_by &&
     html`<${Button} kind="danger" action=${object}>${t("patient.changes.object")}<//>`;
@@ -58,4 +47,12 @@ export function ChangeNotice({ view: { patient, done }, id, change }) {
     ${isOpen && change.overruled_by && html`<p>${t("problems.identity.overruled")}</p>`}
     ${isOpen && (mayAgree ? html`<${Reveal} label=${t("patient.changes.agree")} form=${form}>${objection}<//>` : objection)}
   </section>`;
+}
+
+/** Loads the form on demand, because it needs the code that unlocks a wallet. @param {any} props */
+function LazyConsent(props) {
+  const load = useLoad(() => import("./change-consent.js").catch(unreachable));
+  return html`<${Loaded} load=${load}
+    >${() => html`<${load.data?.ChangeConsent} ...${props} />`}<//
+  >`;
 }

@@ -2,6 +2,7 @@
 
 import { Button, href, html } from "../lib/ui.js";
 import { date, dateTime, t } from "../lib/i18n.js";
+import { ChangeNotice } from "./change-notice.js";
 import { DAY_MS, PermitForm, purposesInWords, readerInWords } from "./consents.js";
 import { EmergencyNotice, emergenciesOf } from "./emergency-notice.js";
 import { Note, Reveal, patientPage } from "./frame.js";
@@ -55,13 +56,11 @@ async function load(patient) {
     plans: plans.filter(({ plan }) => !plan.answer),
     latest: log?.items[0],
     changes,
-    // Loaded on demand, because it needs cryptography.
-    ChangeNotice: changes.length && (await import("./change-notice.js")).ChangeNotice,
   };
 }
 
 /** @param {BodyProps<typeof load>} props */
-function Body({ data: { requests, emergencies, plans, latest, changes, ChangeNotice }, view }) {
+function Body({ data: { requests, emergencies, plans, latest, changes }, view }) {
   const { patient } = view;
   return html`
     ${changes.map((each) => html`<${ChangeNotice} key=${each.id} view=${view} ...${each} />`)}

@@ -9,7 +9,7 @@ import { Problem } from "../lib/problems.js";
 /** @typedef {"read" | "consent" | "care" | "erasure"} Permission */
 
 /** @param {unknown} cause @returns {never} */
-function unreachable(cause) {
+export function unreachable(cause) {
   throw new Problem("node.unreachable", { cause });
 }
 

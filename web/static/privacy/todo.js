@@ -87,12 +87,17 @@ async function all(session, members, list) {
   return [...new Map(found.map((each) => [each.id, each])).values()];
 }
 
-/** Loads the open identity changes, with the newest unapproved one first. @param {Session} session */
+/**
+ * Loads the open identity changes, unapproved ones first. A new one comes after those, so that it
+ * cannot take the place of a button that is about to be clicked.
+ * @param {Session} session
+ */
 async function loadChanges(session) {
   if (session.wallet.kind !== "auditor") return [];
   const found = await all(session, supervised(session), "open-identity-changes");
-  const rank = (/** @type {any} */ { change }) => (change.approver ? 0 : change.proposer.signed_ms);
-  return found.sort((a, b) => rank(b) - rank(a)).map((each) => ({ ...each, Card: Change }));
+  const rank = (/** @type {any} */ { change }) =>
+    change.approver ? Number.MAX_VALUE : change.proposer.signed_ms;
+  return found.sort((a, b) => rank(a) - rank(b)).map((each) => ({ ...each, Card: Change }));
 }
 
 /**
