@@ -169,6 +169,7 @@ async def list_duplicates(call: Call) -> web.Response:
             ),
         )
     _log_search(call, "for duplicates of a patient")
+    await gateway_of(call).indexed()
     known = gateway_of(call).known_patients
 
     def readable() -> tuple[DuplicateDocument, ...]:
