@@ -1,6 +1,5 @@
 """`medlock consortium rules`: shows rules versions and proposes to activate the next one."""
 
-
 import click
 
 from cli.consortium.proposal import propose

@@ -8,7 +8,7 @@ import click
 from msgspec.structs import asdict
 
 from chain.card import card_fingerprint
-from chain.genesis import Genesis, Member, buckets_for
+from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, buckets_for
 from chain.text import fingerprint
 from cli.arguments import EXISTING_FILE, directory_instead, genesis_file, output_option
 from cli.output import json_option, lines, print_document, print_progress, table
@@ -164,5 +164,11 @@ def _parameter(text: str) -> tuple[str, int]:
         raise InvalidArgument(
             f"invalid --parameter {text}",
             fix=f"pass KEY=NUMBER, where KEY is one of {', '.join(PARAMETERS)}",
+        )
+    if int(number) == TESTNET_PARAMETERS.get(name):
+        raise InvalidArgument(
+            f"--parameter {text} is only for test networks",
+            why="it lets a service create a patient's first keys without a privacy officer",
+            fix="choose a longer period, or run medlock testnet up",
         )
     return name, int(number)

@@ -189,7 +189,7 @@ def _finish(request: Request, change: bytes, entry: IdentityChangeEntry) -> Iden
             recoveries.set_keys(request, entry, provisional=provisional)
         case "first_keys":
             recoveries.confirm_keys(request, entry)
-            persons.share_records(request, patient, has_waited=True)
+            persons.share_records(request, patient, waited=entry.patients)
     return replace(entry, status="completed", due_ms=now_ms, ended_ms=now_ms)
 
 

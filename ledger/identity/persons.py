@@ -56,12 +56,13 @@ def merge(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
         _unlink(request, link.other, patient)
     for each in same_person(request.state, into):
         end_epochs(request, each, ())
-    share_records(request, into, has_waited=False)
+    share_records(request, into, waited=())
 
 
-def share_records(request: Request, patient: bytes, *, has_waited: bool) -> None:
+def share_records(request: Request, patient: bytes, *, waited: tuple[bytes, ...]) -> None:
     """Makes the id in use and each id merged into it proxies of each other, so that the patient's
-    keys open all their records. An id whose keys are missing or provisional becomes no proxy."""
+    keys open all their records. An id whose keys are missing or provisional becomes no proxy.
+    `waited` lists the ids that have just been through a waiting period."""
     state, now_ms = request.state, request.block.timestamp_ms
     used, *merged = same_person(state, patient)
     for owner, proxy in [pair for each in merged for pair in ((each, used), (used, each))]:
@@ -69,7 +70,11 @@ def share_records(request: Request, patient: bytes, *, has_waited: bool) -> None
         if not entry.signing_keys or entry.provisional:
             continue
         # As with first keys, other authors' records about an id without keys open after a wait.
-        waits = not has_waited and not has_keys(state, owner) and _has_other_authors(request, owner)
+        waits = (
+            owner not in waited
+            and not has_keys(state, owner)
+            and _has_other_authors(request, owner)
+        )
         from_ms = now_ms + (request.parameters.recovery_wait_ms if waits else 0)
         appointed = AppointmentEntry(get_args(Permission), (), from_ms, None, False, now_ms, None)
         store_appointment(request, owner, proxy, appointed)

@@ -27,7 +27,7 @@ from gateway.records.known_patients import CONTRADICTED, AnotherPerson
 from gateway.records.writing import NewPatient
 from ledger import queries
 from ledger.access.decision import target_of
-from ledger.identity.persons import survivor
+from ledger.identity.persons import has_keys, same_person, survivor
 from ledger.ids import emergency_summary, owner_of
 from ledger.records.scopes import is_record_erased
 from ledger.state import decoded
@@ -55,6 +55,7 @@ class PatientEntries:
         self.new: list[NewPatient] = []
         self._demo_wallets = context.prefer.demo_wallet
         self._may_update = context.may("u", "Patient")
+        self._is_service = context.call.authenticated.kind == "service"
         self._gateway = gateway = context.gateway
         self._state = decoded(gateway.submitter.backend.store.state)
         self._at_ms = gateway.submitter.next_block_ms()
@@ -132,6 +133,8 @@ class PatientEntries:
             self.new.append(self._gateway.writer.new_patient(demo_wallet=demo_wallet))
             patient = self.new[-1].principal
             self._new.add(patient)
+        elif patient not in self._new:
+            self._check_numbers(entry, patient)
         for number in numbers:
             self._numbered.setdefault(number, {})[patient, person] = None
         self._pseudonyms[entry.index] = patient
@@ -161,6 +164,22 @@ class PatientEntries:
             )
         except AnotherPerson as other:
             raise _conflict(step.entry, other, *_OVERWRITTEN) from None
+        self._check_numbers(step.entry, owner_of(record))
+
+    def _check_numbers(self, entry: Entry, patient: bytes) -> None:
+        """Raises `FhirProblem` (403) if a person gives a patient with keys a new number, or leaves
+        them none. Those keys would open all that is then written by someone else's number."""
+        ids, known = same_person(self._state, patient), self._gateway.known_patients
+        if self._is_service or not any(has_keys(self._state, each) for each in ids):
+            return
+        stored = (person for each in ids for _, person in self._gateway.vault.patients_of(each))
+        before = {number for person in stored for number in known.numbers(person)}
+        after = known.numbers(self._people[entry.index])
+        if after - before or (before and not after):
+            text = "staff cannot add a number to a patient who has keys, or remove the last one"
+            fix = "change the number in the hospital's admission system, or propose a merge"
+            where = f"{entry.resource_expression}.identifier"
+            raise problem(403, "patient.numbers_protected", text, where, fix=fix)
 
     def check_found(self, step: Step) -> None:
         """Raises `FhirProblem` (409) if a conditional create of a Patient matched a different

@@ -22,8 +22,18 @@ _SERVER_MANAGED: Final = (
 
 
 def without_server_elements(resource: Resource) -> Resource:
-    """Returns `resource` without the elements that the server controls."""
+    """Returns `resource` without the elements that the server controls. A contained resource has
+    the author of its container, so it cannot name another."""
     kept = {name: value for name, value in resource.items() if name not in {"id", "_id"}}
+    if isinstance(contained := kept.get("contained"), list):
+        kept["contained"] = [
+            _without_server_meta(each) if isinstance(each, dict) else each for each in contained
+        ]
+    return _without_server_meta(kept)
+
+
+def _without_server_meta(resource: Resource) -> Resource:
+    kept = dict(resource)
     meta = kept.get("meta")
     if isinstance(meta, dict):
         theirs = {name: value for name, value in meta.items() if name not in _SERVER_MANAGED}

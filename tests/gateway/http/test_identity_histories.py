@@ -204,7 +204,7 @@ class History:
         if self.records:
             record = self.rng.choice(list(self.records))
             resource = person.resource(self.rng) | {"id": record}
-            reply = await self.harness.a.put(f"/Patient/{record}", resource)
+            reply = await self.harness.a.put(f"/Patient/{record}", resource, who="service")
             assert reply.status in {200, *REFUSED}, reply.body
             if reply.status == 200:
                 self.admitted(person, record)
@@ -220,7 +220,9 @@ class History:
             current = await self.harness.a.get(f"/Patient/{record}")
             resource = person.resource(self.rng) | {"id": record}
             headers = {"If-Match": current.headers["ETag"]}
-            reply = await self.harness.a.put(f"/Patient/{record}", resource, headers=headers)
+            reply = await self.harness.a.put(
+                f"/Patient/{record}", resource, headers=headers, who="service"
+            )
             assert reply.status == 200, (before, reply.body)
 
     async def delete(self, person: Person) -> None:
@@ -250,7 +252,7 @@ class History:
                 person.numbers = [f"late {person.name}"]
         for record, person in self.records.items():
             resource = person.resource(self.rng) | {"id": record}
-            reply = await self.harness.a.put(f"/Patient/{record}", resource)
+            reply = await self.harness.a.put(f"/Patient/{record}", resource, who="service")
             assert reply.status == 200, reply.body
         expected = defaultdict(set)
         for record, person in self.records.items():

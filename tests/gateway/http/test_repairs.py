@@ -62,7 +62,7 @@ async def test_later_match_is_listed_as_a_duplicate_and_merged(harness: Harness)
         reply = await harness.a.get(f"{url}?patient={patient}")
         assert reply.document["duplicates"] == expected
     numbered = person("Ames", "7") | {"id": second["id"]}
-    assert (await harness.a.put(f"/Patient/{second['id']}", numbered)).status == 200
+    assert (await harness.a.put(f"/Patient/{second['id']}", numbered, who="service")).status == 200
     (found,) = await duplicates(harness)
     assert ({found["patient"], found["other"]}, found["differs"]) == (set(ids), [])
     merged = await repaired(harness, "merge", {"patient": ids[0], "into": ids[1]})
@@ -106,7 +106,7 @@ async def merged(harness: Harness) -> tuple[str, str]:
     first = (await harness.a.post("/Patient", person("Ames", "7"))).document["id"]
     second = (await harness.a.post("/Patient", person("Ames", None))).document["id"]
     numbered = person("Ames", "7") | {"id": second}
-    assert (await harness.a.put(f"/Patient/{second}", numbered)).status == 200
+    assert (await harness.a.put(f"/Patient/{second}", numbered, who="service")).status == 200
     pair = {"patient": first[:32], "into": second[:32]}
     assert (await repaired(harness, "merge", pair)).status == 200
     return first, second

@@ -104,9 +104,7 @@ async def test_lines_of_a_broken_local_log_reach_the_chain(harness: Harness, fau
     harness.a.local_log.close()
     harness.a = harness.hospital("hospital-a")
     with pytest.raises(LocalLogBroken):
-        await DeferredAccesses(
-            harness.a.submitter, harness.a.local_log
-        ).commit_all()
+        await DeferredAccesses(harness.a.submitter, harness.a.local_log).commit_all()
 
     # The procedure of docs/gateway.md.
     harness.a.local_log.close()
@@ -114,7 +112,5 @@ async def test_lines_of_a_broken_local_log_reach_the_chain(harness: Harness, fau
     (folder / MARK_FILE).unlink()
     harness.a = harness.hospital("hospital-a")
     for _ in range(2):
-        await DeferredAccesses(
-            harness.a.submitter, harness.a.local_log
-        ).commit_all()
+        await DeferredAccesses(harness.a.submitter, harness.a.local_log).commit_all()
         assert sorted(each.purpose for each in harness.accesses()) == expected

@@ -222,6 +222,20 @@ def test_merge_is_no_shortcut_to_other_authors_records(harness: Harness) -> None
     assert harness.submit("anna", claim).ok
 
 
+def test_id_merged_late_in_the_wait_of_first_keys_has_its_own_wait(harness: Harness) -> None:
+    assert harness.submit("gateway-a", registration("carl"), registration("dora")).ok
+    assert harness.submit("gateway-b", opening(person("carl"))).ok
+    keys = first_keys("dora")
+    assert harness.give_keys("doctor-a", keys, "dora").ok
+    harness.pass_time(harness.parameters.recovery_wait_ms)
+    assert harness.change("doctor-a", merger("carl", "dora"), "dora").ok
+    assert harness.submit("gateway-a", IdentityComplete(keys.change)).ok
+    claim = access("read", actor="dora", patient="carl", author=HOSPITAL_B, basis="proxy")
+    assert harness.submit("dora", claim).code == "access.basis_not_in_force"
+    harness.pass_time(harness.parameters.recovery_wait_ms)
+    assert harness.submit("dora", claim).ok
+
+
 def test_merge_gives_no_keys_to_an_unconfirmed_merge(harness: Harness) -> None:
     feed = (registration("carl"), registration("dora"), merger("carl", "dora", None))
     assert harness.submit("gateway-a", *feed).ok

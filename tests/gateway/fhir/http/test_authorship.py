@@ -224,3 +224,13 @@ async def test_author_without_permission_sees_only_its_own_entries(harness: Harn
         is None
     )
     assert (await b.get(f"/AuditEvent?patient={liz.hex()}")).resources == []
+
+
+async def test_contained_resource_cannot_claim_another_author(harness: Harness) -> None:
+    liz, _ = await harness.liz()
+    forged = about(liz, id="inner", meta={"source": A})
+    outer = about(liz, contained=[forged], hasMember=[{"reference": "#inner"}])
+    stored = (await harness.b.post("/Observation", outer)).document
+    read = (await harness.b.get(f"/Observation/{stored['id']}")).document
+    assert read["meta"]["source"] == B
+    assert read["contained"] == [about(liz, id="inner")]

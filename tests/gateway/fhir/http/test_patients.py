@@ -8,7 +8,9 @@ import pytest
 from ledger import queries
 from ledger.ids import owner_of
 from tests.gateway.http.harness import Harness, Reply, observation, transaction
-from tests.gateway.http.patients import person, pseudonym
+from tests.gateway.http.patients import POLICY, person, pseudonym
+
+SUMMARY_TAG = {"system": "urn:medlock:category", "code": "emergency-summary"}
 
 
 async def post(harness: Harness, resource: Any, **request: Any) -> Reply:
@@ -128,7 +130,7 @@ async def test_patient_number_can_be_reassigned(harness: Harness) -> None:
     moved = person("Ames", "8") | {"id": made["id"]}
     former = person("Ames", "7")["identifier"][1] | {"use": "old"}
     moved["identifier"].append(former)
-    assert (await harness.a.put(path, moved)).status == 200
+    assert (await harness.a.put(path, moved, who="service")).status == 200
     other = await post(harness, person("Brook", "7"))
     assert pseudonym(other) != made["id"][:32]
     assert pseudonym(await post(harness, person("Ames", "8"))) == made["id"][:32]
@@ -166,3 +168,25 @@ async def test_pseudonyms_and_categories_are_independent_of_personal_details(
         record = bytes.fromhex((await harness.a.post("/Patient", details)).document["id"])
         ids += [owner_of(record), queries.record(harness.solo.store.state, record).content.category]
     assert len({each[:8] for each in ids}) == len({each[8:] for each in ids}) == 4
+
+
+@pytest.mark.parametrize("way", ["update", "second resource", "removal"])
+async def test_person_cannot_change_the_numbers_of_a_patient_with_keys(
+    harness: Harness, way: str
+) -> None:
+    """A clinician who is also a patient could otherwise give their own pseudonym a victim's number,
+    and then open everything that is written by that number."""
+    own = (await post(harness, person("Mallory", "666"))).document
+    taken = own | {"identifier": own["identifier"] + person("Victim", "7")["identifier"][1:]}
+    method, path, body = {
+        "update": ("PUT", f"/Patient/{own['id']}", taken),
+        "second resource": ("POST", "/Patient", taken | {"meta": {"tag": [SUMMARY_TAG]}}),
+        "removal": ("PUT", f"/Patient/{own['id']}", own | {"identifier": [POLICY]}),
+    }[way]
+    refused = await harness.a.ask(method, path, resource=body)
+    assert refused.status == 403
+    assert refused.reason == "patient.numbers_protected"
+    victim = await post(harness, person("Victim", "7"), who="service")
+    assert pseudonym(victim) != own["id"][:32]
+    corrected = own | {"identifier": own["identifier"] + person("Mallory", "8")["identifier"][1:]}
+    assert (await harness.a.put(f"/Patient/{own['id']}", corrected, who="service")).status == 200
