@@ -78,11 +78,11 @@ def is_accepted(consortium: Consortium, who: str) -> bool:
     return True
 
 
-def block(page: Page, principal: bytes) -> None:
+def block(page: Page, principal: bytes, outcome: str = "The old key is blocked") -> None:
     page.get_by_role("combobox").select_option(principal.hex())
     page.get_by_label("cannot be undone").check()
     click(page, "Block the key")
-    expect(page.get_by_text("The old key is blocked")).to_be_visible()
+    expect(page.get_by_text(outcome)).to_be_visible()
 
 
 def save_new_file(page: Page, devices: Devices, consortium: Consortium, name: str) -> Path:
@@ -116,9 +116,9 @@ def test_work_account_has_access_only_while_the_provider_accepts_it(
     check(page)
     consortium.do("hospital-a-administrator", "gateway", "allow-sign-in", "administrator")
     click(page, "Administrator")
-    block(page, consortium.wallet(sensor).principal)
+    block(page, consortium.wallet(sensor).principal, "cannot be done with a work account")
     assert page.url.endswith("/app/#/account/devices")
-    assert not is_accepted(consortium, sensor)
+    assert is_accepted(consortium, sensor)
     staff = consortium.do("hospital-a-administrator", "principal", "list")["staff"]
     (ada,) = (each for each in staff if each["name"] == "Dr Ada Blum")
 
