@@ -64,6 +64,14 @@ class _ConstantFound(Exception):  # noqa: N818 - internal control flow
     """Raised for NaN and Infinity, which are JavaScript but not JSON."""
 
 
+class _Fault(Exception):  # noqa: N818 - internal control flow
+    """An error code and cause. Its path is collected on the way out, so valid JSON builds none."""
+
+    def __init__(self, code: str, cause: str) -> None:
+        super().__init__(code, cause)
+        self.steps: list[str | int] = []
+
+
 def parse(raw: bytes, field: str = "") -> Value:
     """Parses JSON. Raises `InvalidMessage` (`json.*`) with the error's path, prefixed by `field`.
 
@@ -78,8 +86,15 @@ def parse(raw: bytes, field: str = "") -> Value:
     value, failure = _load(raw)
     if failure is not None:
         raise InvalidMessage(failure[0], field, failure[1])
-    _check(value, field, 0)
-    return value
+    try:
+        _check(value, 0)
+    except _Fault as fault:
+        for step in reversed(fault.steps):
+            field = below(field, step) if isinstance(step, str) else f"{field}[{step}]"
+        code, cause = fault.args
+    else:
+        return value
+    raise InvalidMessage(code, field, cause)
 
 
 def check_values(raw: bytes, field: str = "") -> None:
@@ -145,36 +160,25 @@ _DECODER: Final = json.JSONDecoder(
 )
 
 
-def _check(value: object, field: str, depth: int) -> None:
+def _check(value: object, depth: int) -> None:
     if depth > DEPTH_MAX:
-        raise InvalidMessage("json.too_deep", field, f"the JSON is over {DEPTH_MAX} levels deep")
-    match value:
-        case dict():
-            for key, member in value.items():
-                here = below(field, key)
-                _check_text(key, here)
-                _check(member, here, depth + 1)
-        case list():
-            for index, item in enumerate(value):
-                _check(item, f"{field}[{index}]", depth + 1)
-        case str():
-            _check_text(value, field)
-        case Number():
-            if len(value.text) > NUMBER_TEXT_MAX:
-                raise InvalidMessage(
-                    "json.number_too_long",
-                    field,
-                    f"the number exceeds {NUMBER_TEXT_MAX} characters",
-                )
-        case _RepeatedKey():
-            raise InvalidMessage("json.repeated_key", field, "the object has a duplicate key")
-        case _:
-            pass
-
-
-def _check_text(text: str, field: str) -> None:
-    if not text.isascii() and _SURROGATE.search(text):
-        raise InvalidMessage("json.lone_surrogate", field, "the string has an unpaired surrogate")
+        raise _Fault("json.too_deep", f"the JSON is over {DEPTH_MAX} levels deep")
+    if isinstance(value, str):
+        if not value.isascii() and _SURROGATE.search(value):
+            raise _Fault("json.lone_surrogate", "the string has an unpaired surrogate")
+    elif isinstance(value, (dict, list)):
+        for step, member in value.items() if isinstance(value, dict) else enumerate(value):
+            try:
+                if isinstance(step, str) and not step.isascii():
+                    _check(step, depth)
+                _check(member, depth + 1)
+            except _Fault as fault:
+                fault.steps.append(step)
+                raise
+    elif isinstance(value, Number) and len(value.text) > NUMBER_TEXT_MAX:
+        raise _Fault("json.number_too_long", f"the number exceeds {NUMBER_TEXT_MAX} characters")
+    elif isinstance(value, _RepeatedKey):
+        raise _Fault("json.repeated_key", "the object has a duplicate key")
 
 
 def _write(value: Value, parts: list[str]) -> None:

@@ -31,7 +31,7 @@ from gateway.fhir.model.identity import to_pseudonym, to_record
 from gateway.fhir.model.meta import with_meta
 from gateway.fhir.model.names import source_of
 from gateway.fhir.model.ownership import SHAREABLE_TYPES
-from gateway.fhir.model.search.entry import ENTRY, Entry
+from gateway.fhir.model.search.entry import Entry
 from gateway.fhir.model.search.extract import extract
 from gateway.fhir.model.search.index import SearchItem
 from gateway.fhir.model.search.parameters import TABLE_EDITION, parameters_of
@@ -245,12 +245,12 @@ class RecordIndex:
             if height:
                 cursors.advance(rows, CURSOR, height)
 
-    def _entry(self, state: DecodedState, item: IndexItem) -> bytes | None:
+    def _entry(self, state: DecodedState, item: IndexItem) -> Entry | None:
         if item.resource is None:
             return None
         source = source_of(queries.organization_of_owner(state, item.author), item.author)
         entry = extract(with_meta(item.resource, source=source), self._time_zone)
-        return ENTRY.encode(_without_other_subjects(state, entry, owner_of(item.record)))
+        return _without_other_subjects(state, entry, owner_of(item.record))
 
     def _store_person(self, item: IndexItem) -> None:
         person = None if item.resource is None else demographics_of(item.resource, item.updated_ms)
@@ -438,7 +438,7 @@ def _without_other_subjects(state: DecodedState, entry: Entry, owner: bytes) -> 
     return replace(entry, references=references)
 
 
-def _listing(state: DecodedState, item: IndexItem, entry: bytes | None) -> SearchItem:
+def _listing(state: DecodedState, item: IndexItem, entry: Entry | None) -> SearchItem:
     owner = owner_of(item.record)
     public = owner == item.author and queries.organization_of_owner(state, owner) is not None
     # Every member can read organizations' own records unlogged, so index no patient data there.

@@ -45,7 +45,7 @@ from gateway.fhir.model.search.criteria import (
     Has,
     ReferenceOperand,
 )
-from gateway.fhir.model.search.extract import extract_bytes
+from gateway.fhir.model.search.extract import extract
 from gateway.fhir.model.search.index import Position, SearchItem, SearchResult
 from gateway.fhir.model.search.parameters import ID
 from gateway.fhir.model.search.query import Query
@@ -447,7 +447,7 @@ def _page(candidates: Sequence[_Candidate], query: Query, position: Position | N
                 _NO_OWNER,
                 _NO_OWNER,
                 built.updated_ms,
-                extract_bytes(each.resource),
+                extract(each.resource),
                 str(each.resource["id"]),
             )
         )

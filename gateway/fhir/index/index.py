@@ -26,7 +26,7 @@ from gateway.fhir.index.tables import (
     rows_of,
     terms_of,
 )
-from gateway.fhir.model.search.entry import Entry, decode_entry, decode_trusted
+from gateway.fhir.model.search.entry import ENTRY, Entry, decode_trusted
 from gateway.fhir.model.search.index import Group, SearchItem
 
 TABLES: Final = ("resource", "history", *LISTS, *DETAILS)
@@ -124,8 +124,7 @@ class Index:
     def add(self, rows: Rows, listings: Iterable[SearchItem], groups: Mapping[Group, int]) -> None:
         """Indexes the given record versions, replacing older ones.
 
-        `groups` maps each item's (owner, category, author) to its permission group. Raises
-        `InvalidMessage` if an item's search values were extracted under different indexing rules.
+        `groups` maps each item's (owner, category, author) to its permission group.
         """
         latest = {each.record: each for each in listings}
         for known in self.known(rows, list(latest)).values():
@@ -135,10 +134,9 @@ class Index:
         new: defaultdict[str, list[Values]] = defaultdict(list)
         for number, listing in self._numbered(rows, latest.values()).items():
             group, resource_type, digits = groups[listing.group], "", None
-            if listing.entry is not None:
-                entry = decode_entry(listing.entry)
+            if (entry := listing.entry) is not None:
                 resource_type, digits = entry.type, has(entry)
-                new["entries"].append((number, self._pack(listing.entry)))
+                new["entries"].append((number, self._pack(ENTRY.encode(entry))))
                 resource = Indexed(
                     listing.record,
                     listing.author,

@@ -43,6 +43,11 @@ class Definition(Struct, frozen=True, dict=True):
     def elements(self) -> Mapping[str, Element]:
         return {each.name: each for each in self.members}
 
+    @cached_property
+    def counted(self) -> tuple[Element, ...]:
+        """The elements that are required or belong to a choice. Most types have none."""
+        return tuple(each for each in self.members if each.required or each.choice is not None)
+
 
 def resource_definition(name: str) -> Definition | None:
     """Returns the definition of a resource type, or None if the gateway does not accept it."""

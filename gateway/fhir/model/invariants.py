@@ -21,6 +21,11 @@ from gateway.fhir.model.references import type_of
 _LOCAL_LINK: Final = re.compile(r"""["'](#[A-Za-z0-9\-.]{1,64})["']""")
 
 
+def has_invariants(kind: str) -> bool:
+    """Returns whether `violations` has anything to check for the FHIR type `kind`."""
+    return kind in _WRITTEN or bool(_generated(kind))
+
+
 def violations(kind: str, value: Resource, path: str) -> Iterator[Issue]:
     """Yields an issue for each invariant of the FHIR type `kind` that `value` violates. Skips those
     that cannot be evaluated, such as the order of a range from grams to ounces."""

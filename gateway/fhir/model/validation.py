@@ -13,7 +13,7 @@ from typing import Final
 from chain.errors import InvalidMessage
 from client.fhir_json import Value, below, parse
 from gateway.fhir.model.definitions import Definition, Element, resource_definition, type_definition
-from gateway.fhir.model.invariants import unused_contained, violations
+from gateway.fhir.model.invariants import has_invariants, unused_contained, violations
 from gateway.fhir.model.outcome import (
     ISSUES_MAX,
     FhirProblem,
@@ -196,9 +196,11 @@ class _Walk:
         before = len(self.issues)
         for name, member in value.items():
             self._member(name, member, value, definition, path, depth)
-        self._cardinality(value, definition, path)
-        self._codings(value, definition, path)
-        if len(self.issues) == before or _UNREAD.isdisjoint(
+        if definition.counted:
+            self._cardinality(value, definition, path)
+        if "class" in value:
+            self._codings(value, definition, path)
+        if (definition.is_resource or has_invariants(definition.name)) and _UNREAD.isdisjoint(
             each.reason for each in self.issues[before:]
         ):
             self._invariants(value, definition, path)
@@ -364,7 +366,7 @@ class _Walk:
 
     def _cardinality(self, value: Resource, definition: Definition, path: str) -> None:
         chosen: dict[str, int] = {}
-        for element in definition.elements.values():
+        for element in definition.counted:
             present = element.name in value
             if element.primitive and not present:
                 present = f"_{element.name}" in value

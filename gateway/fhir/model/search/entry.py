@@ -9,8 +9,6 @@ from typing import Final, TypeAlias
 import msgspec
 
 from chain.codec import Codec, Record
-from chain.errors import InvalidMessage
-from gateway.fhir.model.search.parameters import TABLE_EDITION
 
 ENTRY_BYTES_MAX: Final = 65_536
 
@@ -57,17 +55,6 @@ ENTRY: Final = Codec[Entry](Entry, name="index_entry", bytes_max=ENTRY_BYTES_MAX
 _READ: Final = msgspec.msgpack.Decoder(Entry).decode
 
 
-def decode_entry(raw: bytes) -> Entry:
-    """Decodes and validates an index entry. Raises `InvalidMessage` if it is malformed, or if it
-    was built under different indexing rules (`search.edition`)."""
-    entry = ENTRY.decode(raw)
-    if entry.edition != TABLE_EDITION:
-        raise InvalidMessage(
-            "search.edition", "index_entry.edition", "extracted under different rules"
-        )
-    return entry
-
-
 def decode_trusted(raw: bytes) -> Entry:
-    """Decodes an entry that `decode_entry` has already accepted, skipping validation."""
+    """Decodes an entry that this gateway encoded, skipping the check for canonical form."""
     return _READ(memoryview(raw)[1:])

@@ -65,10 +65,6 @@ def extract(resource: dict[str, Value], zone: tzinfo = UTC) -> Entry:
     raise AssertionError("unreachable: an index entry without values must fit")
 
 
-def extract_bytes(resource: dict[str, Value], zone: tzinfo = UTC) -> bytes:
-    return ENTRY.encode(extract(resource, zone))
-
-
 @dataclass(slots=True)
 class _Extraction:
     values_max: int
@@ -86,7 +82,8 @@ class _Extraction:
     def of(self, resource: dict[str, Value]) -> Entry:
         resource_type = _text(resource.get("resourceType"))[:_NAME_CHARACTERS_MAX]
         own_id = _text(resource.get("id"))
-        for parameter, members in _searched(resource_type if resource_type in R4.resources else ""):
+        known_type = resource_type if resource_type in R4.resources else ""
+        for parameter, members in _searched(known_type):
             if members and members.isdisjoint(resource):
                 continue
             if not self._take(parameter, resource) and _present(parameter, resource):
@@ -95,10 +92,9 @@ class _Extraction:
             self._take(
                 Parameter(SECURITY_CONTEXT, "reference", (Path((SECURITY_CONTEXT,)),)), resource
             )
-        table = parameters_of(resource_type)
-        for pair in dict.fromkeys(one for each in table.values() for one in each.pairs):
-            if pair.within:
-                self._take_pairs(pair, table, resource)
+        for pair in _pairs(known_type):
+            if pair.within in resource:
+                self._take_pairs(pair, parameters_of(known_type), resource)
         return Entry(
             TABLE_EDITION,
             resource_type,
@@ -187,6 +183,13 @@ class _Extraction:
         if distinct:
             kept[parameter.name] = distinct
         return bool(distinct)
+
+
+@cache
+def _pairs(resource_type: str) -> tuple[Pair, ...]:
+    """Returns the code and value pairs of a type's composites that are in a repeated element."""
+    pairs = (pair for each in parameters_of(resource_type).values() for pair in each.pairs)
+    return tuple(dict.fromkeys(pair for pair in pairs if pair.within))
 
 
 @cache

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
+from gateway.fhir.model.search.entry import Entry
 from ledger.ids import OWNER_BYTES
 
 INCLUDED_MAX: Final = 1_000
@@ -14,7 +15,7 @@ Group: TypeAlias = tuple[bytes, bytes, bytes]
 
 @dataclass(frozen=True, slots=True, repr=False)
 class SearchItem:
-    """A record to index. `entry` is an encoded `Entry`, or None if the record is not FHIR.
+    """A record to index. `entry` is None if the record is not FHIR.
 
     `id` is set if the FHIR id is not the record id in hex, as for ledger resources. `updated_ms` is
     the block time of this version. `public` means that the owner is an organization.
@@ -25,7 +26,7 @@ class SearchItem:
     category: bytes
     author: bytes
     updated_ms: int
-    entry: bytes | None
+    entry: Entry | None
     id: str | None = None
     public: bool = False
 

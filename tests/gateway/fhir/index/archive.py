@@ -7,7 +7,7 @@ from typing import Any
 
 from client.fhir_json import Value, parse
 from gateway.database import Database
-from gateway.fhir.model.search.extract import extract_bytes
+from gateway.fhir.model.search.extract import extract
 from gateway.fhir.model.search.index import Position, SearchItem, SearchResult
 from gateway.fhir.model.search.query import Query, decode_pairs, parse_query
 from tests.gateway.fhir.index.stored import Permissions, Stored
@@ -63,7 +63,7 @@ class Archive:
         record = self.records.setdefault(name, owner + named(name))
         self._names[record] = name
         before = self.index.version(record) or 0
-        entry = extract_bytes(value({"resourceType": resource_type, **elements}))
+        entry = extract(value({"resourceType": resource_type, **elements}))
         public = record.startswith(author)
         listing = SearchItem(record, before + 1, category, author, at_ms, entry, record_id, public)
         self.listings[name] = listing

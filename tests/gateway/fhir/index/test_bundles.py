@@ -13,7 +13,7 @@ from client.bundle import read_entries
 from client.fhir_json import canonical
 from gateway.database import Database
 from gateway.fhir.model.search.entry import ENTRY, Entry
-from gateway.fhir.model.search.extract import extract, extract_bytes
+from gateway.fhir.model.search.extract import extract
 from gateway.fhir.model.search.index import SearchItem
 from gateway.fhir.model.search.parameters import Parameter, parameters_of
 from gateway.fhir.model.search.ranges import OPEN_HIGH_MS, OPEN_LOW_MS
@@ -54,7 +54,7 @@ def _load(made: Loaded, path: Path, owner: bytes) -> None:
     listings = []
     for _, resource in read_entries(path.read_bytes()):
         record = owner + sha256(canonical(resource)).digest()[:16]
-        entry = extract_bytes(resource)
+        entry = extract(resource)
         listings.append(SearchItem(record, 1, GENERAL, HOSPITAL_A, NOW_MS, entry))
         made.entries[record] = extract(resource)
         made.records[f"{path.stem}/{resource.get('id')}"] = record

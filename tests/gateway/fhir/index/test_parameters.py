@@ -8,7 +8,7 @@ from gateway.database import Database
 from gateway.fhir.model.definitions import type_definition
 from gateway.fhir.model.r4 import Path
 from gateway.fhir.model.search.entry import ENTRY, ENTRY_BYTES_MAX
-from gateway.fhir.model.search.extract import extract, extract_bytes
+from gateway.fhir.model.search.extract import extract
 from gateway.fhir.model.search.parameters import TYPES, parameters_of
 from gateway.fhir.model.search.problem import SearchProblem
 from gateway.fhir.model.search.text import soundex_codes
@@ -179,6 +179,6 @@ def test_entry_fits_the_size_limit_for_any_resource() -> None:
         dict.fromkeys(names, one),
         {"component": [{"code": many, "valueCodeableConcept": many}]},
     ):
-        raw = extract_bytes(value({"resourceType": "Observation"} | members))
+        raw = ENTRY.encode(extract(value({"resourceType": "Observation"} | members)))
         assert len(raw) <= ENTRY_BYTES_MAX
         assert ENTRY.decode(raw).cut

@@ -11,7 +11,7 @@ from gateway.database import Database, Rows
 from gateway.fhir.index import matches
 from gateway.fhir.index.search import Search
 from gateway.fhir.index.statements import ReaderFilter
-from gateway.fhir.model.search.extract import extract_bytes
+from gateway.fhir.model.search.extract import extract
 from gateway.fhir.model.search.index import SearchItem
 from gateway.records import visibility
 from testnet.bench.hospital import LOINC, pseudonym, records_of
@@ -70,7 +70,7 @@ def filled(database: Database, patients: int) -> Stored:
     database.declare(visibility.SCHEMA)
     made = Stored(database)
     listings = [
-        SearchItem(it.record, 1, it.category, it.author, it.updated_ms, extract_bytes(it.resource))
+        SearchItem(it.record, 1, it.category, it.author, it.updated_ms, extract(it.resource))
         for number in range(patients)
         for it in records_of(number)
         if it.resource is not None

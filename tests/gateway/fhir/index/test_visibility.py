@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from gateway.database import Database
 from gateway.fhir.index import matches
 from gateway.fhir.index.conditions import Conditions
-from gateway.fhir.model.search.extract import extract_bytes
+from gateway.fhir.model.search.extract import extract
 from gateway.fhir.model.search.index import SearchItem, SearchResult
 from tests.gateway.fhir.index.archive import (
     BOB,
@@ -100,7 +100,7 @@ def listings(draw: st.DrawFn) -> SearchItem:
         draw(st.sampled_from((GENERAL, SENSITIVE))),
         author,
         NOW_MS + draw(st.integers(0, 5)),
-        extract_bytes(value(draw(resources()))),
+        extract(value(draw(resources()))),
         public=record.startswith(author),
     )
 
@@ -266,7 +266,7 @@ def test_no_search_follows_a_hidden_resource(database: Database, evaluation: str
         {"resourceType": "Observation", "code": coded, **about, **during},
     )
     data = [
-        SearchItem(record, 1, GENERAL, HOSPITAL_A, NOW_MS + 2, extract_bytes(value(each)))
+        SearchItem(record, 1, GENERAL, HOSPITAL_A, NOW_MS + 2, extract(value(each)))
         for record, each in zip(RECORDS, chain, strict=False)
     ]
     asked = [

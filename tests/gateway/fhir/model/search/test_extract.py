@@ -6,11 +6,9 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from msgspec.structs import replace
 
-from chain.errors import InvalidMessage
-from gateway.fhir.model.search.entry import ENTRY, ENTRY_BYTES_MAX, Entry, decode_entry
-from gateway.fhir.model.search.extract import VALUES_MAX, extract, extract_bytes
+from gateway.fhir.model.search.entry import ENTRY, ENTRY_BYTES_MAX, Entry
+from gateway.fhir.model.search.extract import VALUES_MAX, extract
 from gateway.fhir.model.search.parameters import TYPES, parameters_of
 from gateway.fhir.model.search.ranges import (
     OPEN_HIGH_MS,
@@ -145,9 +143,11 @@ def test_truncates_oversized_resource_and_lists_truncated_parameters() -> None:
     assert len(made.tokens["identifier"]) == VALUES_MAX
     huge = [{"system": "s" * 500, "value": f"{number}" * 100} for number in range(1_000)]
     names = [{"family": f"{number}" * 100} for number in range(1_000)]
-    raw = extract_bytes(value({"resourceType": "Patient", "identifier": huge, "name": names}))
+    raw = ENTRY.encode(
+        extract(value({"resourceType": "Patient", "identifier": huge, "name": names}))
+    )
     assert len(raw) <= ENTRY_BYTES_MAX
-    assert set(decode_entry(raw).cut) == {"identifier", "name", "family"}
+    assert set(ENTRY.decode(raw).cut) == {"identifier", "name", "family"}
     assert "identifier" not in entry("Patient", identifier=[{"value": "x" * 513}]).tokens
 
 
@@ -171,15 +171,5 @@ def test_non_fhir_json_raises_no_error(resource_type: str, members: list[tuple[i
         {path.elements[0] for each in parameters_of(resource_type).values() for path in each.paths}
     )
     elements = {names[at % len(names)]: member for at, member in members}
-    raw = extract_bytes(value({"resourceType": resource_type, **elements}))
-    assert ENTRY.encode(decode_entry(raw)) == raw
-
-
-def test_rejects_foreign_index_entries() -> None:
-    raw = extract_bytes(value({"resourceType": "Patient"}))
-    for wrong in (b"", raw[:-1], raw + b"\x00", b"\x02" + raw[1:], b"\xff" * 10):
-        with pytest.raises(InvalidMessage):
-            decode_entry(wrong)
-    with pytest.raises(InvalidMessage) as caught:
-        decode_entry(ENTRY.encode(replace(decode_entry(raw), edition=0)))
-    assert caught.value.code == "search.edition"
+    raw = ENTRY.encode(extract(value({"resourceType": resource_type, **elements})))
+    assert ENTRY.encode(ENTRY.decode(raw)) == raw
