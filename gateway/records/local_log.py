@@ -40,7 +40,7 @@ FILE_BYTES_MAX: Final = 64 << 20
 LINE_BYTES_MIN: Final = 1_024
 """The least space that one line of the local access log counts toward a reader's quota."""
 REPEATED_LINES_MAX: Final = 8_192
-"""With this many lines waiting, repeated reads are refused, which leaves room for an outage."""
+"""With this many lines waiting, repeated reads wait for a block. The rest is for an outage."""
 LOG_FILE: Final = "local.log"
 MARK_FILE: Final = "local.mark"
 SALVAGE_FILE: Final = "local.salvage"
@@ -117,8 +117,6 @@ class LocalLog:
         """
         with self._changing:
             self._raise_problem()
-            if repeats and self.waiting >= REPEATED_LINES_MAX:
-                raise LocalLogFull
             lines: list[_Line] = []
             head = self._head
             for action in actions:
@@ -147,6 +145,9 @@ class LocalLog:
     def waiting(self) -> int:
         """The number of lines that are not known to be on the chain."""
         return len(self._lines) - self._committed
+
+    def has_room_for_repeats(self) -> bool:
+        return self.waiting < REPEATED_LINES_MAX
 
     def usage(self) -> Usage:
         return self._quota.usage("local log", Producer.CALLERS)

@@ -371,7 +371,7 @@ class AuditedReader:
             if recent is not None and recent.logged is not None:
                 groups.setdefault((recent.logged, plan.basis), []).append(plan)
         state, at_ms = decoded(self._backend.store.state), self._submitter.next_block_ms()
-        if not groups or not self._submitter.may_send():
+        if not (groups and self._local_log.has_room_for_repeats() and self._submitter.may_send()):
             return {}
         actor = Actor(requester.principal, self._submitter.member)
         repeated: dict[ReadPlan, _Permitted] = {}

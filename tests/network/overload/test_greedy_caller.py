@@ -40,9 +40,11 @@ LOWER_LIMITS = f"""
 import gateway.records.access_log, gateway.records.local_log
 gateway.records.access_log.WAITING_MAX = {2 * PATIENTS}
 gateway.records.local_log.FILE_BYTES_MAX = 4 << 20
+gateway.records.local_log.REPEATED_LINES_MAX = 0
 """
-"""Lowers two limits in each node at startup. The default share of accesses fills only on a machine
-that searches faster than it commits, and that of the local log takes minutes to fill."""
+"""Lowers limits in each node at startup. The default share of accesses fills only on a machine
+that searches faster than it commits, and that of the local log takes minutes to fill.
+Repeated reads must wait for a block, or they would not use the share of accesses."""
 
 
 async def begin_upload(session: aiohttp.ClientSession, base: str, token: str, number: int) -> None:
