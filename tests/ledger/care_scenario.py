@@ -246,7 +246,8 @@ def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
             harness.prepared("admin-r", announcement(harness, "regulator")),
             harness.prepared("admin-a", admission("in", "regulator"), vote("in")),
             harness.prepared("admin-b", vote("in")),
-            harness.prepared("admin-b", vote("in", "for", ready(harness, "regulator"))),
+            harness.prepared("admin-r", vote("in")),
+            harness.prepared("admin-r", vote("in", "for", ready(harness, "regulator"))),
             harness.prepared("admin-w", announcement(harness, "wholesaler", 1)),
             harness.prepared("admin-b", recount("in")),
         ],
@@ -261,10 +262,12 @@ def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
             harness.prepared(
                 "admin-a", removal("validator", "hospital-b", forced=True), vote("validator")
             ),
+            harness.prepared("admin-b", vote("validator")),
             harness.prepared("admin-r", vote("validator")),
             harness.prepared(
                 "admin-a", departure("gone", "hospital-b", "hospital-a"), vote("gone")
             ),
+            harness.prepared("admin-b", vote("gone")),
             harness.prepared("admin-r", vote("gone")),
             harness.prepared(
                 "gateway-b",
