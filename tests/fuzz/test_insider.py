@@ -90,7 +90,7 @@ SUITE: Final = [
 CASES: Final = SUITE if campaign.examples(0) == 0 else list(product(ROLES, STANCES))
 
 
-class World:
+class Scenario:
     """Three members, a patient with keys and one without, and a model of what the insider may read.
 
     The model does not call the ledger's access decision, so it also finds faults in that.
@@ -407,27 +407,27 @@ class Insider(RuleBasedStateMachine):
 
     def __init__(self, role: Role, stance: Sequence[str], path: Path) -> None:
         super().__init__()
-        self.runner, self.world = asyncio.Runner(), World(role)
+        self.runner, self.scenario = asyncio.Runner(), Scenario(role)
         self.stance, self.path = stance, path
 
     @initialize(seed=SEEDS)
     def start(self, seed: int) -> None:
         assume(seed != 0)  # The first example is always the shortest, and not worth its setup.
-        self.runner.run(self.world.open(Path(mkdtemp(dir=self.path))))
+        self.runner.run(self.scenario.open(Path(mkdtemp(dir=self.path))))
         for effect in self.stance:
-            self.runner.run(self.world.toggle(effect))
-        self.runner.run(self.world.try_everything())
+            self.runner.run(self.scenario.toggle(effect))
+        self.runner.run(self.scenario.try_everything())
         self.insider_attacks(seed)
 
     @rule(seed=SEEDS)
     def insider_attacks(self, seed: int) -> None:
         # The clock makes repeated seeds differ, and Hypothesis repeats values often.
-        self.runner.run(self.world.attack(Random(seed + self.world.harness.clock.now_ms)))
-        self.runner.run(self.world.check_keys())
+        self.runner.run(self.scenario.attack(Random(seed + self.scenario.harness.clock.now_ms)))
+        self.runner.run(self.scenario.check_keys())
 
     @rule(effect=st.sampled_from(("permit", "deny")), seed=SEEDS)
     def patient_decides(self, effect: str, seed: int) -> None:
-        self.runner.run(self.world.toggle(effect))
+        self.runner.run(self.scenario.toggle(effect))
         self.insider_attacks(seed)
 
     @rule(
@@ -437,17 +437,17 @@ class Insider(RuleBasedStateMachine):
         seed=SEEDS,
     )
     def hospital_writes(self, member: str, patient: int, category: str, seed: int) -> None:
-        self.runner.run(self.world.write(member, self.world.patients[patient], category))
+        self.runner.run(self.scenario.write(member, self.scenario.patients[patient], category))
         self.insider_attacks(seed)
 
     @rule(seed=SEEDS)
     def a_week_passes(self, seed: int) -> None:
-        self.runner.run(self.world.wait(7 * 24 * 3_600))
+        self.runner.run(self.scenario.wait(7 * 24 * 3_600))
         self.insider_attacks(seed)
 
     def teardown(self) -> None:
         with self.runner:
-            self.runner.run(self.world.stack.aclose())
+            self.runner.run(self.scenario.stack.aclose())
 
 
 @pytest.mark.parametrize(
