@@ -172,7 +172,7 @@ async def log(
     """List every logged access to a patient's records, oldest first.
 
     For an auditor who omits --patient, lists the reads by their own organization's staff, by
-    default for the last seven days.
+    default for the last seven days. `medlock identity list` shows new keys, merges and separations.
     """
     organization = session.wallet.organization
     if patient is None and session.wallet.kind == "auditor" and organization is not None:

@@ -2,6 +2,8 @@
 
 from hashlib import sha256
 
+from msgspec.structs import replace
+
 from chain.keys import EncryptionKey
 from ledger.ids import access_id, restricted_category
 from ledger.prepare import Prepared
@@ -128,9 +130,11 @@ def _restriction(harness: Harness) -> list[Prepared]:
     return [
         harness.prepared(
             "gateway-a",
-            opening(person("carl"), restricted),
+            replace(opening(person("carl"), restricted), seals=digest("restricted seals")),
             RecordAmend(record, 2, restricted, 0, digest("labeled"), digest("k")),
-            RecordReseal(record, 1, restricted, 0, digest("again"), digest("k"), digest("carl's")),
+            RecordReseal(
+                record, 1, restricted, 0, digest("sealed again"), digest("k"), digest("carl's")
+            ),
         )
     ]
 
