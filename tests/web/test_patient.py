@@ -5,6 +5,7 @@ from playwright.sync_api import expect
 
 from client.builder import AccessClaim, ProxyScope
 from ledger.ids import emergency_summary, organization_owner
+from tests.support.waiting import until
 from tests.web.checks import check, loaded
 from tests.web.harness import SAMPLES, Consortium, Devices
 from tests.web.patients import REQUEST, Patient, go, press, shows
@@ -65,6 +66,12 @@ def test_patient_sees_stops_and_disputes_a_reader(
     for record in records:
         consortium.do(doctor, "record", "get", record)
     consortium.do("hospital-a", "record", "get", records[0])
+
+    def logged_reads() -> int:
+        log = patient.run_about("hospital-a", "access", "log")["accesses"]
+        return sum(each["reads"] for each in log if each["organization"] == "hospital-b")
+
+    until(lambda: logged_reads() == len(records), "the repeated reads")
     page = patient.open("accesses")
     expect(page.get_by_role("heading", level=3)).to_have_text(
         ["Dr Bo Lind at Hospital B", "Software at Hospital A"]
