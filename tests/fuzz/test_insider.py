@@ -251,6 +251,7 @@ class Scenario:
         url = self.site.runner.url + probe.path
         reply = await self.site.ask(probe.method, url, who="insider", headers=headers, **body)
         assert reply.status != 500, probe
+        await self.site.gateway.deferred.commit_all()  # A repeated read is logged locally first.
         seen = reply.body + repr(reply.headers).encode()
         for each in self.secrets:
             if each.canary.encode() in seen and each.canary not in repr(probe):
