@@ -24,7 +24,7 @@ class VoteRecord(Record, frozen=True):
     `view` is the highest view that it voted in or requested. `proposal` is its own PrePrepare or
     NewView, `prepared` its highest prepared certificate and `view_change` its latest ViewChange.
     `committed` means that the Commit for `prepared` may have been sent. The blocks that `proposal`
-    and `prepared` name are written to disk before the record.
+    and `prepared` name are written to disk with the record.
     """
 
     height: Height

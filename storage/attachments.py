@@ -288,8 +288,9 @@ class AttachmentStore:
         """Returns whether storing `size` more bytes can cause a sync."""
         return self._unsynced_bytes + size > UNSYNCED_BYTES_MAX or self._files.end >= PACK_BYTES_MAX
 
-    def mark_committed(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """Durably marks attachments as committed, so that they never expire.
+    def mark_committed(self, hashes: Iterable[bytes], height: int = 0) -> list[bytes]:
+        """Marks attachments as committed, so that they never expire. If they belong to the block at
+        `height`, this is not synced: after a crash, the caller continues from `marked_height`.
 
         Returns the hashes of those not stored here. They can be stored later without using quota.
         """
@@ -301,9 +302,16 @@ class AttachmentStore:
             changes = self._pending.departures(settled)
             if len(settled) < len(named):
                 changes += self._await_missing(named)
+            if height:
+                changes.append((keyspace.MARKED, height.to_bytes(8, "big")))
             if changes:
-                self._index.write_batch(changes)
+                self._index.write_batch(changes, sync=not height)
             return self.awaited_among(named)
+
+    @property
+    def marked_height(self) -> int:
+        """The height of the latest block whose attachments are marked as committed."""
+        return int.from_bytes(self._index.get(keyspace.MARKED) or b"", "big")
 
     def claim(self, hashes: Iterable[bytes]) -> None:
         """Exempts a proposal's attachments from expiry and the quota until `release_claims`,

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from threading import Lock
-from typing import Any, Final, Literal
+from typing import Any, BinaryIO, Final, Literal
 
 import plyvel
 
@@ -54,6 +54,8 @@ class LevelKeyValues:
         self._reader = _Reader(path, database)
         self.get = self._reader.get
         self.scan = self._reader.scan
+        self._writing = Lock()
+        self._log = self._open_log()
 
     @staticmethod
     def create(
@@ -96,11 +98,27 @@ class LevelKeyValues:
             else:
                 put(key, value)
         try:
-            batch.write()
+            with self._writing:
+                batch.write()
+                self._sync_full_log()
         except plyvel.CorruptionError as error:
             raise _damaged(self.path, error) from error
         except plyvel.IOError as error:
             raise _os_error(error) from error
+
+    def _sync_full_log(self) -> None:
+        """Syncs LevelDB's log file if it is full. LevelDB starts the next one without a sync, so a
+        power loss could keep later batches and lose earlier ones. An empty batch triggers that
+        switch before any data can follow, and then does not grow the old file."""
+        size = os.fstat(self._log.fileno()).st_size
+        self._database.write_batch().write()
+        if os.fstat(self._log.fileno()).st_size == size:
+            with self._log as full:
+                self._log = self._open_log()
+                os.fdatasync(full)
+
+    def _open_log(self) -> BinaryIO:
+        return max(self.path.glob("[0-9]*.log"), key=lambda path: int(path.stem)).open("rb")
 
     @contextmanager
     def snapshot(self) -> Iterator[KeyValueReader]:
@@ -111,6 +129,7 @@ class LevelKeyValues:
     def close(self) -> None:
         """Closes the database and releases its lock."""
         self._database.close()
+        self._log.close()
         with _OPENING:
             _OPEN_HERE.discard(self.path.resolve())
 

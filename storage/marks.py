@@ -68,14 +68,15 @@ class HighWaterMark:
         """The highest number, with its block hash, that this file has durably recorded."""
         return self._mark
 
-    def advance(self, mark: Mark) -> None:
-        """Durably records the new high-water `mark`, unless its number is below the current one."""
+    def advance(self, mark: Mark, *, sync: bool = True) -> None:
+        """Records the new `mark`, durably if `sync`, unless its number is below the durable one."""
         if mark.number < self._mark.number or mark == self._mark:
             return
         slot = 1 - self._slot  # a torn write must not destroy the current mark
         self._file.write_at(slot * _SLOT_BYTES, _encode(mark))
-        self._file.sync()
-        self._mark, self._slot = mark, slot
+        if sync:
+            self._file.sync()
+            self._mark, self._slot = mark, slot
 
     def note(self, mark: Mark) -> None:
         """Writes `mark` without a sync, so it survives a killed process but not a power cut."""

@@ -87,6 +87,9 @@ class Store(Protocol):
         `transaction_ids` avoids hashing the transactions again.
         """
 
+    def advance_mark(self) -> None:
+        """Syncs the high-water mark at the tip. `commit` writes the mark without a sync."""
+
     def snapshot(self) -> AbstractContextManager[StateSnapshot]:
         """Returns a snapshot of the state at the tip, for consistent reads."""
 

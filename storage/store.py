@@ -342,8 +342,11 @@ class LedgerStore(BlockReader):
                 self._recent.add(ids, tip.header.timestamp_ms)
             self._tip = tip
         # After the batch: a mark above the tip would make the store look damaged after a crash.
-        if self._mark is not None:
-            self._mark.advance(Mark(tip.header.height, tip.header.hash))
+        self.advance_mark(sync=tip.header.height == 0)
+
+    def advance_mark(self, *, sync: bool = True) -> None:
+        if self._mark is not None and self._tip is not None:
+            self._mark.advance(Mark(self._tip.header.height, self._tip.header.hash), sync=sync)
 
     def keep_evidence(self, key: bytes, raw: bytes) -> None:
         """Durably stores evidence of equivocation. It is not part of the chain, so any thread may

@@ -1,22 +1,19 @@
 """The vote store, which makes votes durable before they are sent (rules 16 to 18 of
-docs/consensus.md). Records are opaque bytes here. Its directory contains:
+docs/consensus.md, ADR 0052). Records and blocks are opaque bytes here. Its directory contains:
 
-    slot-0, slot-1     alternating records, each with a sequence number, checksum and small blocks
+    slot-0, slot-1     alternating snapshots, each with a sequence number, the record and all blocks
+    log                the entries since the newer snapshot, with one copy of each in either half
     mark               the highest sequence number ever acknowledged
-    blocks/HASH        one large block, with a checksum
     override-NNNNNN    an operator's acceptance of a loss, kept permanently
     contradicted       exists if a vote is known that the record lacks
 
-`save` writes and syncs, in order: new blocks and their names, the slot with the older record, and
-the mark. It then deletes unreferenced blocks. Invariant: the record that the mark refers to is in a
-slot, with all its blocks. So `load` takes the newest readable slot, and the mark reveals whether a
-newer one was lost.
+`save` appends an entry and syncs once. The log has a fixed size, so that sync writes no metadata.
+If the entry does not fit, `save` writes a snapshot instead, syncs the mark and starts the log over.
+An entry's checksum covers the checksum before it, so leftovers of earlier rounds are never read.
 
-After a crash:
-- Before the slot is complete, the other slot has the older record. `load` deletes stray blocks.
-- Between slot and mark, the new record is unacknowledged, but the replica will act on it, so `load`
-  syncs it and advances the mark.
-- After the mark, the new record is in place.
+An entry counts if either copy is intact. If neither is, a crash interrupted its `save`, and nothing
+that depends on it was sent. The mark follows each entry, but is synced only by `flush`. It is never
+ahead of the synced log, so a mark above the last readable entry proves a loss.
 
 Lost, damaged or outdated files are reported as "missing", "corrupt" or "behind". An old copy of the
 whole directory is detected only when a peer shows a vote that it lacks (`distrust`). In all these
@@ -25,6 +22,7 @@ empty would let the replica contradict its earlier votes.
 """
 
 from collections.abc import Collection, Mapping
+from contextlib import closing
 from hashlib import sha256
 from pathlib import Path
 from typing import Annotated, Final, Literal, NamedTuple
@@ -32,26 +30,30 @@ from typing import Annotated, Final, Literal, NamedTuple
 from msgspec import Meta
 
 from chain.codec import Codec, Record
-from chain.errors import InvalidMessage
 from chain.types import BlockHash
 from storage.disk import RealDisk
 from storage.errors import StoreDamaged, StoreExists, StoreMissing
 from storage.marks import NOTE_BYTES, HighWaterMark, Mark
-from storage.protocols import Disk
+from storage.protocols import Disk, DiskFile
 
 RECORD_BYTES_MAX: Final = 64 << 20
-BLOCK_BYTES_INLINE_MAX: Final = 32 << 10
-"""Blocks up to this size are stored inside the vote record's file, which saves a sync."""
+HALF_BYTES: Final = 1 << 20
+"""The size of each half of the log. It is part of the file format."""
 BLOCKS_MAX: Final = 1_024
+_PAGE_BYTES: Final = 4_096
+"""Each entry starts on a new page, so that a torn write cannot damage the entry before it."""
 _HASH_BYTES: Final = 32
+_HEAD_BYTES: Final = _HASH_BYTES + 4
+"""The size of an entry's checksum and length, which precede it."""
 _SLOTS: Final = ("slot-0", "slot-1")
+_LOG: Final = "log"
 _MARK: Final = "mark"
-_BLOCKS: Final = "blocks"
 _OVERRIDE: Final = "override-"
 _CONTRADICTED: Final = "contradicted"
 _UNFINISHED: Final = ".new"
 OVERRIDE_BYTES_MAX: Final = 4_096
 
+_Content = Annotated[bytes, Meta(max_length=RECORD_BYTES_MAX)]
 Condition = Literal["ok", "missing", "behind", "corrupt", "contradicted"]
 
 
@@ -59,7 +61,7 @@ class StoredVotes(NamedTuple):
     """The result of `load`. `record` is None if none was saved or `condition` is not `ok`.
 
     `missing`: there is no vote store. `behind`: the newest readable record is older than an
-    acknowledged one. `corrupt`: the record or one of its blocks is unreadable. `contradicted`: a
+    acknowledged one. `corrupt`: a file is unreadable or has been cut short. `contradicted`: a
     vote signed with this node's key is not in the record.
     """
 
@@ -68,39 +70,42 @@ class StoredVotes(NamedTuple):
     condition: Condition
 
 
-class _Small(Record, frozen=True):
-    """A block that is small enough to be stored inside the vote record's file."""
-
+class _Block(Record, frozen=True):
     name: BlockHash
-    raw: Annotated[bytes, Meta(max_length=BLOCK_BYTES_INLINE_MAX)]
+    raw: _Content
 
 
-class _Slot(Record, frozen=True):
-    """The content of one of the two alternating vote record files. `names` are the hashes of blocks
-    stored in separate files; `record` is None before the first save."""
+class _Entry(Record, frozen=True):
+    """A vote record with the blocks that were added and dropped since the entry before it. A
+    snapshot adds all of its blocks. `record` is None before the first save."""
 
     sequence: Annotated[int, Meta(ge=0)]
-    record: Annotated[bytes, Meta(max_length=RECORD_BYTES_MAX)] | None
-    small: Annotated[tuple[_Small, ...], Meta(max_length=BLOCKS_MAX)]
-    names: Annotated[tuple[BlockHash, ...], Meta(max_length=BLOCKS_MAX)]
+    record: _Content | None
+    added: Annotated[tuple[_Block, ...], Meta(max_length=BLOCKS_MAX)] = ()
+    dropped: Annotated[tuple[BlockHash, ...], Meta(max_length=BLOCKS_MAX)] = ()
 
 
-_SLOT: Final = Codec[_Slot](
-    _Slot, name="slot", bytes_max=RECORD_BYTES_MAX + BLOCKS_MAX * (BLOCK_BYTES_INLINE_MAX + 128)
-)
+_ENTRY: Final = Codec[_Entry](_Entry, name="entry", bytes_max=4 * RECORD_BYTES_MAX)
 
 
 class VoteStore:
     """The vote store in one directory. It is single-threaded; call `load` before `save`."""
 
-    def __init__(self, directory: Path, disk: Disk | None = None) -> None:
+    def __init__(
+        self, directory: Path, disk: Disk | None = None, half_bytes: int = HALF_BYTES
+    ) -> None:
         self.directory = directory
-        self._slots = tuple(directory / name for name in _SLOTS)
+        self._slots = [directory / name for name in _SLOTS]
+        """The snapshot files, with the older one first once they are loaded."""
         self._disk: Disk = disk or RealDisk()
+        self._half = half_bytes
         self._mark: HighWaterMark | None = None
-        self._stored: set[bytes] = set()
-        self._small: dict[bytes, bytes] = {}
+        self._log: DiskFile | None = None
+        self._blocks: dict[bytes, bytes] = {}
         self._sequence = 0
+        self._check = b""
+        """The checksum of the latest entry."""
+        self._end = half_bytes
         self._usable = False
         self.condition: Condition = "ok"
 
@@ -111,11 +116,11 @@ class VoteStore:
         self._create()
 
     def _create(self, first: int = 0) -> None:
-        self._disk.make_directory(self.directory / _BLOCKS)
-        for sequence in (first, first + 1):
-            self._write(self._slots[sequence % 2], _encode(_Slot(sequence, None, (), ())))
+        self._disk.make_directory(self.directory)
+        self._write(self.directory / _LOG, bytes(2 * self._half))
+        for sequence, path in enumerate(self._slots, first):
+            self._write(path, _frame(_ENTRY.encode(_Entry(sequence, None))))
         HighWaterMark.create(self._disk, self.directory / _MARK, _mark(first + 1)).close()
-        self._disk.sync_directory(self.directory)
         self._disk.sync_directory(self.directory.parent)
 
     def load(self) -> StoredVotes:
@@ -132,28 +137,40 @@ class VoteStore:
             return StoredVotes(None, {}, "missing")
         try:
             self._mark = HighWaterMark(self._disk, self.directory / _MARK)
-        except (StoreDamaged, StoreMissing):
+            self._log = self._disk.open(self.directory / _LOG)
+        except (StoreDamaged, StoreMissing, FileNotFoundError):
             return StoredVotes(None, {}, "corrupt")
-        slots = [slot for path in self._slots if (slot := self._read_slot(path)) is not None]
-        if not slots:
+        frames = {path: _intact(self._read(path) or b"", 0) for path in self._slots}
+        self._slots.sort(key=lambda path: _decode(frames[path]).sequence if frames[path] else -1)
+        if not frames[self._slots[1]] or self._log.size() != 2 * self._half:
             return StoredVotes(None, {}, "corrupt")
-        newest = max(slots, key=lambda slot: slot.sequence)
-        # Strictly `<`: a crash between slot and mark leaves a valid slot above the mark.
-        if newest.sequence < self._mark.mark.number:
+        entry, blocks = self._replay(frames[self._slots[1]], self._log.read_at(0, 2 * self._half))
+        # Strictly `<`: a crash can leave valid entries above the mark.
+        if entry.sequence < self._mark.mark.number:
             return StoredVotes(None, {}, "behind")
-        blocks = {name: self._read_block(name) for name in newest.names}
-        intact = {name: raw for name, raw in blocks.items() if raw is not None}
-        if len(intact) != len(blocks):
-            return StoredVotes(None, {}, "corrupt")
-        # Sync the slot first: if a crash lost it after the mark rose, it would look "behind".
-        self._sync_loaded(newest)
-        self._mark.advance(_mark(newest.sequence))
-        self._sequence = newest.sequence
+        # A crash may have left the entry only in the page cache, and the replica will now rely on
+        # it. Sync it before the mark: if it were lost after the mark rose, it would look "behind".
+        with closing(self._disk.open(self._slots[1])) as slot:
+            slot.sync()
+        self._log.sync()
+        # The next save writes a snapshot, because the last entry may have only one intact copy.
+        self._sequence, self._blocks, self._end = entry.sequence, blocks, self._half
         self._usable = True
-        self._stored = {bytes.fromhex(name) for name in self._disk.names(self._blocks)}
-        self._forget_blocks_except(newest.names)
-        self._small = {each.name: each.raw for each in newest.small}
-        return StoredVotes(newest.record, intact | self._small, "ok")
+        self.flush()
+        return StoredVotes(entry.record, blocks, "ok")
+
+    def _replay(self, frame: bytes, log: bytes) -> tuple[_Entry, dict[bytes, bytes]]:
+        """Returns the last entry that follows the snapshot `frame`, and the blocks it keeps."""
+        blocks: dict[bytes, bytes] = {}
+        end = 0
+        while True:
+            entry, check = _decode(frame), frame[:_HASH_BYTES]
+            blocks = {name: raw for name, raw in blocks.items() if name not in entry.dropped}
+            blocks |= {each.name: each.raw for each in entry.added}
+            frame = _intact(log, end, check) or _intact(log, self._half + end, check)
+            if not frame:
+                return entry, blocks
+            end += _whole_pages(len(frame))
 
     @property
     def lost(self) -> bool:
@@ -175,14 +192,12 @@ class VoteStore:
         assert self.lost, "an intact vote record must never be discarded"
         first = 0
         if self._mark is not None:
-            # Continue the sequence, or slots restored from a backup would pass the new mark.
-            first = self._mark.mark.number + 1
-            self._mark.close()
-            self._mark = None
-        for path in (*self._slots, self.directory / _MARK):
+            # Continue the sequence, or files restored from a backup would pass the new mark. The
+            # old mark can be behind by as many entries as the log holds.
+            first = self._mark.mark.number + self._half // _PAGE_BYTES + 1
+        self.close()
+        for path in (*self._slots, self.directory / _LOG, self.directory / _MARK):
             self._disk.remove(path)
-        for name in self._disk.names(self._blocks):
-            self._disk.remove(self._blocks / name)
         # Make the deletions durable first: a crash could otherwise bring back an old slot, which
         # the new mark might accept.
         self._disk.sync_directory(self.directory)
@@ -226,122 +241,86 @@ class VoteStore:
     def save(
         self, record: bytes, blocks: Mapping[bytes, bytes], keep: Collection[bytes] = ()
     ) -> None:
-        """Durably replaces the vote record and stores the blocks that it refers to.
+        """Durably replaces the vote record, and stores `blocks` under their hashes.
 
-        `blocks` maps hashes to encoded blocks, and `keep` lists stored blocks that are still
-        needed. All others are deleted. After an `OSError`, no more saves are allowed, because only
-        a restart can determine what reached the disk.
+        `keep` lists other stored blocks that are still needed; the rest are dropped. After an
+        `OSError`, no more saves are allowed, because only a restart can tell what reached the disk.
         """
         assert self._usable, "the vote record is not loaded, is lost, or had a write error"
         assert self._mark is not None
-        assert len(record) <= RECORD_BYTES_MAX
-        every = sorted({*blocks, *keep})
-        assert len(every) <= BLOCKS_MAX
-        known = {**self._small, **blocks}
-        assert self._stored.union(known).issuperset(every), "a needed block was never stored"
-        small = {
-            name: known[name]
-            for name in every
-            if name in known and len(known[name]) <= BLOCK_BYTES_INLINE_MAX
-        }
-        names = tuple([name for name in every if name not in small])
+        assert self._log is not None
+        known = {**blocks, **self._blocks}
+        assert known.keys() >= set(keep), "a needed block was never stored"
+        wanted = {name: known[name] for name in sorted({*blocks, *keep})}
+        assert len(wanted) <= BLOCKS_MAX
+        assert max(map(len, (record, *wanted.values()))) <= RECORD_BYTES_MAX
+        every, sequence = tuple([_Block(*each) for each in wanted.items()]), self._sequence + 1
+        added = tuple([each for each in every if each.name not in self._blocks])
+        dropped = tuple([name for name in self._blocks if name not in wanted])
+        body = _ENTRY.encode(_Entry(sequence, record, added, dropped))
+        end = self._end + _whole_pages(_HEAD_BYTES + len(body))
         # Unusable until this completes: after an error, the record on disk is unknown.
         self._usable = False
-        self._save_blocks({name: blocks[name] for name in names if name in blocks})
-        sequence = self._sequence + 1
-        inline = tuple([_Small(name, raw) for name, raw in small.items()])
-        slot = _encode(_Slot(sequence, record, inline, names))
-        # Overwrite the older slot, so that a torn write cannot destroy the newest record.
-        self._write(self._slots[sequence % 2], slot)
-        self._mark.advance(_mark(sequence))
-        self._sequence, self._small = sequence, small
-        # Delete last: the older record needs its blocks until the new one is durable.
-        self._forget_blocks_except(names)
+        if end <= self._half:
+            frame = _frame(body, self._check)
+            self._log.write_at(self._end, frame)
+            self._log.write_at(self._half + self._end, frame)
+            self._log.sync()
+        else:
+            # Overwrite the older slot, so that a torn write cannot destroy the newest record.
+            frame, end = _frame(_ENTRY.encode(_Entry(sequence, record, every))), 0
+            self._write(self._slots[0], frame)
+            self._slots.reverse()
+        # A snapshot has only one copy, so only the mark can tell its loss from a torn write.
+        self._mark.advance(_mark(sequence), sync=end == 0)
+        self._sequence, self._blocks = sequence, wanted
+        self._check, self._end = frame[:_HASH_BYTES], end
         self._usable = True
 
+    def flush(self) -> None:
+        """Syncs the mark, so that losing any record saved so far is detected after a power loss."""
+        if self._usable and self._mark is not None:
+            self._mark.advance(_mark(self._sequence))
+
     def close(self) -> None:
-        if self._mark is not None:
-            self._mark.close()
-
-    @property
-    def _blocks(self) -> Path:
-        return self.directory / _BLOCKS
-
-    def _sync_loaded(self, slot: _Slot) -> None:
-        """Syncs the vote record and blocks that were just loaded. A crash may have left them only
-        in the page cache, and the replica will now rely on them."""
-        for path in (
-            self._slots[slot.sequence % 2],
-            *(self._blocks / name.hex() for name in slot.names),
-        ):
-            file = self._disk.open(path)
-            try:
-                file.sync()
-            finally:
+        for file in (self._mark, self._log):
+            if file is not None:
                 file.close()
-        self._disk.make_directory(self._blocks)
-        self._disk.sync_directory(self._blocks)
-
-    def _save_blocks(self, blocks: Mapping[bytes, bytes]) -> None:
-        fresh = sorted(name for name in blocks if name not in self._stored)
-        for name in fresh:
-            raw = blocks[name]
-            self._write(self._blocks / name.hex(), sha256(raw).digest() + raw)
-        if fresh:
-            self._disk.sync_directory(self._blocks)
-            self._stored.update(fresh)
-
-    def _forget_blocks_except(self, names: Collection[bytes]) -> None:
-        """Deletes unreferenced blocks without syncing; `load` deletes any that survive a crash."""
-        for name in sorted(self._stored.difference(names)):
-            self._disk.remove(self._blocks / name.hex())
-            self._stored.discard(name)
-
-    def _read_block(self, name: bytes) -> bytes | None:
-        raw = self._read(self._blocks / name.hex())
-        if raw is None or sha256(raw[_HASH_BYTES:]).digest() != raw[:_HASH_BYTES]:
-            return None
-        return raw[_HASH_BYTES:]
-
-    def _read_slot(self, path: Path) -> _Slot | None:
-        raw = self._read(path)
-        return None if raw is None else _decode(raw)
+        self._mark = self._log = None
 
     def _read(self, path: Path) -> bytes | None:
-        try:
-            file = self._disk.open(path)
-        except FileNotFoundError:
+        if not self._disk.exists(path):
             return None
-        try:
+        with closing(self._disk.open(path)) as file:
             return file.read_at(0, file.size())
-        finally:
-            file.close()
 
     def _write(self, path: Path, raw: bytes) -> None:
         """Overwrites a file in place and syncs it. This is not atomic."""
-        file = self._disk.open(path, create=True)
-        try:
+        with closing(self._disk.open(path, create=True)) as file:
             file.write_at(0, raw)
             file.truncate(len(raw))
             file.sync()
-        finally:
-            file.close()
 
 
 def _mark(sequence: int) -> Mark:
     return Mark(sequence, bytes(NOTE_BYTES))
 
 
-def _encode(slot: _Slot) -> bytes:
-    body = _SLOT.encode(slot)
-    return body + sha256(body).digest()
+def _whole_pages(size: int) -> int:
+    return -(-size // _PAGE_BYTES) * _PAGE_BYTES
 
 
-def _decode(raw: bytes) -> _Slot | None:
-    body, check = raw[:-_HASH_BYTES], raw[-_HASH_BYTES:]
-    if sha256(body).digest() != check:
-        return None
-    try:
-        return _SLOT.decode(body)
-    except InvalidMessage:
-        return None
+def _frame(body: bytes, previous: bytes = b"") -> bytes:
+    """Prefixes an encoded entry with its checksum, which covers the `previous` one, and length."""
+    return sha256(previous + body).digest() + len(body).to_bytes(4, "big") + body
+
+
+def _intact(raw: bytes, start: int, previous: bytes = b"") -> bytes:
+    """Returns the frame at `start` if it is intact and follows `previous`, or else no bytes."""
+    body = start + _HEAD_BYTES
+    frame = raw[start : body + int.from_bytes(raw[start + _HASH_BYTES : body], "big")]
+    return frame if frame == _frame(frame[_HEAD_BYTES:], previous) else b""
+
+
+def _decode(frame: bytes) -> _Entry:
+    return _ENTRY.decode(frame[_HEAD_BYTES:])

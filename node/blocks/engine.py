@@ -26,6 +26,7 @@ stops. The simulator runs this same class with its own clock, network and disk.
 """
 
 import asyncio
+import math
 from collections import OrderedDict, deque
 from collections.abc import Sequence
 from functools import partial
@@ -81,6 +82,8 @@ INLINE_CHECKS_MAX = 8
 in a thread. They take under half a millisecond, about as long as a handoff to a thread."""
 VALIDATED_BLOCKS_MAX = 8
 """How many executed proposals are cached for one height. Each view can add one."""
+FLUSH_S = 1.0
+"""How long the high-water marks of the vote store and the store may stay unsynced."""
 
 
 class PacketReceived(Value, frozen=True):
@@ -182,6 +185,9 @@ class EngineHost(Protocol):
     async def commit(self, executed: Executed, certificate: Certificate) -> Tip:
         """Makes the block durable, notifies waiting clients and returns the new tip."""
 
+    def flush(self) -> None:
+        """Syncs the store's high-water mark. Called in a thread."""
+
     def has_work(self) -> bool:
         """Returns whether this node has a transaction that it could propose."""
 
@@ -244,6 +250,7 @@ class Engine:
         self._timer: tuple[float, asyncio.TimerHandle] | None = None
         """The engine's wake-up time and timer. It is never later than the replica's deadline."""
         self._executed: OrderedDict[bytes, Executed] = OrderedDict()
+        self._flush_s = math.inf
         self._building: tuple[int, int] | None = None
         self._validators_since = _validators_since(tip)
         self.dropped_inputs = 0
@@ -312,21 +319,24 @@ class Engine:
                         await self._perform(effects, tasks)
                     if effects := self._start_due_work(tasks):
                         await self._perform(effects, tasks)
+                    if self._flush_s <= self._clock.monotonic_s():
+                        await self._workers.run(self._flush)
         finally:
             self._cancel_timer()
 
     async def _next_effects(self, tasks: asyncio.TaskGroup) -> list[Effect]:
         """Waits for the next input or the replica's deadline, and returns the resulting effects."""
         while (item := self._next_input()) is None:
-            deadline, now = self.replica.deadline, self._clock.monotonic_s()
-            if deadline is not None and deadline <= now:
+            assert self.replica.deadline is not None, "the replica has not started"
+            deadline, now = min(self.replica.deadline, self._flush_s), self._clock.monotonic_s()
+            if deadline <= now:
                 return self.replica.on_timeout(now)
             await self._wait(deadline, now)
         return await self._step(item, tasks)
 
-    async def _wait(self, deadline: float | None, now: float) -> None:
+    async def _wait(self, deadline: float, now: float) -> None:
         """Sleeps until an input arrives or the timer fires."""
-        if deadline is not None and (self._timer is None or self._timer[0] > deadline):
+        if self._timer is None or self._timer[0] > deadline:
             self._set_timer(deadline, now)
         self._sleep = asyncio.get_running_loop().create_future()
         try:
@@ -527,6 +537,7 @@ class Engine:
 
     async def _persist(self, effect: Persist) -> None:
         await self._workers.run(partial(self._save, effect))
+        self._flush_s = min(self._flush_s, self._clock.monotonic_s() + FLUSH_S)
 
     def _save(self, effect: Persist) -> None:
         if self._votes.lost:
@@ -536,6 +547,11 @@ class Engine:
             self._host.sync_attachments(self._executed.get(accepted.block_hash))
         blocks = {block.header.hash: BLOCK.encode(block) for block in effect.blocks}
         self._votes.save(VOTE_RECORD.encode(effect.record), blocks, effect.keep)
+
+    def _flush(self) -> None:
+        self._votes.flush()
+        self._host.flush()
+        self._flush_s = math.inf
 
     async def _validate(self, block: Block, *, fresh: bool) -> None:
         block_hash = block.header.hash
@@ -565,6 +581,7 @@ class Engine:
         self._executed.clear()
         self._building = None
         now = self._clock.monotonic_s()
+        self._flush_s = min(self._flush_s, now + FLUSH_S)
         await self._perform(self.replica.adopt(self.tip, now), tasks)
         await self._perform(self.replica.set_work(self._host.has_work(), now), tasks)
 

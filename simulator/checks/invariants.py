@@ -4,7 +4,7 @@ The checkers are independent of the code under test: for example, they compute q
 simulation stops at the first violation.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import lru_cache
 from typing import Final
 
@@ -495,21 +495,29 @@ class AttachmentsStored(Invariant):
                     )
                     self.fail(machine.name, record.height, description)
 
+    def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
+        """Checks that the node has restored the marks that a crash took."""
+        del block_hash
+        self._check_marked(machine, range(1, height + 1))
+
     def committed(self, machine: Machine, committed: Committed) -> None:
         """Checks that the previous block's attachments are marked as committed by now."""
+        self._check_marked(machine, [committed.block.header.height - 1])
+
+    def _check_marked(self, machine: Machine, heights: Iterable[int]) -> None:
         if not machine.honest or machine.process is None:
             return
-        height = committed.block.header.height - 1
         reader = BlockReader(machine.ledger.pairs)
-        before, results = reader.block(height), reader.results(height)
-        if before is None or results is None:
-            return
         waiting = {each.hash for each in machine.process.node.parts.attachments.pending()}
-        for raw, result in zip(before.transactions, results, strict=True):
-            named = {ref.hash for ref in _transaction(raw).attachments} if result.ok else set()
-            for attachment in sorted(named & waiting):
-                description = f"attachment {_short(attachment)} is still marked as uncommitted"
-                self.fail(machine.name, height, description)
+        for height in heights if waiting else ():
+            block, results = reader.block(height), reader.results(height)
+            if block is None or results is None:
+                continue
+            for raw, result in zip(block.transactions, results, strict=True):
+                named = {ref.hash for ref in _transaction(raw).attachments} if result.ok else set()
+                for attachment in sorted(named & waiting):
+                    description = f"attachment {_short(attachment)} is still marked as uncommitted"
+                    self.fail(machine.name, height, description)
 
 
 INVARIANTS: Final[tuple[Callable[[], Invariant], ...]] = (

@@ -5,7 +5,9 @@ what lasts from one start to the next stop or crash.
 """
 
 import asyncio
+import math
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
 from hashlib import sha256
@@ -39,17 +41,18 @@ from simulator.runtime.processor import Processor
 from storage import keyspace
 from storage.attachments import AttachmentStore
 from storage.blocks import BlockReader
-from storage.errors import StoreMissing
+from storage.errors import StoreMissing, StoreProblem
 from storage.integrity import create_over, mark_path, open_over
 from storage.keyspace import at_height
+from storage.marks import HighWaterMark
 from storage.protocols import Store
-from storage.votes import BLOCK_BYTES_INLINE_MAX, StoredVotes, VoteStore
+from storage.votes import StoredVotes, VoteStore
 
 OldVotes = Literal["kept", "slots", "image"]
 """How much of the vote record is rolled back when a backup is restored.
 
-With `kept`, none of it is. With `slots`, only the vote files are, which the node detects. With
-`image`, all of it is, which the node cannot detect, so it counts as Byzantine.
+With `kept`, none of it is. With `slots`, all but its mark is, which the node detects if the mark is
+newer. With `image`, all of it is, which the node cannot detect, so it counts as Byzantine.
 """
 ROOT: Final = Path("/node")
 VOTES: Final = ROOT / "votes"
@@ -57,11 +60,13 @@ DATA: Final = ROOT / "data"
 ATTACHMENTS: Final = ROOT / "attachments"
 CYCLE_CHANGES: Final = 32
 """The state changes over which a bucket file is written. It is low, so short runs write several."""
+LOG_HALF_BYTES: Final = 48 << 10
+"""The size of each half of the vote store's log. It is low, so short runs start the log over."""
 MEMPOOL: Final = MempoolLimits(bytes_max=1 << 20, transactions_max=2_000)
 _NODE_SPECIFIC_KEYS: Final = (keyspace.CERTIFICATE, keyspace.JOURNAL, keyspace.BUCKET_FILE)
 """Database key prefixes whose values may differ between honest nodes, such as certificates."""
 _VALIDATORS: Final = keyspace.STATE + VALIDATOR_SET.key()
-_VOTE_FILES: Final = tuple(VOTES / name for name in ("slot-0", "slot-1", "mark"))
+_VOTE_FILES: Final = tuple(VOTES / name for name in ("slot-0", "slot-1", "log"))
 _UNREPORTED_DOMAINS: Final = {Domain.STATUS, Domain.READINESS}
 _NEVER_MS: Final = 1 << 62
 
@@ -133,7 +138,7 @@ class _WatchedVotes(VoteStore):
     """The production vote store, extended to report each completed save."""
 
     def __init__(self, machine: "Machine", disk: MachineDisk, listener: MachineListener) -> None:
-        super().__init__(VOTES, disk)
+        super().__init__(VOTES, disk, machine.log_half_bytes)
         self._machine = machine
         self._listener = listener
 
@@ -147,11 +152,8 @@ class _WatchedVotes(VoteStore):
         self, record: bytes, blocks: Mapping[bytes, bytes], keep: Collection[bytes] = ()
     ) -> None:
         super().save(record, blocks, keep)
-        self._listener.persisted(
-            self._machine,
-            VOTE_RECORD.decode(record),
-            durable=self._machine.has_durable_votes(blocks),
-        )
+        durable = all(map(self._machine.device.is_durable, _VOTE_FILES))
+        self._listener.persisted(self._machine, VOTE_RECORD.decode(record), durable=durable)
 
     def distrust(self) -> None:
         super().distrust()
@@ -260,6 +262,7 @@ class Machine:
         self.process: NodeProcess | None = None
         self.stored_record: VoteRecord | None = None
         """The vote record that the node loaded at its last start."""
+        self.log_half_bytes = LOG_HALF_BYTES
         self._backup: tuple[Files, Tables, Tables] | None = None
         self.loop = loop
         self._rng = rng
@@ -269,16 +272,11 @@ class Machine:
     def _initialize(self) -> None:
         """Creates an empty vote record, as `medlock init` does."""
         self.device.make_directory(ROOT)
-        VoteStore(VOTES, MachineDisk(self.device, Power(_never))).create()
+        self.vote_store(self.device).create()
 
-    def has_durable_votes(self, blocks: Mapping[bytes, bytes]) -> bool:
-        """Returns whether the vote record and its `blocks` would survive a power loss."""
-        paths = [
-            VOTES / "blocks" / name.hex()
-            for name, raw in blocks.items()
-            if len(raw) > BLOCK_BYTES_INLINE_MAX
-        ]
-        return all(map(self.device.is_durable, (*_VOTE_FILES, *paths)))
+    def vote_store(self, device: SimulatedDisk) -> VoteStore:
+        """Returns the vote store on `device`, for use outside a node process."""
+        return VoteStore(VOTES, MachineDisk(device, Power(_never)), self.log_half_bytes)
 
     def boot(self, network: Network, metrics: Metrics) -> NodeProcess:
         """Opens the stores and assembles a node, as the daemon does.
@@ -410,12 +408,25 @@ class Machine:
             self.device.restore(VOTES, votes_now)
             return
         self.votes_lost = True
-        if votes == "image":
+        # A mark that a power loss set back to the backup or further cannot reveal anything.
+        if votes == "image" or self._marked(votes_now, load=False) <= self._marked(
+            files, load=True
+        ):
             self.honest, self.has_stale_votes = False, True
             return
         for path, names in self.device.copy(VOTES).items():
             marks = {name: file for name, file in votes_now.get(path, {}).items() if name == "mark"}
             self.device.restore(Path(path), {path: names | marks})
+
+    def _marked(self, files: Files, *, load: bool) -> float:
+        """Returns the number in the vote store's mark. With `load`, it is that of the last entry.
+        An unreadable mark gives infinity, or minus infinity with `load`, as the node detects it."""
+        device = SimulatedDisk()
+        device.restore(ROOT, files)
+        if not load or self.vote_store(device).load().condition == "ok":
+            with suppress(StoreProblem):
+                return HighWaterMark(MachineDisk(device, Power(_never)), VOTES / "mark").mark.number
+        return -math.inf if load else math.inf
 
     def rot(self) -> str:
         """Corrupts the vote record or the ledger database, and returns which one."""

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import shutil
 from hashlib import sha256
 from itertools import combinations
 from pathlib import Path
@@ -177,8 +176,7 @@ async def test_operator_override_restores_a_quorum_after_lost_vote_records(tmp_p
         lost = ("wholesaler", "manufacturer")
         for name in lost:
             await four.stop(name)
-            shutil.rmtree(tmp_path / name / "votes" / "blocks")
-            for slot in ("slot-0", "slot-1", "mark"):
+            for slot in ("slot-0", "slot-1", "log", "mark"):
                 (tmp_path / name / "votes" / slot).unlink()
             four.start(name)
         waiting = await backend.submit(four.transaction(), ())

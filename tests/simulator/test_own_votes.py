@@ -20,6 +20,7 @@ def test_node_on_an_old_disk_image_abstains(seed: int) -> None:
         process = simulation.machines["d"].process
         assert process is not None
         assert process.backend.reasons()[0].code == "votes.unknown"
+        simulation.until(lambda: process.node.engine._votes.lost, 1)  # The finding is on disk.
         simulation.crash("d")
         simulation.start("d")
         assert simulation.is_abstaining("d"), "abstention should survive a restart"

@@ -3,6 +3,7 @@
 import errno
 import resource
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -72,3 +73,27 @@ def test_os_error_keeps_its_errno_and_filename(tmp_path: Path) -> None:
         values.close()
     assert caught.value.errno == errno.EFBIG
     assert str(caught.value.filename).startswith(str(tmp_path / "data"))
+
+
+def test_full_log_file_is_synced_before_the_next_one_has_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise a power loss could leave a hole between unsynced batches."""
+    path, synced = tmp_path / "db", []
+    pairs = LevelKeyValues.create(path, write_buffer_bytes=1 << 16)
+
+    def newest() -> Path:
+        return max(path.glob("*.log"))
+
+    def fdatasync(file: Any) -> None:
+        assert newest().stat().st_size < 100
+        synced.append(Path(file.name))
+
+    monkeypatch.setattr("os.fdatasync", fdatasync)
+    used = []
+    for number in range(60):
+        used.append(newest())
+        pairs.write_batch([(bytes([number]), bytes(5_000))], sync=number % 7 == 0)
+    assert len(synced) >= 3
+    assert synced == sorted(set(used) - {newest()})
+    pairs.close()

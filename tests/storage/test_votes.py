@@ -2,19 +2,21 @@
 
 import shutil
 from collections.abc import Callable, Iterator
+from itertools import product
 from pathlib import Path
 from random import Random
 from typing import Any
 
 import pytest
 
-from simulator.runtime.disk import MachineDisk, SimulatedDisk
+from simulator.runtime.disk import Loss, MachineDisk, SimulatedDisk
 from simulator.runtime.power_loss import Power, PowerCut
 from storage.disk import RealDisk
 from storage.errors import StoreExists
-from storage.votes import StoredVotes, VoteStore
+from storage.votes import HALF_BYTES, StoredVotes, VoteStore
 
 A, B, C = bytes([1]) * 32, bytes([2]) * 32, bytes([3]) * 32
+VOTES = Path("/node/votes")
 
 
 @pytest.fixture
@@ -61,15 +63,50 @@ def copies(directory: Path) -> Iterator[Path]:
         yield copy
 
 
-@pytest.fixture(autouse=True, params=["small blocks", "large blocks"])
-def size(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Runs every test with blocks stored inline and with blocks in their own files."""
-    if request.param == "large blocks":
-        files_only(monkeypatch)
+def opened(device: SimulatedDisk, power: Power | None = None) -> VoteStore:
+    """Returns a store on a simulated disk. Its log has room for three small entries."""
+    return VoteStore(VOTES, MachineDisk(device, power or Power(lambda: None)), 3 * 4_096)
 
 
-def files_only(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("storage.votes.BLOCK_BYTES_INLINE_MAX", 0)
+def filled(count: int) -> tuple[SimulatedDisk, VoteStore]:
+    """Returns a disk and its open store after the saves numbered 1 to `count`."""
+    device = SimulatedDisk()
+    store = opened(device)
+    store.create()
+    store.load()
+    for number in range(1, count + 1):
+        save(store, number)
+    return device, store
+
+
+def save(store: VoteStore, number: int) -> None:
+    """Saves a record that adds one block, keeps the one before and drops the rest."""
+    store.save(
+        b"%d" % number, {name_of(number): name_of(number) * 30}, [name_of(number - 1)][: number - 1]
+    )
+
+
+def name_of(number: int) -> bytes:
+    return bytes([number]) * 32
+
+
+def after(number: int) -> StoredVotes:
+    blocks = {name_of(each): name_of(each) * 30 for each in (number - 1, number) if each > 0}
+    return StoredVotes(b"%d" % number if number else None, blocks, "ok")
+
+
+def clone(device: SimulatedDisk) -> SimulatedDisk:
+    """Returns the disk as a power loss would leave it."""
+    copy = SimulatedDisk()
+    copy.restore(VOTES, device.copy(VOTES))
+    return copy
+
+
+def overwrite(device: SimulatedDisk, name: str, raw: bytes) -> None:
+    file = device.create(VOTES / name)
+    file.write(0, raw)
+    file.sync()
+    device.sync_directory(VOTES)
 
 
 def test_new_store_is_empty_and_ok(directory: Path) -> None:
@@ -81,40 +118,17 @@ def test_load_returns_the_last_record_with_its_blocks(directory: Path) -> None:
     assert loaded(directory) == (b"", {A: b"block a", B: b"block b"}, "ok")
 
 
-def test_small_blocks_need_no_files(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("storage.votes.BLOCK_BYTES_INLINE_MAX", 8)
-    store = VoteStore(directory)
+@pytest.mark.parametrize("size", [10, HALF_BYTES], ids=["in the log", "in a snapshot"])
+def test_blocks_stay_until_a_record_no_longer_needs_them(directory: Path, size: int) -> None:
+    store = VoteStore(directory, NoSyncDisk())
     store.load()
-    store.save(b"one", {A: b"small", B: b"much too large"})
-    store.save(b"two", {C: b"small c"}, keep=[A, B])
-    assert [path.name for path in (directory / "blocks").iterdir()] == [B.hex()]
-    store.close()
-    assert loaded(directory).blocks == {A: b"small", B: b"much too large", C: b"small c"}
-    store = VoteStore(directory)
-    store.load()
-    store.save(b"three", {}, keep=[A])
-    store.close()
-    assert loaded(directory) == (b"three", {A: b"small"}, "ok")
-    assert not list((directory / "blocks").iterdir())
-
-
-def test_blocks_are_written_once_and_deleted_when_unreferenced(
-    directory: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    files_only(monkeypatch)
-    store = VoteStore(directory)
-    store.load()
-    store.save(b"one", {A: b"block a", B: b"block b"})
-    written = (directory / "blocks" / A.hex()).stat().st_mtime_ns
-    store.save(b"two", {A: b"block a"}, keep=[B])
-    assert (directory / "blocks" / A.hex()).stat().st_mtime_ns == written
-    assert store.load().blocks == {A: b"block a", B: b"block b"}
-    store.save(b"three", {C: b"block c"}, keep=[A])
-    assert sorted(path.name for path in (directory / "blocks").iterdir()) == [A.hex(), C.hex()]
-    store.save(b"four", {})
-    assert not list((directory / "blocks").iterdir())
+    store.save(b"one", {A: b"block a"})
+    store.save(b"two", {B: bytes(size)}, keep=[A])
+    assert loaded(directory).blocks == {A: b"block a", B: bytes(size)}
+    store.save(b"three", {C: b"block c"}, keep=[B])
+    assert loaded(directory) == (b"three", {B: bytes(size), C: b"block c"}, "ok")
     with pytest.raises(AssertionError):
-        store.save(b"five", {}, keep=[A])
+        store.save(b"four", {}, keep=[A])
     store.close()
 
 
@@ -144,56 +158,70 @@ def test_record_older_than_the_mark_is_behind(directory: Path) -> None:
     assert loaded(directory) == (None, {}, "behind")
 
 
-@pytest.mark.parametrize("lost", ["mark", "slot-0", "slot-1", "blocks"])
+@pytest.mark.parametrize("lost", ["mark", "slot-0", "slot-1", "log"])
 def test_lost_file_is_harmless_or_reported(directory: Path, lost: str) -> None:
     saved(directory, (b"one", {A: b"a"}), (b"two", {A: b"a"}), (b"three", {A: b"a"}))
-    path = directory / lost
-    shutil.rmtree(path) if path.is_dir() else path.unlink()
+    (directory / lost).unlink()
     votes = loaded(directory)
     assert votes == (b"three", {A: b"a"}, "ok") or votes.condition in ("behind", "corrupt")
 
 
-def test_no_truncation_or_bit_flip_revives_an_older_record(directory: Path) -> None:
-    """Damaging any byte gives the newest record or a reported loss (Tendermint 573, 3246)."""
-    saved(directory, (b"one", {}), (b"two", {A: b"block a"}), (b"three", {A: b"block a"}))
-    newest = (b"three", {A: b"block a"}, "ok")
-    detected = 0
-    for path in [each for each in directory.rglob("*") if each.is_file()]:
-        name = path.name
-        whole = path.read_bytes()
-        places = [i for i in range(len(whole)) if name != "mark" or i % 4096 < 96]
-        for place in places:
+@pytest.mark.parametrize("count", [4, 5, 7])
+def test_no_truncation_or_bit_flip_revives_an_older_record(count: int) -> None:
+    """Damage gives the newest record or a reported loss (Tendermint 573, 3246), even after a power
+    loss has taken the mark of that record."""
+    device, _ = filled(count)
+    conditions = set()
+    for name, file in device.copy(VOTES)[str(VOTES)].items():
+        whole = file.synced
+        for place in [each for each in range(len(whole)) if each % 4_096 < 40 or each % 97 == 0]:
             flipped = bytearray(whole)
             flipped[place] ^= 1 << place % 8
             for damaged in (whole[:place], bytes(flipped)):
-                path.write_bytes(damaged)
-                votes = loaded(directory)
-                assert votes == newest or votes.condition in ("behind", "corrupt"), (name, place)
-                detected += votes.condition != "ok"
-        path.write_bytes(whole)
-    assert detected > 100, "damage to the newest record must be reported"
-    assert loaded(directory) == newest
+                copy = clone(device)
+                overwrite(copy, name, damaged)
+                votes = opened(copy).load()
+                assert votes == after(count) or votes.condition != "ok", (name, place)
+                assert votes.condition == "ok" or name != "log" or len(damaged) < len(whole)
+                conditions.add(votes.condition)
+    assert conditions == {"ok", "behind", "corrupt"}
 
 
-def test_torn_slot_loses_only_the_unacknowledged_record(directory: Path) -> None:
-    """The third write is torn after any number of bytes, while the mark is still at the second."""
-    saved(directory, (b"one", {}), (b"two, a longer record", {}))
-    before = shutil.copytree(directory, directory.with_name("before"))
-    saved(directory, (b"three", {}))
-    newest = max(("slot-0", "slot-1"), key=lambda name: (directory / name).stat().st_mtime_ns)
-    written = (directory / newest).read_bytes()
-    old = (before / newest).read_bytes()
+@pytest.mark.parametrize("count", range(9))
+def test_power_loss_at_any_write_leaves_the_old_record_or_the_new_one(count: int) -> None:
     outcomes = set()
-    for place in range(len(written) + 1):
-        copy = next(copies(before))
-        (copy / newest).write_bytes(written[:place] + old[place:])
-        votes = loaded(copy)
-        assert votes.condition == "ok"
-        assert votes.record in (b"two, a longer record", b"three")
-        outcomes.add(votes.record)
-        saved(copy, (b"after", {}))
-        assert loaded(copy).record == b"after"
-    assert outcomes == {b"two, a longer record", b"three"}
+    for effects, seed in product(range(7), range(12)):
+        device, store = filled(count)
+        store._disk.power.crash_after(effects)  # type: ignore[attr-defined]
+        possible = [after(count + 1)]
+        try:
+            save(store, count + 1)
+        except PowerCut:
+            possible.append(after(count))
+        device.lose_power("torn" if seed else "lost", Random(seed))
+        store = opened(device)
+        found = store.load()
+        assert found in possible
+        outcomes.add(found.record)
+        store.save(b"later", {})
+        store.save(b"last", {})
+        assert opened(clone(device)).load() == (b"last", {}, "ok")
+    assert len(outcomes) == 2
+
+
+@pytest.mark.parametrize("names", [["log"], ["slot-0", "slot-1", "log"]])
+@pytest.mark.parametrize("loss", ["kept", "lost"])
+def test_every_older_copy_of_the_log_is_behind(names: list[str], loss: Loss) -> None:
+    """After a power loss, this is true only of the records before the last `flush`."""
+    for old in range(11):
+        backup = filled(old)[0].copy(VOTES)[str(VOTES)]
+        device, store = filled(11)
+        if loss == "lost":
+            store.flush()
+        device.lose_power(loss, Random(0))
+        for name in names:
+            overwrite(device, name, backup[name].synced)
+        assert opened(device).load() == (None, {}, "behind"), old
 
 
 def test_a_crash_at_any_step_leaves_the_old_record_or_the_new_one(
@@ -225,67 +253,21 @@ def test_a_crash_at_any_step_leaves_the_old_record_or_the_new_one(
     assert {b"old", b"new"} == set(outcomes)
 
 
-def test_loading_a_record_acknowledges_it(directory: Path) -> None:
-    """The record was saved but its mark was not. Once a replica acts on it, it must not be lost."""
-    saved(directory, (b"one", {}))
-    mark = (directory / "mark").read_bytes()
-    saved(directory, (b"two", {}))
-    (directory / "mark").write_bytes(mark)
-    assert loaded(directory).record == b"two"
-    newest = max(("slot-0", "slot-1"), key=lambda name: b"two" in (directory / name).read_bytes())
-    (directory / newest).write_bytes(b"rotten")
-    assert loaded(directory).condition == "behind"
-
-
-def test_loaded_record_survives_a_power_loss() -> None:
-    """The process crashed before syncing, and its successor read the record from the page cache."""
-    votes, device = Path("/node/votes"), SimulatedDisk()
-    store = VoteStore(votes, MachineDisk(device, Power(lambda: None)))
-    store.create()
-    store.load()
-    store.save(b"one", {})
-    power = Power(lambda: None)
-    store = VoteStore(votes, MachineDisk(device, power))
-    store.load()
-    power.crash_after(0, "sync")
+@pytest.mark.parametrize("count", [1, 4], ids=["in the log", "in a snapshot"])
+def test_loaded_record_is_durable_and_acknowledged(count: int) -> None:
+    """The process crashed before syncing, and its successor read the record from the page cache.
+    Once a replica acts on that record, it must not be lost unnoticed."""
+    device, store = filled(count)
+    before = device.copy(VOTES)[str(VOTES)]
+    store._disk.power.crash_after(0, "sync")  # type: ignore[attr-defined]
     with pytest.raises(PowerCut):
-        store.save(b"two", {})
-
-    for loss in ("kept", "lost"):
-        device.lose_power(loss, Random(0))
-        store = VoteStore(votes, MachineDisk(device, Power(lambda: None)))
-        assert store.load() == (b"two", {}, "ok")
-
-
-def test_nothing_is_acknowledged_before_it_is_synced(
-    directory: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The order is block, directory, slot, mark, and each is synced before the next is written."""
-    files_only(monkeypatch)
-    steps: list[str] = []
-
-    class Watched(RealDisk):
-        def open(self, path: Path, *, create: bool = False) -> Any:
-            file = super().open(path, create=create)
-            write, sync = file.write_at, file.sync
-            name = "block" if path.parent.name == "blocks" else path.name.rstrip("-01")
-            file.write_at = lambda *a: (steps.append(f"write {name}"), write(*a))  # type: ignore[method-assign,assignment]
-            file.sync = lambda: (steps.append(f"sync {name}"), sync())  # type: ignore[method-assign,assignment]
-            return file
-
-        def sync_directory(self, path: Path) -> None:
-            steps.append(f"sync {path.name}")
-            super().sync_directory(path)
-
-    store = VoteStore(directory, Watched())
-    store.load()
-    steps.clear()
-    store.save(b"record", {A: b"block"})
-    store.close()
-    assert steps == [
-        *("write block", "sync block", "sync blocks"),
-        *("write slot", "sync slot", "write mark", "sync mark"),
-    ]
+        save(store, count + 1)
+    assert opened(device).load() == after(count + 1)
+    assert opened(clone(device)).load() == after(count + 1)
+    device = clone(device)
+    for name in ("slot-0", "slot-1", "log"):
+        overwrite(device, name, before[name].synced)
+    assert opened(device).load().condition == "behind"
 
 
 def test_accepted_loss_is_recorded_and_does_not_excuse_a_later_one(directory: Path) -> None:
@@ -324,11 +306,10 @@ def test_cannot_accept_the_loss_of_an_intact_record(directory: Path) -> None:
 
 
 def test_crash_during_an_override_never_renews_the_store_without_its_note(
-    directory: Path, failing_disk: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
+    directory: Path, failing_disk: Callable[..., Any]
 ) -> None:
-    files_only(monkeypatch)
     saved(directory, (b"old", {A: b"block a"}))
-    (directory / "blocks" / A.hex()).write_bytes(b"rotten")
+    (directory / "log").write_bytes(b"rotten")
     fail_at, conditions = 0, set()
     while True:
         copy = next(copies(directory))
@@ -354,35 +335,21 @@ def test_crash_during_an_override_never_renews_the_store_without_its_note(
 
 def test_power_loss_during_renewal_revives_no_old_record() -> None:
     """After a power loss, any deleted file may reappear independently of the others."""
-    votes = Path("/node/votes")
+    backup = filled(2)[0].copy(VOTES)[str(VOTES)]
     conditions = set()
     for seed in range(400):
-        rng, device = Random(seed), SimulatedDisk()
-        store = VoteStore(votes, MachineDisk(device, Power(lambda: None)))
-        store.create()
-        store.load()
-        store.save(b"old", {})
-        backup = device.copy(votes)[str(votes)]
-        store.save(b"newer", {})
-        store.save(b"newest", {})
-        for slot in ("slot-0", "slot-1"):
-            file = device.file(votes / slot)
-            assert file is not None
-            file.truncate(0)
-            file.write(0, backup[slot].synced)
-            file.sync()
-
-        power = Power(lambda: None)
-        store = VoteStore(votes, MachineDisk(device, power))
+        device, power = filled(3)[0], Power(lambda: None)
+        overwrite(device, "log", backup["log"].synced)
+        store = opened(device, power)
         assert store.load().condition == "behind"
-        power.crash_after(seed % 20)
+        power.crash_after(seed % 25)
         with pytest.raises(PowerCut):
             store.renew()
-        device.lose_power("torn", rng)
-        found = VoteStore(votes, MachineDisk(device, Power(lambda: None))).load()
+        device.lose_power("torn", Random(seed))
+        found = opened(device).load()
         assert found.record is None
         conditions.add(found.condition)
-    assert conditions == {"behind", "corrupt", "ok"}
+    assert conditions >= {"behind", "corrupt", "ok"}
 
 
 def test_contradicted_record_is_lost_until_renewed(directory: Path) -> None:
@@ -403,20 +370,16 @@ def test_contradicted_record_is_lost_until_renewed(directory: Path) -> None:
 
 
 def test_crash_while_renewing_a_contradicted_store_revives_no_old_record() -> None:
-    votes, conditions = Path("/node/votes"), set()
+    conditions = set()
     for seed in range(200):
-        device, power = SimulatedDisk(), Power(lambda: None)
-        store = VoteStore(votes, MachineDisk(device, power))
-        store.create()
-        store.load()
-        store.save(b"old", {})
+        device, store = filled(2)
         store.distrust()
-        power.crash_after(seed % 25)
+        store._disk.power.crash_after(seed % 35)  # type: ignore[attr-defined]
         try:
             store.renew()
         except PowerCut:
             device.lose_power("torn", Random(seed))
-        found = VoteStore(votes, MachineDisk(device, Power(lambda: None))).load()
+        found = opened(device).load()
         assert found.record is None
         conditions.add(found.condition)
     assert {"contradicted", "ok"} <= conditions
@@ -431,6 +394,6 @@ def test_slots_from_before_a_renewal_are_behind(directory: Path) -> None:
     store.renew()
     store.save(b"new", {})
     store.close()
-    for slot in ("slot-0", "slot-1"):
+    for slot in ("slot-0", "slot-1", "log"):
         shutil.copy(backup / slot, directory / slot)
     assert loaded(directory) == (None, {}, "behind")

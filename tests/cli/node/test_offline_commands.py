@@ -105,7 +105,7 @@ def test_init_creates_private_subdirectories(medlock: Terminal, tmp_path: Path) 
     finally:
         os.umask(before)
     modes = {path.name: path.stat().st_mode & 0o777 for path in a.rglob("*") if path.is_dir()}
-    assert modes == dict.fromkeys(("keys", "attachments", "log", "votes", "blocks"), 0o700)
+    assert modes == dict.fromkeys(("keys", "attachments", "log", "votes"), 0o700)
 
 
 def test_invalid_address_error_names_the_option(medlock: Terminal, tmp_path: Path) -> None:

@@ -24,7 +24,7 @@ def flip_a_bit(data: Path) -> None:
 def cut_the_tail(data: Path) -> None:
     """Truncates the log, which LevelDB itself does not treat as an error."""
     path = max(data.glob("*.log"), key=lambda each: each.name)
-    path.write_bytes(path.read_bytes()[:-40])
+    path.write_bytes(path.read_bytes()[:-100])
 
 
 def lose_a_file(data: Path) -> None:

@@ -213,7 +213,7 @@ async def test_restart_repairs_a_crash_before_attachments_were_marked_committed(
 ) -> None:
     async with cluster(tmp_path) as four:
         store = four.nodes["hospital-a"].node.parts.attachments
-        monkeypatch.setattr(store, "mark_committed", lambda _: [])
+        monkeypatch.setattr(store, "mark_committed", lambda *_: [])
         assert (await committed(four, "hospital-a", four.sealed(SEALS), SEALS)).ok
         assert [each.hash for each in store.pending()] == [DIGEST]
         await four.stop("hospital-a")

@@ -16,13 +16,10 @@ from simulator.adversary import Adversary
 from simulator.checks.observers import Observer
 from simulator.clients import Submission
 from simulator.consortium import NAMES, PARAMETERS
-from simulator.runtime.disk import MachineDisk
-from simulator.runtime.machine import VOTES, Committed, Machine
+from simulator.runtime.machine import Committed, Machine
 from simulator.runtime.network import Frame, NetworkConditions
-from simulator.runtime.power_loss import Power
 from simulator.simulation import Simulation
 from storage.blocks import BlockReader
-from storage.votes import VoteStore
 
 Kinds = type[Message] | tuple[type[Message], ...]
 
@@ -209,7 +206,7 @@ class ScriptedSimulation(Simulation):
 
     def write_record(self, name: str, record: VoteRecord) -> None:
         """Overwrites the vote record of a stopped node."""
-        votes = VoteStore(VOTES, MachineDisk(self.machines[name].device, Power(lambda: None)))
+        votes = self.machines[name].vote_store(self.machines[name].device)
         assert votes.load().condition == "ok"
         votes.save(VOTE_RECORD.encode(record), {})
 

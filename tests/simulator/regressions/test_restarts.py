@@ -5,6 +5,7 @@ from functools import partial
 import pytest
 
 from consensus.messages import Prepare, PrePrepare, Status
+from node.blocks.engine import FLUSH_S
 from simulator.runtime.machine import VOTES
 from tests.simulator.regressions import switches
 from tests.simulator.regressions.scripted_simulation import Perturbation, ScriptedSimulation
@@ -156,6 +157,7 @@ def test_r17_abstains_after_losing_its_vote_record(loss: str, perturbation: Pert
         simulation.back_up(victim)
         for _ in range(3):
             simulation.commit()
+        simulation.advance(FLUSH_S + 0.1)  # Until then, a power loss can take the mark.
         simulation.crash(victim)
         tip = simulation.height(other)
         if loss == "wiped":

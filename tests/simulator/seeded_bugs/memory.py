@@ -25,7 +25,7 @@ from storage.buckets import Buckets
 from storage.integrity import create_over
 from storage.protocols import Disk, KeyValues
 from storage.store import LedgerStore
-from storage.votes import VoteStore
+from storage.votes import StoredVotes, VoteStore
 from tests.simulator.seeded_bugs.bug import Bug, with_profile
 from tests.simulator.seeded_bugs.scripts import (
     all_lost,
@@ -50,13 +50,18 @@ def _sent_first(patch: pytest.MonkeyPatch) -> None:
 
 
 def _votes_unsynced(patch: pytest.MonkeyPatch) -> None:
-    def write(self: VoteStore, path: Path, raw: bytes) -> None:
-        file = self._disk.open(path, create=True)
-        file.write_at(0, raw)
-        file.truncate(len(raw))
-        file.close()
+    load = VoteStore.load
 
-    patch.setattr(VoteStore, "_write", write)
+    def patched(self: VoteStore) -> StoredVotes:
+        stored = load(self)
+        patch.setattr(self._log, "sync", lambda: None)
+        return stored
+
+    patch.setattr(VoteStore, "load", patched)
+
+
+def _marks_not_restored(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr("node.member._mark_attachments", lambda *_: None)
 
 
 def _tip_unsynced(patch: pytest.MonkeyPatch) -> None:
@@ -219,6 +224,15 @@ BUGS: Final = (
         0,
         _FEW,
         "any transaction",
+    ),
+    Bug(
+        "attachment marks not restored",
+        "a start marks the attachments of the blocks whose marks were not synced",
+        _marks_not_restored,
+        "held",
+        0,
+        with_profile(FaultProfile(4, chaos_s=5, transactions=40, attachments=0.8, crashes=30)),
+        "crashes",
     ),
     Bug(
         "bucket file referenced before it is synced",
