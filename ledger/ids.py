@@ -71,6 +71,12 @@ def derived_categories(patient: bytes) -> dict[str, bytes]:
     }
 
 
+def counterpart(category: bytes, patient: bytes, other: bytes) -> bytes:
+    """Returns the category of the patient id `other` that corresponds to one of `patient`."""
+    pairs = ((each(patient), each(other)) for each in (emergency_summary, restricted_category))
+    return dict(pairs).get(category, category)
+
+
 def new_case_id(patient: bytes, random: bytes) -> bytes:
     """Returns the id of a new request, access, emergency, care plan, erasure or legal hold."""
     return new_record_id(patient, random)

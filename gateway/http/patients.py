@@ -1,4 +1,4 @@
-"""Patient identity routes for hospital staff and systems: matching, merging and separating."""
+"""Patient identity routes for hospital staff and systems: duplicates, merges and separations."""
 
 import logging
 from collections.abc import Iterator
@@ -11,21 +11,18 @@ from msgspec import Meta
 from chain.codec import Record
 from chain.document import from_document
 from chain.types import PrincipalId, RecordId
-from client.fhir_json import parse
 from gateway.errors import ReadError
-from gateway.fhir.http.negotiation import JSON_TYPES
-from gateway.fhir.model.demographics import demographics_of
 from gateway.http.app_key import gateway_of
 from gateway.http.records import read_problem
 from gateway.records.known_patients import CONTRADICTED, AnotherPerson
 from gateway.records.permissions import Requester
 from gateway.submitter import NoQuorum
 from ledger.schema.fields import CaseId
-from ledger.schema.identity_change import ChangeStatus
+from ledger.schema.identity_change import IDENTITY_CHANGE, ChangeStatus
+from ledger.state import decoded
 from node.api.auth.access import fhir
-from node.api.server.bodies import read_bounded, read_document
+from node.api.server.bodies import read_document
 from node.api.server.calls import JSON, Call
-from node.api.server.limits import DOCUMENT_BODY_BYTES_MAX
 from node.api.server.parameters import cursor
 from node.api.server.problems import Problem
 from node.api.server.routing import Media, Router, responds_with
@@ -33,14 +30,7 @@ from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 CHOSEN_MAX: Final = 1_024
-_PATIENT: Final = {"type": "object", "description": "a FHIR R4 Patient resource"}
 PATIENT_ROUTES: Final = Router()
-
-
-class RecognizedPatient(Record, frozen=True):
-    """The pseudonym of the matching patient, or null if the hospital does not know the person."""
-
-    patient: PrincipalId | None
 
 
 class DuplicateDocument(Record, frozen=True):
@@ -91,49 +81,6 @@ class ProposedSeparation(Record, frozen=True):
     unclear: tuple[RecordId, ...]
 
 
-@PATIENT_ROUTES.route(
-    "POST /v1/gateway/patients/recognize",
-    fhir("rs", "Patient"),
-    responds_with(RecognizedPatient),
-    cursor("patient", 16, "the pseudonym that the Patient resource is expected to match"),
-    body=tuple(Media(each, _PATIENT) for each in JSON_TYPES),
-    problems=(400, 409, 413, 415, 503),
-)
-async def recognize_patient(call: Call) -> web.Response:
-    """Finds the pseudonym of the known patient who matches a Patient resource."""
-    gateway = gateway_of(call)
-    value = parse(await read_bounded(call.request, JSON_TYPES, DOCUMENT_BODY_BYTES_MAX))
-    person = None
-    if isinstance(value, dict):
-        person = demographics_of(value, gateway.submitter.next_block_ms())
-    if person is None:
-        raise Problem(
-            400, "fhir.wrong_type", "expected a Patient resource", field="body.resourceType"
-        )
-    _log_search(call, "whether a patient is known")
-    await gateway.indexed()
-    claimed: bytes | None = call.arguments["patient"] or None
-    known = gateway.known_patients
-    try:
-        if claimed is not None:
-            if await call.backend.in_thread(lambda: _readable_patients(call, claimed)) is None:
-                fix = "ask the patient for permission, or leave this to a colleague"
-                raise Problem(403, "access.denied", "you may not read this patient", fix=fix)
-            await call.backend.in_thread(lambda: known.check_matches_patient(claimed, person))
-        found = await call.backend.in_thread(lambda: known.recognize(person))
-    except AnotherPerson as other:
-        raise _identity_conflict(other) from None
-    if claimed is not None and found not in {None, claimed}:
-        raise _identity_conflict(AnotherPerson(("identifier",)))
-    return call.reply(RecognizedPatient(claimed or found))
-
-
-def _log_search(call: Call, body: str) -> None:
-    """Logs a patient lookup by a human user, in the same way as a FHIR search."""
-    if call.authenticated.kind != "service":
-        _LOG.info("%s asked the gateway %s", call.authenticated.principal.hex(), body)
-
-
 def _identity_conflict(other: AnotherPerson) -> Problem:
     return Problem(
         409,
@@ -168,7 +115,9 @@ async def list_duplicates(call: Call) -> web.Response:
                 "duplicates"
             ),
         )
-    _log_search(call, "for duplicates of a patient")
+    if call.authenticated.kind != "service":
+        caller = call.authenticated.principal.hex()
+        _LOG.info("%s asked the gateway for duplicates of a patient", caller)
     await gateway_of(call).indexed()
     known = gateway_of(call).known_patients
 
@@ -203,7 +152,9 @@ async def merge_patients(call: Call) -> web.Response:
             await gateway.reader.open(Requester(caller.principal, "TREAT"), records)
             await call.backend.in_thread(lambda: gateway.known_patients.check_mergeable(*pair))
         change = await gateway.repairs.merge(*pair, None if is_feed else caller.principal)
-    return call.reply(ProposedMerge(change, "unconfirmed" if is_feed else "proposed"))
+    entry = IDENTITY_CHANGE.get(decoded(call.backend.store.state), change)
+    assert entry is not None, "a committed identity change is missing from the state"
+    return call.reply(ProposedMerge(change, entry.status))
 
 
 @PATIENT_ROUTES.route(

@@ -124,15 +124,6 @@ class KnownPatients:
             return None
         return {patient for patient, _ in self._with_number(self._state(), number)}
 
-    def check_matches_patient(self, patient: bytes, person: Demographics) -> None:
-        """Raises `AnotherPerson` if `person` contradicts every Patient record of `patient`."""
-        known = self._vault.patients_of(patient)
-        found = [
-            identity_conflicts(other, person, self._systems, correcting=False) for _, other in known
-        ]
-        if found and all(found):
-            raise AnotherPerson(found[0])
-
     def check_mergeable(self, patient: bytes, other: bytes) -> None:
         """Raises `AnotherPerson` if the demographics show that these are two different people."""
         differing = [

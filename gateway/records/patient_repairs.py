@@ -28,8 +28,8 @@ from gateway.turns import Turns
 from ledger import queries
 from ledger.access.task_queries import identity_changes
 from ledger.actions import Action
-from ledger.identity.persons import are_separated
-from ledger.ids import derived_categories, new_record_id, owner_of
+from ledger.identity.persons import are_separated, links_of, survivor
+from ledger.ids import counterpart, new_record_id, owner_of
 from ledger.records.legal_holds import is_held
 from ledger.records.scopes import is_record_erased
 from ledger.schema.identity_change import IdentityChangeEntry
@@ -94,7 +94,12 @@ class PatientRepairs:
 
     async def merge(self, patient: bytes, into: bytes, actor: bytes | None) -> bytes:
         """Proposes to merge `patient` into `into`, and returns the ID of the change. `actor` is
-        None for an admission feed. Raises `Rejected`, `NoQuorum` or `Busy`."""
+        None for an admission feed, which may repeat a merge. Raises `Rejected`, `NoQuorum` or
+        `Busy`."""
+        state = decoded(self._backend.store.state)
+        for link in links_of(state, patient) if actor is None else ():
+            if (link.kind, link.other) == ("replaced-by", survivor(state, into)):
+                return link.change
         change = self._submitter.builder().new_case(patient)
         await self._submitter.commit_actions(PatientMerge(change, actor, into))
         return change
@@ -255,10 +260,7 @@ class PatientRepairs:
         general = self._vault.current_key(patient)
         if general is not None and general.name.category == category:
             return Destination(other)
-        for name, derived in derived_categories(patient).items():
-            if category == derived:
-                return Destination(other, derived_categories(other)[name])
-        return Destination(other, category)
+        return Destination(other, counterpart(category, patient, other))
 
 
 def _chunks(records: Iterable[_Record]) -> Iterator[list[_Record]]:

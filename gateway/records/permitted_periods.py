@@ -9,11 +9,10 @@ from itertools import pairwise
 from typing import Final, NamedTuple, TypeAlias
 
 from ledger import queries
-from ledger.access.decision import Actor, Target, decide_for_staff, keys_cover
+from ledger.access.decision import Actor, Target, decide_for_staff, keys_cover, latest_emergencies
 from ledger.identity.persons import same_person
-from ledger.ids import emergency_summary, organization_owner, restricted_category
+from ledger.ids import derived_categories, organization_owner
 from ledger.records.scopes import is_erased, scope_of
-from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
 from ledger.schema.fields import Purpose
 from ledger.state import DecodedState
@@ -86,12 +85,10 @@ class PermittedPeriods:
         changes = [each.valid_from_ms for each in consents]
         changes += [each.valid_until_ms or END_MS for each in consents]
         named = {category for each in consents for category in each.categories}
-        named.add(restricted_category(patient))
-        latest = EMERGENCY_LATEST.get(state, patient, own)
-        emergency = None if latest is None else EMERGENCY.get(state, latest.case)
-        if emergency is not None:
+        named.update(derived_categories(patient).values())
+        for _, emergency in latest_emergencies(state, patient, member):
             changes += (emergency.opened_ms, emergency.ends_ms)
-            named |= {emergency_summary(patient), *emergency.categories}
+            named.update(emergency.categories)
         self.until_ms = min([END_MS, *(each for each in changes if each > at_ms)])
         ends = {
             min(end, END_MS)

@@ -16,12 +16,14 @@ from ledger.access.decision import (
     author_right,
     blocking_reason,
     deciding,
+    emergency_covers,
     is_proxy,
     open_emergency,
     permits,
     target_of,
 )
 from ledger.authority import may_review, reviewer_of, reviewer_owner, sender_suspended
+from ledger.identity.persons import links_of
 from ledger.identity.proxies import PROXY_KINDS, check_end, check_registered, require_patient
 from ledger.ids import access_id, grantee_of, logged_ms, organization_owner, owner_of
 from ledger.notes import keep_note
@@ -350,11 +352,11 @@ def _was_open(
     entry = EMERGENCY.get(state, action.cited)
     return (
         entry is not None
-        and owner_of(action.cited) == target.patient
+        # The ids may have been merged at the time, and separated since.
+        and (owner_of(action.cited) == target.patient or bool(links_of(state, target.patient)))
         and entry.organization == actor.organization
         and action.purpose == EMERGENCY_PURPOSE
-        and target.category in entry.categories
-        and entry.opened_ms <= at_ms < entry.ends_ms
+        and emergency_covers(action.cited, entry, target, at_ms)
     )
 
 

@@ -11,13 +11,13 @@ from itertools import product
 from typing import Final, get_args
 
 from ledger import queries
-from ledger.access.decision import Actor, Target, decide, is_suspended
+from ledger.access.decision import Actor, Target, decide, is_suspended, latest_emergencies
 from ledger.authority import PRIVACY_OFFICER_KINDS, reviewer_of, treats_patients
 from ledger.governance.succession import acting_for
 from ledger.identity.persons import same_person
 from ledger.ids import derived_categories, emergency_summary, grantee_of, organization_owner
 from ledger.records.scopes import scope_of
-from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST
+from ledger.schema.care import EMERGENCY
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
 from ledger.schema.fields import Purpose
 from ledger.state import DecodedState, EntryReader, StateReader, decoded
@@ -91,9 +91,9 @@ def named_categories(state: EntryReader, actor: Actor, patient: bytes) -> set[by
     for each in same_person(state, patient):
         for consent in _consents(state, actor, each):
             named.update(consent.categories)
-    latest = EMERGENCY_LATEST.get(state, patient, _own(actor))
-    emergency = None if latest is None else EMERGENCY.get(state, latest.case)
-    return named if emergency is None else named.union(emergency.categories)
+    assert actor.organization is not None, "a staff member must belong to an organization"
+    emergencies = latest_emergencies(state, patient, actor.organization)
+    return named.union(*(each.categories for _, each in emergencies))
 
 
 def _record_times(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[int | None]:

@@ -7,7 +7,7 @@ unless the author has a duty to treat. Access is denied by default. Only this re
 loaded, however many the patient has given to others.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import product
 from types import MappingProxyType
 from typing import Final, Literal
@@ -18,7 +18,7 @@ from ledger.authority import treats_patients
 from ledger.identity.persons import same_person
 from ledger.identity.proxies import PROXY_KINDS, covers, is_active
 from ledger.ids import (
-    emergency_summary,
+    counterpart,
     grantee_of,
     organization_owner,
     owner_of,
@@ -26,7 +26,7 @@ from ledger.ids import (
 )
 from ledger.queries import parameters_in
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
-from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST
+from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST, EmergencyEntry
 from ledger.schema.consent import ACTIVE_CONSENTS, APPOINTMENT, CONSENT, ConsentEntry
 from ledger.schema.fields import RESEARCH, BasisKind, Categories, Cited, ConsentId, Effect, Purpose
 from ledger.schema.identity import OWNER, PRINCIPAL, SUSPENSION
@@ -298,7 +298,7 @@ def applicable_consents(
             applies = entry.effect == "deny" or (
                 patient == target.patient and keys_cover(state, target)
             )
-            if applies and entry.is_active(at_ms) and _fits(entry, target, purpose):
+            if applies and entry.is_active(at_ms) and _fits(entry, patient, target, purpose):
                 rank = specificity(entry, clinician=clinician)
                 found.append(Considered(consent, entry.effect, rank))
     # The second sort is stable, so denials stay ahead of equally specific permissions. `permits`
@@ -318,8 +318,12 @@ def covers_category(
     return effect == "deny" or category != restricted_category(patient)
 
 
-def _fits(entry: ConsentEntry, target: Target, purpose: Purpose) -> bool:
-    if not covers_category(entry.effect, entry.categories, target.patient, target.category):
+def _fits(entry: ConsentEntry, patient: bytes, target: Target, purpose: Purpose) -> bool:
+    """Returns True if a consent of `patient`, the target's or a merged id, covers the read."""
+    category = target.category
+    if patient != target.patient and category not in entry.categories:
+        category = counterpart(category, target.patient, patient)
+    if not covers_category(entry.effect, entry.categories, patient, category):
         return False
     if purpose not in entry.covered_purposes:
         return False
@@ -416,12 +420,24 @@ def open_emergency(
     assert actor.organization is not None, "only an organization's staff can use an emergency"
     if purpose != EMERGENCY_PURPOSE:
         return None
-    owner = organization_owner(actor.organization)
-    latest = EMERGENCY_LATEST.get(state, target.patient, owner)
-    if latest is None:
-        return None
-    entry = EMERGENCY.get(state, latest.case)
-    assert entry is not None, "an indexed emergency is missing from the state"
-    categories = entry.categories or (emergency_summary(target.patient),)
-    opened = entry.opened_ms <= at_ms < entry.ends_ms
-    return latest.case if opened and target.category in categories else None
+    for case, entry in latest_emergencies(state, target.patient, actor.organization):
+        if emergency_covers(case, entry, target, at_ms):
+            return case
+    return None
+
+
+def latest_emergencies(
+    state: EntryReader, patient: bytes, member: str
+) -> Iterator[tuple[bytes, EmergencyEntry]]:
+    """Yields the latest emergency that `member` opened for `patient` and for each merged id."""
+    for each in dict.fromkeys((patient, *same_person(state, patient))):
+        if latest := EMERGENCY_LATEST.get(state, each, organization_owner(member)):
+            entry = EMERGENCY.get(state, latest.case)
+            assert entry is not None, "an indexed emergency is missing from the state"
+            yield latest.case, entry
+
+
+def emergency_covers(case: bytes, entry: EmergencyEntry, target: Target, at_ms: int) -> bool:
+    """Returns True if an emergency of the target's patient or a merged id opens it at `at_ms`."""
+    category = counterpart(target.category, target.patient, owner_of(case))
+    return entry.opened_ms <= at_ms < entry.ends_ms and category in entry.categories

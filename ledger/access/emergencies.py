@@ -14,8 +14,16 @@ from ledger.authority import (
     sender_suspended,
     treats_patients,
 )
+from ledger.identity.persons import same_person
 from ledger.identity.proxies import check_registered
-from ledger.ids import OWNER_BYTES, TIME_BYTES, emergency_summary, organization_owner, owner_of
+from ledger.ids import (
+    OWNER_BYTES,
+    TIME_BYTES,
+    counterpart,
+    emergency_summary,
+    organization_owner,
+    owner_of,
+)
 from ledger.notes import keep_note
 from ledger.records.scopes import check_open, end_epochs
 from ledger.request import Request, is_blocked
@@ -143,7 +151,12 @@ def close(request: Request, action: EmergencyClose) -> None:
         raise Rejected("emergency.not_open", "emergency")
     closed = replace(entry, ends_ms=now_ms, closed_by=request.sender)
     _write(request, action.emergency, closed)
-    end_epochs(request, owner_of(action.emergency), entry.categories)
+    _end_epochs(request, owner_of(action.emergency), entry)
+
+
+def _end_epochs(request: Request, patient: bytes, entry: EmergencyEntry) -> None:
+    for each in same_person(request.state, patient):
+        end_epochs(request, each, tuple(counterpart(it, patient, each) for it in entry.categories))
 
 
 def review(request: Request, action: EmergencyReview) -> None:
@@ -167,7 +180,7 @@ def review(request: Request, action: EmergencyReview) -> None:
     _index_unreviewed(request, action.emergency, entry, None)
     keep_note(request, owner_of(action.emergency), action.note)
     if entry.closed_by is None:
-        end_epochs(request, owner_of(action.emergency), entry.categories)
+        _end_epochs(request, owner_of(action.emergency), entry)
 
 
 def _read(request: Request, emergency: bytes) -> EmergencyEntry:

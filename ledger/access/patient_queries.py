@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from ledger.access.decision import Actor, Decision, Exemption, Target, decide, exemptions, target_of
+from ledger.access.decision import Actor, Decision, Target, decide, target_of
 from ledger.access.local_log import EMPTY
 from ledger.ids import OWNER_BYTES, TIME_BYTES, logged_ms, organization_owner, owner_of
 from ledger.queries import members, members_since, organizations
@@ -86,13 +86,6 @@ def target(state: StateReader, record: bytes) -> Target | None:
 
 def consent(state: StateReader, consent: bytes) -> ConsentEntry | None:
     return CONSENT.get(decoded(state), consent)
-
-
-def exemptions_from(
-    state: StateReader, consent: bytes, entry: ConsentEntry
-) -> tuple[Exemption, ...]:
-    """Returns the kinds of access, such as emergency access, that a denial does not block."""
-    return exemptions(decoded(state), consent, entry)
 
 
 def access(state: StateReader, access: bytes) -> AccessEntry | None:

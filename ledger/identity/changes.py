@@ -73,7 +73,9 @@ def propose_merge(request: Request, action: PatientMerge) -> None:
     entry = _new(request, action.change, "merge", action.actor, action.into)
     _check_grounds(request, entry)
     if action.actor is None:
-        if _holders(request.state, entry):
+        if _holders(request.state, entry) or persons.are_separated(
+            request.state, *entry.patients[:2]
+        ):
             raise Rejected("identity.needs_person", "actor")
         persons.merge(request, action.change, entry)
         entry = replace(entry, status="unconfirmed", due_ms=MILLISECONDS_MAX)
@@ -183,6 +185,7 @@ def _finish(request: Request, change: bytes, entry: IdentityChangeEntry) -> Iden
         case "separation":
             if entry.records:
                 copy_denials(request, patient, entry.patients[1])
+            _withdraw_unconfirmed(request, patient, entry.patients[1])
             persons.separate(request, change, entry)
         case "recovery":
             provisional = check_registered(request.state, patient, "change").provisional
@@ -191,6 +194,15 @@ def _finish(request: Request, change: bytes, entry: IdentityChangeEntry) -> Iden
             recoveries.confirm_keys(request, entry)
             persons.share_records(request, patient, waited=entry.patients)
     return replace(entry, status="completed", due_ms=now_ms, ended_ms=now_ms)
+
+
+def _withdraw_unconfirmed(request: Request, patient: bytes, other: bytes) -> None:
+    """Takes a feed's merge off the privacy officer's list, because a separation undoes it."""
+    for link in persons.links_of(request.state, patient):
+        entry = IDENTITY_CHANGE.get(request.state, link.change)
+        if link.other == other and entry is not None and entry.status == "unconfirmed":
+            ended = replace(entry, status="withdrawn", ended_ms=request.block.timestamp_ms)
+            _write(request, link.change, ended)
 
 
 def cancel(request: Request, action: IdentityCancel) -> None:

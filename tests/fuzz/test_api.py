@@ -337,7 +337,6 @@ def person_bodies(target: Target) -> dict[str, dict[str, Any]]:
     """Returns request bodies for the operations that merge and separate patients."""
     (owner,), (other,) = target.known["owner"], target.known["other"]
     bodies = {
-        "recognizePatient": {"resourceType": "Patient"},
         "mergePatients": {"patient": other, "into": owner},
         "separatePatients": {"patient": owner, "other": None, "records": []},
     }

@@ -19,6 +19,7 @@ from tests.web.patients import Patient, go, press, shows
 from tests.web.staff import approve_change, case
 
 PASSPHRASE = "marmalade otter lantern"
+ALLERGY_STATUS = "http://terminology.hl7.org/CodeSystem/allergyintolerance-clinical"
 EARLIER = "Blood clotting test"
 
 
@@ -302,6 +303,10 @@ def test_patient_agrees_to_a_merge_and_sees_both_records(
     about = {"subject": {"reference": f"Patient/{other}"}, "code": {"text": "Sprained ankle"}}
     file.write_text(json.dumps({"resourceType": "Condition"} | about))
     consortium.do("hospital-a", "record", "put", file, "--patient", other)
+    allergy = {"patient": about["subject"], "code": {"text": "Allergy to bee stings"}}
+    allergy["clinicalStatus"] = {"coding": [{"system": ALLERGY_STATUS, "code": "active"}]}
+    file.write_text(json.dumps({"resourceType": "AllergyIntolerance"} | allergy))
+    consortium.do("hospital-a", "record", "put", file, "--patient", other)
     own = patient.open("home")
     shows(own, "Nothing is waiting")
     merge = ("patient", "merge", other, "--into", patient.id)
@@ -320,6 +325,8 @@ def test_patient_agrees_to_a_merge_and_sees_both_records(
     go(own, "Who looked")
     shows(own, "Hospital A joined this record with another", "withdrawn later")
     check(own)
+    go(own, "Emergency card")
+    shows(own, "Allergy to bee stings")
 
 
 def test_sheet_restores_the_key_and_the_stolen_key_opens_no_new_records(

@@ -312,7 +312,7 @@ async def _stream(
     context: RequestContext, headers: dict[str, str], chunks: AsyncIterator[bytes]
 ) -> web.StreamResponse:
     first = await anext(chunks, b"")
-    response = web.StreamResponse(headers=headers)
+    response = web.StreamResponse(headers=headers | context.warning_header)
     if context.request.method == "HEAD":
         return response
     await response.prepare(context.request)

@@ -207,6 +207,12 @@ class RequestContext:
         submitter = self.gateway.submitter
         return Permissions(state, self.requester, submitter.member, submitter.next_block_ms())
 
+    @property
+    def warning_header(self) -> dict[str, str]:
+        """The emergency warning as a header, because a single resource has no place for it."""
+        is_emergency = self.requester.purpose == EMERGENCY_PURPOSE
+        return {"Medlock-Warning": "search.emergency"} if is_emergency else {}
+
     def warnings(self) -> Iterator[Issue]:
         """Yields the warnings for a list of results. The one for emergencies is always given, so it
         does not reveal whether anything is hidden."""
@@ -289,6 +295,8 @@ def as_handler(
             if isinstance(result, dict)
             else result
         )
+        if not response.prepared:
+            response.headers.update(context.warning_header)
         if isinstance(response, web.Response) and isinstance(body := response.body, bytes):
             response.headers["Vary"] = "Accept-Encoding"
             if len(body) >= GZIP_BYTES_MIN and accepts_gzip(call.request):

@@ -51,7 +51,7 @@ _PREFLIGHT: Final = {
     "X-Security-Context",
     "Access-Control-Max-Age": "600",
 }
-_EXPOSED: Final = "ETag, Last-Modified, Location, Retry-After, WWW-Authenticate"
+_EXPOSED: Final = "ETag, Last-Modified, Location, Medlock-Warning, Retry-After, WWW-Authenticate"
 
 
 def make_app(  # noqa: PLR0913 - composed once, by the daemon

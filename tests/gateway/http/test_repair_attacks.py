@@ -10,10 +10,14 @@ from client.builder import Provision
 from client.wallets.wallet import card, new_wallet
 from gateway.follower import FollowedBlock
 from ledger.identity.persons import same_person
+from ledger.ids import emergency_summary, restricted_category
+from ledger.schema.care import EmergencyClose
 from ledger.schema.identity_change import IdentityCancel, IdentityComplete
-from ledger.schema.record import RECORD
+from ledger.schema.person import PatientMerge
+from ledger.schema.record import CATEGORY, RECORD
 from ledger.schema.recovery import PatientActivate
 from ledger.state import decoded
+from tests.gateway.fhir.http.subjects import about, to, write
 from tests.gateway.http.harness import Harness, Hospital, observation, transaction
 from tests.gateway.http.patients import (
     ROUTES,
@@ -104,10 +108,9 @@ async def test_merge_tells_a_denied_clinician_nothing_about_the_patient(harness:
 
     await deny(harness, victim)
     url = f"{harness.a.runner.url}{ROUTES}"
-    for other, guess in ((alike, person("Ames", "7")), (unlike, older)):
+    for other in (alike, unlike):
         reply = await repair(harness, "merge", {"patient": victim, "into": other})
         assert (reply.status, reply.document["code"]) == (422, "identity.denied")
-        assert (await harness.a.post(f"{url}/recognize?patient={victim}", guess)).status == 403
     assert not (await harness.a.get(f"{url}/duplicates?patient={alike}")).document["duplicates"]
 
 
@@ -197,3 +200,86 @@ async def test_no_fhir_write_merges_patients(harness: Harness) -> None:
         operation = await harness.a.post("/Patient/$merge", {"resourceType": "Parameters"}, who=who)
         assert operation.status in {404, 405}
     assert not are_merged(harness, one, other)
+
+
+async def test_feed_can_repeat_a_merge_but_cannot_undo_a_separation(harness: Harness) -> None:
+    one, other = await twins(harness, headers=NO_KEYS)
+    harness.a.gateway.identity_feeds = (harness.a.staff["service"].principal,)
+    pair, reverse = {"patient": one, "into": other}, {"patient": other, "into": one}
+    first, again = [await repair(harness, "merge", pair, who="service") for _ in range(2)]
+    assert (again.status, again.document) == (200, first.document)
+    refused = await repair(harness, "merge", reverse, who="service")
+    assert (refused.status, refused.document["code"]) == (422, "patient.merged_already")
+
+    await repaired(harness, "separate", {"patient": one, "other": other, "records": []})
+    assert change_of(harness, first.document["change"]).status == "withdrawn"
+    for late in (pair, reverse):
+        refused = await repair(harness, "merge", late, who="service")
+        assert (refused.status, refused.document["code"]) == (422, "identity.needs_person")
+    assert not are_merged(harness, one, other)
+
+
+@pytest.mark.parametrize("scanned", [0, 1])
+async def test_emergency_shows_the_allergies_of_all_merged_ids(
+    harness: Harness, scanned: int
+) -> None:
+    ids = await twins(harness)
+    for each in ids:
+        subject = to(f"Patient/{each}")
+        await write(harness, about("AllergyIntolerance", subject), about("Condition", subject))
+    await repaired(harness, "merge", {"patient": ids[0], "into": ids[1]})
+    patient, clinician = bytes.fromhex(ids[scanned]), harness.b.staff["clinician"]
+    builder = harness.builder(clinician)
+    note = builder.note("unconscious", patient, (harness.b.gateway.submitter.recipient,))
+    emergency = builder.open_emergency(patient, note)
+    await harness.finish(builder)
+
+    async def seen(path: str) -> list[str]:
+        reply = await harness.b.get(path, headers={"Purpose-Of-Use": "ETREAT"})
+        return [each["resourceType"] for each in reply.resources]
+
+    search = f"/AllergyIntolerance?patient={patient.hex()}"
+    for path in (search, f"/Patient/{patient.hex()}/$everything"):
+        assert await seen(path) == ["AllergyIntolerance"] * 2
+    owners = [bytes.fromhex(each) for each in ids]
+    for each in owners:
+        assert emergency in {access.cited for access in harness.accesses(each)}
+
+    for hospital in (harness.a, harness.b):
+        assert (await hospital.get(f"/AuditEvent?patient={patient.hex()}")).resources
+
+    def epochs() -> list[int]:
+        state, author = decoded(harness.solo.store.state), harness.a.gateway.submitter.owner
+        found = [CATEGORY.get(state, each, emergency_summary(each), author) for each in owners]
+        return [each.epoch for each in found if each is not None]
+
+    before = epochs()
+    await harness.submit(clinician, EmergencyClose(emergency))
+    assert not await seen(search)
+    for each in ids:
+        await write(harness, about("AllergyIntolerance", to(f"Patient/{each}")))
+    assert [now > then for now, then in zip(epochs(), before, strict=True)] == [True, True]
+
+
+async def test_denial_of_restricted_records_covers_all_merged_ids(harness: Harness) -> None:
+    old, used = await twins(harness)
+    wallet = harness.wallet(bytes.fromhex(old))
+    builder = harness.builder(wallet)
+    denial = Provision("deny", categories=(restricted_category(wallet.principal),))
+    builder.grant_consent(wallet.principal, harness.a.staff["clinician"].principal, denial)
+    await harness.finish(builder)
+    merge = PatientMerge(
+        builder.new_case(wallet.principal),
+        harness.a.staff["administrator"].principal,
+        bytes.fromhex(used),
+    )
+    await harness.submit(harness.a.staff["administrator"], merge)
+    await approve(harness, merge.change.hex())
+    await agree(harness, merge.change.hex())
+    subject, labeled = to(f"Patient/{used}"), {"security": [{"code": "R"}]}
+    hidden, plain = await write(
+        harness, about("Condition", subject, meta=labeled), about("Condition", subject)
+    )
+    assert (await harness.a.get(f"/{hidden}")).status == 404
+    found = await harness.a.get(f"/Condition?patient={used}")
+    assert (found.document["total"], f"Condition/{found.resources[0]['id']}") == (1, plain)

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from chain.block import OK
 from ledger.access import patient_queries as queries
 from ledger.access.consents import overriding
+from ledger.access.decision import exemptions
 from ledger.ids import new_consent_id, organization_owner
 from ledger.schema.fields import Period, Purpose
 from ledger.schema.identity import PARAMETERS
@@ -110,7 +111,7 @@ def test_lists_the_exact_exemptions_from_a_denial(
     assert harness.submit("anna", grant(denial, "deny", purposes=purposes)) == OK
     entry = queries.consent(harness.state, denial)
     assert entry is not None
-    told = queries.exemptions_from(harness.state, denial, entry)
+    told = exemptions(decoded(harness.state), denial, entry)
 
     reader = f"doctor-{grantee[-1]}"
     own = RECORD if reader == "doctor-a" else theirs
@@ -129,14 +130,14 @@ def test_non_treating_organization_has_no_exemptions(harness: Harness) -> None:
     assert harness.submit("anna", grant(denial, "deny")) == OK
     entry = queries.consent(harness.state, denial)
     assert entry is not None
-    assert queries.exemptions_from(harness.state, denial, entry) == ()
+    assert exemptions(decoded(harness.state), denial, entry) == ()
 
 
 def test_permission_has_no_exemptions(harness: Harness) -> None:
     harness.submit("anna", grant(WHOLE))
     entry = queries.consent(harness.state, WHOLE)
     assert entry is not None
-    assert queries.exemptions_from(harness.state, WHOLE, entry) == ()
+    assert exemptions(decoded(harness.state), WHOLE, entry) == ()
 
 
 @pytest.mark.parametrize("hospital", "ab")

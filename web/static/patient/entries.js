@@ -61,8 +61,11 @@ export const wholeRecordOf = async (patient) =>
 
 /** Returns the entries that emergency access opens. @param {Patient} patient */
 export async function summaryOf(patient) {
-  const category = await emergencySummary(patient.id);
-  return entriesOf(patient, ({ record }) => record.content.category === category);
+  const lists = [patient, ...patient.merged].map(async (each) => {
+    const category = await emergencySummary(each.id);
+    return entriesOf(each, ({ record }) => record.content.category === category);
+  });
+  return (await Promise.all(lists)).flat().sort(newestFirst);
 }
 
 /**
@@ -70,10 +73,8 @@ export async function summaryOf(patient) {
  * @param {Patient} patient
  */
 export async function keepForOffline(patient) {
-  const category = await emergencySummary(patient.id);
-  const summary = (await entriesOf(patient)).filter(
-    ({ record }) => record.content.category === category,
-  );
+  await entriesOf(patient);
+  const summary = await summaryOf(patient);
   await Promise.allSettled(summary.map((entry) => openEntry(patient, entry)));
 }
 

@@ -406,3 +406,12 @@ async def test_reader_without_permission_gets_no_sign_of_restricted_records(
         for it in (hidden, missing)
     ]
     assert (citing[0].status, citing[0].body) == (422, citing[1].body)
+
+
+async def test_every_emergency_read_has_a_warning_header(harness: Harness) -> None:
+    _, _, liz = await liz_of(harness)
+    allergy, binary = await write(harness, about("AllergyIntolerance", liz), about("Binary", liz))
+    for path in (allergy, f"{allergy}/_history/1", binary):
+        reply = await harness.a.get(f"/{path}", headers=EMERGENCY)
+        assert (reply.status, reply.headers.get("Medlock-Warning")) == (200, "search.emergency")
+        assert "Medlock-Warning" not in (await harness.a.get(f"/{path}")).headers

@@ -141,23 +141,6 @@ async def test_patient_number_can_be_reassigned(harness: Harness) -> None:
     }
 
 
-async def test_recognize_endpoint_identifies_a_patient(
-    harness: Harness, caplog: pytest.LogCaptureFixture
-) -> None:
-    url = harness.a.runner.url + "/v1/gateway/patients/recognize"
-    known = pseudonym(await post(harness, person("Ames", "7")))
-    caplog.set_level("INFO", "medlock.gateway")
-    assert (await harness.a.post(url, person("Ames", "7"))).document == {"patient": known}
-    reader = harness.a.staff["clinician"].principal.hex()
-    assert f"{reader} asked the gateway whether a patient is known" in caplog.messages
-    assert (await harness.a.post(url, person("Ames", "8"))).document == {"patient": None}
-    refused = await harness.a.post(url, person("Ames", "7", "2001-01-01"))
-    assert (refused.status, refused.document["code"]) == (409, "patient.another_person")
-    assert refused.document["field"] == "body.birthDate"
-    assert (await harness.a.post(url, observation())).status == 400
-    assert (await harness.a.post(url, person("Ames", "7"), who="auditor")).status == 403
-
-
 async def test_pseudonyms_and_categories_are_independent_of_personal_details(
     harness: Harness,
 ) -> None:
