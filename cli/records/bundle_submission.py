@@ -8,6 +8,7 @@ transactions and resends them, with a later expiry if they have expired.
 import os
 import re
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import Path
@@ -112,11 +113,15 @@ async def put_bundle(api: Client, raw: bytes, destination: Destination) -> dict[
         raise
     places = [each["location"].split("/")[:2] for each in answers]
     newest = max(range(len(answers)), key=lambda index: answers[index].get("lastModified", ""))
-    listed = await api.get(endpoints.RECORD, bytes.fromhex(places[newest][1]))
+    transaction = height = None
+    with suppress(ApiError):  # The records are stored, even if their writer may not look them up.
+        listed = await api.get(endpoints.RECORD, bytes.fromhex(places[newest][1]))
+        height = (await api.transaction(listed.entry.transaction)).height
+        transaction = listed.entry.transaction.hex()
     members = {organization_owner(each.id).hex() for each in await api.members()}
     return {
-        "transaction": listed.entry.transaction.hex(),
-        "height": (await api.transaction(listed.entry.transaction)).height,
+        "transaction": transaction,
+        "height": height,
         "records": [
             {"id": record, "patient": None if record[:32] in members else record[:32], "type": kind}
             for kind, record in places

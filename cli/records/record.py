@@ -65,7 +65,8 @@ async def put(
         destination = Destination(patient, tag, not no_demo_wallet)
         done = await put_bundle(session.api, raw, destination)
     records = column_table(done["records"], type="type", record="id", patient="patient")
-    print_document(done, f"transaction {done['transaction']} at height {done['height']}\n{records}")
+    head = f"transaction {done['transaction']} at height {done['height']}"
+    print_document(done, f"{head if done['transaction'] else 'stored'}\n{records}")
 
 
 async def _report(session: Session, raw: bytes, patient: bytes, category: str) -> dict[str, Any]:

@@ -444,6 +444,17 @@ def test_authors_reads_are_logged_and_subject_to_denial(cli: PatientCommands) ->
     assert len(cli.ok("access", "log", "--as", cli.patient)["accesses"]) == 1
 
 
+def test_put_by_a_denied_clinician_reports_that_it_was_stored(cli: PatientCommands) -> None:
+    patient, file = cli.patient.removeprefix("patient-"), cli.path / "condition.json"
+    subject = {"reference": f"Patient/{patient}"}
+    file.write_text(json.dumps({"resourceType": "Condition", "subject": subject}))
+    cli.ok("consent", "grant", cli.id_of("hospital-a-doctor"), "--deny", "--as", cli.patient)
+    words = cli.output("record", "put", str(file), "--as", "hospital-a-doctor")
+    newest = cli.ok("record", "list", "--as", cli.patient)["records"]
+    assert words.startswith("stored")
+    assert sum(each["id"] in words for each in newest) == 1
+
+
 def test_access_log_describes_readers_to_the_patient(cli: PatientCommands) -> None:
     doctor = cli.id_of("hospital-b-doctor")
     cli.permit()
