@@ -27,6 +27,7 @@ from limits.budget import FairBudget, Path
 from node.backend import Busy
 from p2p.gossip import Seen
 
+_RESTRICTING: Final = frozenset(RESTRICTING)
 COMMITTED_ALREADY: Final = "attachment.committed_already"
 """The error code for naming an attachment that another transaction has committed."""
 SETTLED_MAX: Final = 16_384
@@ -400,7 +401,7 @@ class Mempool:
         self._by_id[entry.id] = entry
         if entry.is_own:
             self._own[entry.id] = entry
-        if not RESTRICTING.isdisjoint(map(type, entry.prepared.actions)):
+        if not _RESTRICTING.isdisjoint(map(type, entry.prepared.actions)):
             self.restricting.add(entry.id)
         self._attachment_index.add(entry)
         self.budget.take(_path(entry), self._size(entry))

@@ -82,7 +82,7 @@ class Principals(RuleBasedStateMachine):
         if (acting := self.model.get(sender)) is None:
             return
         allowed = (
-            acting.kind in {"administrator", "clinician", "service"}
+            acting.kind == "service"
             and acting.organization.startswith("hospital")
             and name not in self.model
             and proven

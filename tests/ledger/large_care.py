@@ -99,11 +99,11 @@ class LargeCare:
         self.submit(f"{HOME}-admin", [removal("removal")])
         for name in ("anna", *DUPLICATES, *OTHERS):
             assert self.chain.register(name, f"{HOME}-service").ok
-        self.submit(f"{HOME}-nurse", [opening(ANNA, each) for each in CATEGORIES[1:]])
-        self.submit(f"{HOME}-nurse", map(put, RECORDS, map(bytes.hex, RECORDS), CATEGORIES))
+        self.submit(f"{HOME}-service", [opening(ANNA, each) for each in CATEGORIES[1:]])
+        self.submit(f"{HOME}-service", map(put, RECORDS, map(bytes.hex, RECORDS), CATEGORIES))
         self._fill_cases()
         self._fill_consents()
-        self.submit(f"{HOME}-nurse", [build.rotation(1)])  # The merges ended the first epoch.
+        self.submit(f"{HOME}-service", [build.rotation(1)])  # The merges ended the first epoch.
 
     def _fill_cases(self) -> None:
         chain, reads = self.chain, [self.read("first"), self.read("second")]
@@ -163,10 +163,10 @@ class LargeCare:
         return [
             (READER, self.read(name)),
             (nurse, own),
-            (nurse, put(new_record, name)),
-            (nurse, RecordAmend(RECORDS[0], 2, GENERAL, 1, digest(name), digest(name))),
-            (nurse, RecordRetract(record, 2)),
-            (nurse, build.rotation(2)),
+            (f"{HOME}-service", put(new_record, name)),
+            (f"{HOME}-service", RecordAmend(RECORDS[0], 2, GENERAL, 1, digest(name), digest(name))),
+            (f"{HOME}-service", RecordRetract(record, 2)),
+            (f"{HOME}-service", build.rotation(2)),
             (nurse, separation(duplicate, "anna", actor=nurse, name=name)),
             (nurse, merger("anna", OTHERS[1], nurse, name)),
             (nurse, merger(OTHERS[2], OTHERS[3], nurse, name)),

@@ -255,6 +255,7 @@ GROWING = {
     "gateway/records/writing.py": {
         "Draft._new": CALL,
         "Draft.fresh": CALL,
+        "Draft.demo_wallets": CALL,
         "RecordWriter._renewed": CHAIN,
     },
     "gateway/epcis/service/captures.py": {

@@ -67,14 +67,14 @@ async def test_failing_transaction_does_not_affect_its_batch(
     async with cluster(tmp_path) as four:
         node, backend = four.nodes["hospital-a"].node, four.nodes["hospital-a"].backend
         bad, good = four.transaction(), four.transaction()
-        admit = node.admission.admit
+        admit = node.admission._admit
 
         def admitted(offered: Sequence[Offered], *args: object, **more: object) -> object:
             if any(each.raw == bad for each in offered):
                 raise ValueError("a defect")
             return admit(offered, *args, **more)  # type: ignore[arg-type]
 
-        monkeypatch.setattr(node.admission, "admit", admitted)
+        monkeypatch.setattr(node.admission, "_admit", admitted)
         items = tuple(TransactionItem(each, ()) for each in (bad, good))
         node.gossip.offered("hospital-b", TransactionBatch(items))
         await async_until(lambda: failed(node) == 1)

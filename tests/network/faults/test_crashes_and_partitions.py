@@ -57,7 +57,7 @@ async def test_a_network_split_in_half_commits_nothing_and_reports_why(
     await faulty_network.wait_for_agreement(before["height"] + 1)
 
 
-async def test_a_bundle_put_without_a_quorum_is_finished_by_the_next_put(
+async def test_a_bundle_put_again_after_a_lost_quorum_registers_one_patient(
     faulty_network: Testnet, fhir: Path
 ) -> None:
     before = set((faulty_network.path / "wallets").glob("patient-*"))
@@ -66,10 +66,10 @@ async def test_a_bundle_put_without_a_quorum_is_finished_by_the_next_put(
     output = faulty_network.run("record", *put, "--timeout", 2, exit_code=6)
     error = json.loads(output.err.splitlines()[-1])["error"]
     assert error["code"] == "E040"
-    (wallet,) = set((faulty_network.path / "wallets").glob("patient-*")) - before
     faulty_network.testnet("heal")
+    await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"))
     done = faulty_network.run("record", *put).document
-    assert done["transaction"] in error["cause"]
+    (wallet,) = set((faulty_network.path / "wallets").glob("patient-*")) - before
     assert {f"patient-{each['patient']}" for each in done["records"]} == {wallet.stem}
     again = faulty_network.run("record", *put).document
     assert {each["patient"] for each in again["records"]} == {done["records"][0]["patient"]}

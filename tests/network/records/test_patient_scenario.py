@@ -137,6 +137,7 @@ async def test_consent_allows_reading_and_revocation_ends_it(
     assert [(each["organization"], each["purposes"]) for each in seen] == [(B, ["TREAT"])]
     decided = network.run(
         *("access", "decide", seen[0]["id"], "--permit", "--category", "general"),
+        *("--category", "emergency-summary"),
         *("--days", "30", "--as", wallet, "--json"),
     ).document
     consent = bytes.fromhex(decided["consent"])
@@ -150,11 +151,14 @@ async def test_consent_allows_reading_and_revocation_ends_it(
     last = (await gateways.accesses(liz.pseudonym, B))[-1]
     assert (last.entry.organization, last.entry.cited) == (B, consent)
     assert last.entry.actor == gateways.staff["doctor-b"].principal
-    assert last.entry.contents == (AccessedContent(general.category, general.author),)
-    (release,) = await gateways.key_grants(liz.pseudonym)
-    assert (release.entry.access, release.reader) == (last.id, organization_owner(B))
-    # Hospital B had no key before, so the read needed this key grant, which needed the log entry.
-    assert before_ms < logged_ms(last.id) < release.entry.released_ms <= after_ms
+    both = {general.category, emergency_summary(liz.pseudonym)}
+    assert set(last.entry.contents) == {AccessedContent(each, general.author) for each in both}
+    releases = await gateways.key_grants(liz.pseudonym)
+    assert len(releases) == len(both)
+    for release in releases:
+        assert (release.entry.access, release.reader) == (last.id, organization_owner(B))
+        # Hospital B had no key before, so the read needed this grant, which needed the log entry.
+        assert before_ms < logged_ms(last.id) < release.entry.released_ms <= after_ms
 
     await gateways.revoke(liz.pseudonym, consent)
     again = await gateways.get(B, everything, "doctor-b")

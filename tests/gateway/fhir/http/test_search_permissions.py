@@ -67,12 +67,13 @@ async def test_denial_hides_the_hospitals_own_records_from_one_clinician(
 
 async def test_finds_a_patient_with_dozens_of_data_periods(harness: Harness) -> None:
     liz, wallet = await harness.liz()
-    builder = harness.builder(wallet)
     for grantee in (harness.a.gateway.submitter.owner, harness.a.staff["clinician"].principal):
-        for start_ms in range(0, 60, 2):
-            period = Period(start_ms, start_ms + 1)
-            builder.grant_consent(liz, grantee, Provision("deny", data_period=period))
-    await harness.finish(builder)
+        for first_ms in (0, 30):
+            builder = harness.builder(wallet)
+            for start_ms in range(first_ms, first_ms + 30, 2):
+                period = Period(start_ms, start_ms + 1)
+                builder.grant_consent(liz, grantee, Provision("deny", data_period=period))
+            await harness.finish(builder)
     found = await harness.a.get("/Patient?name=Liz")
     assert [each["search"]["mode"] for each in found.document["entry"]] == ["match"]
 

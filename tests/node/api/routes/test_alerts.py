@@ -161,7 +161,7 @@ def test_dispensing_held_packed_ended_or_unknown_items_causes_an_alert(
         assert alerts == [goods(kind, "pharmacy-service", thing, code=code)]
     chain.submit("manufacturer-admin", closing(lift=True))
     chain.dispense("pharmacy", ONE)
-    chain.pack("pharmacy", CASE, TWO)
+    assert chain.pack("pharmacy", "00/095211460000000015", TWO).ok  # under its own company prefix
     for thing, kind, code in (
         (ONE, "rejected.not_free", "supply.final"),
         (TWO, "rejected.not_free", "supply.packed"),
