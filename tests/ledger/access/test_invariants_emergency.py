@@ -56,11 +56,13 @@ class Emergencies(RuleBasedStateMachine):
 
     @initialize()
     def begin(self) -> None:
-        self.harness.set_policies(POLICIES)
+        # The author must be a third member, and only one that treats patients can write freely.
+        self.harness.set_policies(Policies(treating_roles=("hospital", "wholesaler")))
         for patient, hospital in PATIENTS.items():
             self.harness.register(patient, f"gateway-{hospital[-1]}")
             summary = emergency_summary(person(patient))
             assert self.harness.submit("gateway-w", opening(person(patient), summary)).ok
+        self.harness.set_policies(POLICIES)
 
     @property
     def now(self) -> int:

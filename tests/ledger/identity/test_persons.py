@@ -228,7 +228,7 @@ def test_id_merged_late_in_the_wait_of_first_keys_has_its_own_wait(harness: Harn
     keys = first_keys("dora")
     assert harness.give_keys("doctor-a", keys, "dora").ok
     harness.pass_time(harness.parameters.recovery_wait_ms)
-    assert harness.change("doctor-a", merger("carl", "dora"), "dora").ok
+    assert harness.approved("doctor-a", merger("carl", "dora"), "dora").ok
     assert harness.submit("gateway-a", IdentityComplete(keys.change)).ok
     claim = access("read", actor="dora", patient="carl", author=HOSPITAL_B, basis="proxy")
     assert harness.submit("dora", claim).code == "access.basis_not_in_force"

@@ -148,17 +148,22 @@ async def test_consent_allows_reading_and_revocation_ends_it(
     read = await gateways.get(B, everything, "doctor-b")
     after_ms = await tip_ms(network, B)
     assert by_path(read) == liz.expected
-    last = (await gateways.accesses(liz.pseudonym, B))[-1]
-    assert (last.entry.organization, last.entry.cited) == (B, consent)
-    assert last.entry.actor == gateways.staff["doctor-b"].principal
     both = {general.category, emergency_summary(liz.pseudonym)}
-    assert set(last.entry.contents) == {AccessedContent(each, general.author) for each in both}
+    logged = {it.id: it.entry for it in (await gateways.accesses(liz.pseudonym, B))[-len(both) :]}
+    doctor = gateways.staff["doctor-b"].principal
+    assert {(it.organization, it.cited, it.actor) for it in logged.values()} == {
+        (B, consent, doctor)
+    }
+    assert {it.contents for it in logged.values()} == {
+        (AccessedContent(each, general.author),) for each in both
+    }
     releases = await gateways.key_grants(liz.pseudonym)
-    assert len(releases) == len(both)
+    assert sorted((it.entry.access, it.reader) for it in releases) == [
+        (each, organization_owner(B)) for each in sorted(logged)
+    ]
     for release in releases:
-        assert (release.entry.access, release.reader) == (last.id, organization_owner(B))
         # Hospital B had no key before, so the read needed this grant, which needed the log entry.
-        assert before_ms < logged_ms(last.id) < release.entry.released_ms <= after_ms
+        assert before_ms < logged_ms(release.entry.access) < release.entry.released_ms <= after_ms
 
     await gateways.revoke(liz.pseudonym, consent)
     again = await gateways.get(B, everything, "doctor-b")
