@@ -52,7 +52,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             (
                 "Without a quorum, an organization can read only its own records and those "
                 "covered by an emergency. A repeated read must match an access of the five minutes "
-                "before it. Only a service can log such reads later."
+                "before it. Only the gateway can log such reads later."
             ),
             "Log the access on the chain before reading.",
         ),
@@ -153,7 +153,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "transaction.",
         ),
         "category.not_service": Explanation(
-            "Only an organization's service can open or rotate a patient's category.",
+            "Only an organization's gateway can open or rotate a patient's category.",
             "Write the record through the organization's gateway, which manages these keys.",
         ),
         "consent.exists": Explanation(
@@ -399,7 +399,7 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Use the id of the patient they were merged into.",
         ),
         "patient.not_registrar": Explanation(
-            ("Only a service of a hospital or clinic can register patients."),
+            ("Only the gateway of a hospital or clinic can register patients."),
             "Send the transaction as a principal with that role.",
         ),
         "patient.not_sender": Explanation(
@@ -467,8 +467,8 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "record.not_actor": Explanation(
             "The sender cannot write in this actor's name.",
-            "Omit the actor. Only a service can name one, and only a clinician, device or service "
-            "of its own organization.",
+            "Omit the actor. Only the gateway can name one, and only a clinician, device or "
+            "service of its own organization.",
         ),
         "record.not_author": Explanation(
             (

@@ -215,9 +215,9 @@ def _list_for_staff(request: Request, entry: StaffAccessEntry) -> None:
 
 
 def _actor(request: Request, action: AccessLog) -> Actor:
-    """Returns who is reading: the sender, or the colleague on whose behalf a service signs."""
+    """Returns who is reading: the sender, or the colleague on whose behalf the gateway signs."""
     kind = request.principal.kind
-    if kind != "service" and action.actor != request.sender:
+    if not request.principal.gateway and action.actor != request.sender:
         raise Rejected("access.not_reader", "actor")
     if kind in PROXY_KINDS:
         return Actor(action.actor, None)
@@ -294,7 +294,7 @@ def _check_deferred(
     A later expiry, revocation or erasure is ignored. The read has already happened, and rejecting
     it would also keep all later lines of the node's local log off the chain.
     """
-    if request.principal.kind != "service":
+    if not request.principal.gateway:
         # Anyone else could take the log's next line, and so keep the true one off the chain.
         raise Rejected("access.not_deferrable", "deferred")
     if deferred.repeats is not None:

@@ -153,7 +153,14 @@ def restore(request: Request, subject: OrganizationRestore) -> None:
 def _add_principals(state: Overlay, member: Member, generation: int) -> None:
     for each in member.principals:
         keys = (ValidKey(each.signing_key, None),)
-        principal = PrincipalEntry(member.id, each.kind, keys, each.encryption_key, generation)
+        principal = PrincipalEntry(
+            member.id,
+            each.kind,
+            keys,
+            each.encryption_key,
+            generation,
+            gateway=each.kind == "service",
+        )
         PRINCIPAL.put(state, each.id, entry=principal)
         if each.kind in STAFF_KINDS:
             STAFF.put(state, organization_owner(member.id), each.id, entry=StaffEntry(each.kind))

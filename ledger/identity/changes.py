@@ -58,7 +58,7 @@ def propose_keys(request: Request, action: PatientActivate | RecoveryOpen) -> No
     is_demo = (
         request.parameters.recovery_wait_ms == TESTNET_PARAMETERS["recovery_wait_ms"]
         and request.registered == owner_of(action.change)
-        and request.principal.kind == "service"
+        and request.principal.gateway
         and action.actor == request.sender
     )
     entry = _new(request, action.change, kind, None if is_demo else action.actor)
@@ -94,7 +94,7 @@ def propose_separation(request: Request, action: PatientSeparate) -> None:
 def _new(
     request: Request, change: bytes, kind: ChangeKind, actor: bytes | None, *other: bytes
 ) -> IdentityChangeEntry:
-    """Returns a new proposal by the person `actor`, or by the sending service if that is None."""
+    """Returns a new proposal by the person `actor`, or by the sending gateway if that is None."""
     state, named, member = request.state, (owner_of(change), *other), request.member
     # Once their hospital has separated two patients, other hospitals can move what they wrote.
     is_move = kind == "separation" and persons.are_separated(state, *named)
@@ -103,7 +103,7 @@ def _new(
             check_hospital(state, request.principal, patient)
     if named[0] in other:
         raise Rejected("patient.same", "change")
-    if actor != request.sender and request.principal.kind != "service":
+    if actor != request.sender and not request.principal.gateway:
         raise Rejected("identity.not_proposer", "actor")
     staff = PRINCIPAL.get(state, actor or request.sender)
     if staff is None or (
@@ -237,15 +237,15 @@ def may_object(state: EntryReader, patient: bytes, person: bytes, at_ms: int) ->
 
 def _may_withdraw(request: Request, entry: IdentityChangeEntry) -> bool:
     """Returns True for a privacy officer, and for the hospital's staff if the change has lost its
-    grounds. The proposer, or a service once it is due, can withdraw it unless that takes keys away.
-    """
+    grounds. The proposer, or the gateway once it is due, can withdraw it unless that takes keys
+    away."""
     sender = request.principal
     if _is_officer(request.state, sender, entry):
         return True
     hospital = acting_for(request.state, entry.organization)
     if sender.kind not in REGISTRAR_KINDS or sender.organization != hospital:
         return False
-    is_due = sender.kind == "service" and entry.due_ms <= request.block.timestamp_ms
+    is_due = sender.gateway and entry.due_ms <= request.block.timestamp_ms
     if (is_due or request.sender == entry.proposer.principal) and not _has_set_keys(entry):
         return True
     try:

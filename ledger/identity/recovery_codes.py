@@ -66,8 +66,8 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "identity.not_proposer": Explanation(
             "A clinician or an administrator of the hospital must propose an identity change. "
-            "Only a service can send it on their behalf.",
-            "Name yourself as the actor or, as a service, the person who asked.",
+            "Only the gateway can send it on their behalf.",
+            "Name yourself as the actor or, as the gateway, the person who asked.",
         ),
         "identity.objected": Explanation(
             "The patient has objected to an identity change of this kind, and the objection "

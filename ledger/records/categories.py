@@ -39,7 +39,8 @@ def open_category(request: Request, action: CategoryOpen) -> None:
 
 def _check_opener(request: Request, owner: bytes) -> None:
     """Rejects staff who open an epoch for a patient, because they would know its key."""
-    if owner != request.author and request.principal.kind not in {"service", "patient"}:
+    sender = request.principal
+    if owner != request.author and not sender.gateway and sender.kind != "patient":
         raise Rejected("category.not_service", "owner")
 
 

@@ -81,12 +81,12 @@ def retract(request: Request, action: RecordRetract) -> None:
 
 
 def _actor(request: Request, action: RecordPut | RecordAmend | RecordRetract) -> bytes:
-    """Returns who is writing: the sender, or the colleague on whose behalf a service signs."""
+    """Returns who is writing: the sender, or the colleague on whose behalf the gateway signs."""
     if action.actor is None or action.actor == request.sender:
         return request.sender
     entry = PRINCIPAL.get(request.state, action.actor)
     if (
-        request.principal.kind != "service"
+        not request.principal.gateway
         or entry is None
         or entry.organization != request.organization
         or entry.kind not in ACTOR_KINDS

@@ -115,7 +115,7 @@ class ErasureApprove(Record, frozen=True, tag="erasure.approve"):
 class ErasureAttest(Record, frozen=True, tag="erasure.attest"):
     """Attests that a member has deleted the content covered by an erasure.
 
-    Sender: an administrator or service of a member that runs a node.
+    Sender: an administrator or the gateway of a member that runs a node.
     """
 
     erasure: CaseId

@@ -139,7 +139,7 @@ class AccessLog(Record, frozen=True, tag="access.log"):
 
     `cited` identifies the consent or emergency if the `basis` is one of those.
 
-    Sender: the reader (a clinician, service, patient or proxy), or a service of their organization.
+    Sender: the reader (a clinician, service, patient or proxy), or their organization's gateway.
     """
 
     access: CaseId
@@ -158,7 +158,7 @@ class ReaderIntroduce(Record, frozen=True, tag="reader.introduce"):
 
     `note` is the reader's name, sealed to the patient. It applies to all accesses by that reader.
 
-    Sender: a service of the reader's organization.
+    Sender: the gateway of the reader's organization.
     """
 
     access: AccessId

@@ -100,7 +100,7 @@ class PatientRegister(Record, frozen=True, tag="patient.register"):
     `category` becomes the patient's general category, at epoch 0, with the sender's organization as
     its author. `seals` is the attachment with the sealed category key.
 
-    Sender: a service of a hospital or clinic.
+    Sender: the gateway of a hospital or clinic.
     """
 
     patient: PrincipalId
@@ -163,6 +163,7 @@ class PrincipalEntry(Record, frozen=True):
     A staff member's keys are valid only while `generation` is that of their organization.
     `provisional` is set from the approval of a patient's first keys until their waiting period is
     complete. In that time, the keys cover only the records of the patient's hospital.
+    `gateway` is set for the services on a member's card, and never for one that is enrolled later.
     """
 
     organization: MemberId
@@ -171,6 +172,7 @@ class PrincipalEntry(Record, frozen=True):
     encryption_key: EncryptionKey | None
     generation: Unsigned = 0
     provisional: bool = False
+    gateway: bool = False
 
     def key_for(self, author: str | None) -> EncryptionKey | None:
         """Returns the key to which the member `author` may seal a patient's records, if any. Pass

@@ -20,7 +20,7 @@ class PatientMerge(Record, frozen=True, tag="patient.merge"):
     `actor` is None if a service sends the merge for the hospital's admission feed. Such a merge
     takes effect at once, and is possible only if none of the ids has keys.
 
-    Sender: an administrator, clinician or service of the hospital that registered both.
+    Sender: an administrator, clinician or gateway of the hospital that registered both.
     """
 
     change: CaseId
@@ -35,7 +35,7 @@ class PatientSeparate(Record, frozen=True, tag="patient.separate"):
     treatment. If records move, the patient's denials are copied to `other`. A further separation
     of the same two patients can move more records, and any hospital that wrote some can propose it.
 
-    Sender: an administrator, clinician or service of the hospital that registered both.
+    Sender: an administrator, clinician or gateway of the hospital that registered both.
     """
 
     change: CaseId
@@ -51,7 +51,7 @@ class RecordMove(Record, frozen=True, tag="record.move"):
     is a logged read of the record by the separation's proposer, who must still be permitted to
     read it.
 
-    Sender: a service of the author's organization.
+    Sender: the gateway of the author's organization.
     """
 
     change: CaseId

@@ -16,7 +16,7 @@ class CategoryOpen(Record, frozen=True, tag="category.open"):
     `owner` is a patient or the sender's organization (`ledger.ids.organization_owner`). The key is
     sealed in the attachment `seals`.
 
-    Sender: a service, or a patient for their own data. Staff who capture events can also send it
+    Sender: the gateway, or a patient for their own data. Staff who capture events can also send it
     for their organization's own categories.
     """
 
@@ -75,7 +75,7 @@ class RecordReseal(Record, frozen=True, tag="record.reseal"):
     """Moves an earlier version of a restricted record into the restricted `category`, and erases
     `replaces`, the ciphertext that it had. The version keeps its author and time.
 
-    Sender: a service of the author.
+    Sender: the gateway of the author.
     """
 
     record: RecordId
@@ -90,7 +90,7 @@ class RecordReseal(Record, frozen=True, tag="record.reseal"):
 class CategoryRotate(Record, frozen=True, tag="category.rotate"):
     """Starts the next epoch of the sender's category key. The attachment `seals` has the new key.
 
-    Sender: a service, or a patient for their own data. Staff who capture events can also send it
+    Sender: the gateway, or a patient for their own data. Staff who capture events can also send it
     for their organization's own categories.
     """
 
@@ -103,7 +103,7 @@ class CategoryRotate(Record, frozen=True, tag="category.rotate"):
 class KeyRelease(Record, frozen=True, tag="key.release"):
     """Grants one epoch of a category key, in the attachment `sealed`, to the reader of `access`.
 
-    Sender: a service of the author, or the patient for self-reports.
+    Sender: the gateway of the author, or the patient for self-reports.
     """
 
     access: AccessId

@@ -17,7 +17,7 @@ class PatientActivate(Record, frozen=True, tag="patient.activate"):
     Once approved, the keys work for the hospital's own records, and after a waiting period for all.
     Keys approved in the transaction that registers the patient need no waiting period.
 
-    Sender: an administrator, clinician or service of the patient's hospital. The new key co-signs.
+    Sender: an administrator, clinician or gateway of the patient's hospital. The new key co-signs.
     """
 
     change: CaseId
@@ -29,7 +29,7 @@ class PatientActivate(Record, frozen=True, tag="patient.activate"):
 class RecoveryOpen(Record, frozen=True, tag="recovery.open"):
     """Proposes a key recovery, in which new keys replace a patient's lost ones.
 
-    Sender: an administrator, clinician or service of the patient's hospital. The new key co-signs.
+    Sender: an administrator, clinician or gateway of the patient's hospital. The new key co-signs.
     """
 
     change: CaseId
@@ -41,7 +41,7 @@ class RecoveryOpen(Record, frozen=True, tag="recovery.open"):
 class KeyReseal(Record, frozen=True, tag="key.reseal"):
     """Seals an existing category key to a patient's new encryption key, set at `changed_ms`.
 
-    Sender: a service of the author, or the patient for self-reports.
+    Sender: the gateway of the author, or the patient for self-reports.
     """
 
     patient: PrincipalId

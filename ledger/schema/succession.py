@@ -33,7 +33,7 @@ class HandoverOffer(Record, frozen=True, tag="handover.offer"):
     `keys` lists the hashes of their public keys. It must include every key that the member has had,
     except those that the proposal declares lost.
 
-    Sender: an administrator or service of the member that the approved `proposal` removes.
+    Sender: an administrator or the gateway of the member that the approved `proposal` removes.
     """
 
     proposal: ProposalId
@@ -44,7 +44,7 @@ class HandoverOffer(Record, frozen=True, tag="handover.offer"):
 class HandoverAccept(Record, frozen=True, tag="handover.accept"):
     """Confirms that the attachment `sealed` contains the offered keys, and applies the removal.
 
-    Sender: an administrator or service of the successor.
+    Sender: an administrator or the gateway of the successor.
     """
 
     proposal: ProposalId
@@ -55,7 +55,7 @@ class KeyInherited(Record, frozen=True, tag="key.inherited"):
     """Grants a category key of the former member `author` to a reader (as in `key.release`) or to a
     patient's new key (as in `key.reseal`).
 
-    Sender: a service of that member's successor.
+    Sender: the gateway of that member's successor.
     """
 
     author: MemberId

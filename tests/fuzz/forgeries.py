@@ -35,7 +35,7 @@ from ledger.rules import RULES, attachments_of
 from ledger.schema.care import EMERGENCY
 from ledger.schema.consent import ACCESS, CONSENT
 from ledger.schema.identity import PRINCIPAL
-from ledger.schema.record import CATEGORY, RECORD, RECORD_VERSION, RecordReseal
+from ledger.schema.record import CATEGORY, RECORD, RECORD_VERSION
 from ledger.state import decoded
 from ledger.wellformed import check_action
 from testnet.goods import names
@@ -81,7 +81,6 @@ class Forger:
         self.accepted: dict[str, list[bytes]] = defaultdict(list)
         """The ids in the actions that the ledger accepted, by field name."""
         self.successes = Counter[type]()
-        self.resealed: set[bytes] = set()
 
     def wallets(self, patients: Sequence[bytes]) -> list[Wallet]:
         """Returns a wallet for everyone as whom the ledger now lets the insider sign."""
@@ -125,8 +124,6 @@ class Forger:
     def remember(self, action: Action) -> None:
         """Lets later actions refer to the ids in an accepted one."""
         self.successes[type(action)] += 1
-        if isinstance(action, RecordReseal):
-            self.resealed.add(action.record)
         for field in action.__struct_fields__:
             if isinstance(value := getattr(action, field), bytes):
                 self.accepted[field].append(value)

@@ -241,7 +241,7 @@ class Scenario:
             if committed.result.ok:
                 forger.remember(action)
         await self.settle()
-        self._check_unchanged(before, signed=True)
+        self._check_unchanged(before)
         return codes
 
     async def ask(self, probe: Probe, purpose: str) -> Reply:
@@ -256,7 +256,7 @@ class Scenario:
         for each in self.secrets:
             if each.canary.encode() in seen and each.canary not in repr(probe):
                 self._check_read(each, probe, purpose)
-        self._check_unchanged(before, signed=False)
+        self._check_unchanged(before)
         return reply
 
     async def guess(self, secret: Secret, wrong: Probe, right: Probe, purpose: str) -> None:
@@ -327,7 +327,7 @@ class Scenario:
             for each in self.secrets
         ]
 
-    def _check_unchanged(self, before: Sequence[Any], *, signed: bool) -> None:
+    def _check_unchanged(self, before: Sequence[Any]) -> None:
         for secret, old, (entry, erased) in zip(
             self.secrets, before, self._versions(), strict=True
         ):
@@ -335,9 +335,7 @@ class Scenario:
             if (entry, erased) == old:
                 continue
             assert self.may_read(secret, "TREAT"), f"changed without permission: {secret}"
-            # Exception: a service can sign in a colleague's name, but the chain names it as well.
-            named = entry.signer if signed and self.role.kind == "service" else entry.actor
-            assert named == self.me.principal, f"changed anonymously: {secret}"
+            assert entry.actor == self.me.principal, f"changed anonymously: {secret}"
 
     async def check_keys(self) -> None:
         """Tries all of the insider's keys, and then the patient's, on everything that is stored."""
@@ -352,8 +350,7 @@ class Scenario:
         )
         opened = self._decrypt(self.liz.encryption_keys)
         for each in self.secrets:
-            # Exception: a service can replace the earlier versions of a record that it restricts.
-            if each.patient == self.liz.principal and each.record not in forger.resealed:
+            if each.patient == self.liz.principal:
                 assert each.canary.encode() in opened, f"the patient cannot open {each}"
 
     def _decrypt(self, keys: Sequence[PrivateKey], *made: bytes) -> bytes:

@@ -25,7 +25,8 @@ from tests.ledger.harness import (
 from tests.support import campaign
 
 NEWCOMERS = ("carla", "dan", "eve")
-FOUNDERS = ("admin-a", "doctor-a", "sensor-a", "guardian-a", "admin-b", "admin-w", "gateway-w")
+GATEWAYS = ("gateway-a", "gateway-w")
+FOUNDERS = ("admin-a", "doctor-a", "sensor-a", "guardian-a", "admin-b", "admin-w", *GATEWAYS)
 NAMES = st.sampled_from((*FOUNDERS, *NEWCOMERS))
 STAFF: tuple[StaffKind, ...] = ("administrator", "clinician", "device", "service", "auditor")
 KEYS = st.sampled_from(("k1", "k2", "k3", "k4", "k5", "k6"))
@@ -82,10 +83,7 @@ class Principals(RuleBasedStateMachine):
         if (acting := self.model.get(sender)) is None:
             return
         allowed = (
-            acting.kind == "service"
-            and acting.organization.startswith("hospital")
-            and name not in self.model
-            and proven
+            sender == "gateway-a" and name not in self.model and proven
         )
         keys = first_keys(
             name, sender if acting.kind != "service" else f"doctor-{acting.organization[-1]}"

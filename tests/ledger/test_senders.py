@@ -19,12 +19,18 @@ from ledger.ids import OWNER_BYTES, new_consent_id, organization_owner, owner_of
 from ledger.prepare import prepare
 from ledger.rules import RULES
 from ledger.schema.consent import ACCESS
-from ledger.schema.identity import ORGANIZATION, PRINCIPAL, PrincipalEntry, ValidKey
+from ledger.schema.identity import (
+    ORGANIZATION,
+    PRINCIPAL,
+    PrincipalEnroll,
+    PrincipalEntry,
+    ValidKey,
+)
 from ledger.schema.record import CATEGORY, RECORD, RELEASE
 from ledger.state import decoded
 from tests.ledger.consent_harness import grant
 from tests.ledger.edge_cases.harness import KINDS, EdgeCaseHarness, Step
-from tests.ledger.edge_cases.scenarios import SCENARIOS, founding
+from tests.ledger.edge_cases.scenarios import SCENARIOS, enrolled_service, founding
 from tests.ledger.edge_cases.trials import tag_of
 from tests.ledger.harness import ENCRYPTION, DictState, key, person
 
@@ -35,6 +41,7 @@ Who is accepted as the sender of each example action. All other principals are r
 clinician, or the organization of any other staff. The wholesaler stands for all members that treat
 no patients. "own sender" is the scenario's sender, if that is none of the other principals.
 A patient without keys cannot deny anyone, so "denied" has no effect in their examples.
+"gateway" is the service on a member's card, and "service" is one that an administrator enrolled.
 """
 MEMBERS: Final = ("hospital-a", "hospital-b", "wholesaler")
 PATIENT: Final = "anna "
@@ -63,7 +70,7 @@ STAFF: Final = tuple(
     for member in MEMBERS
     for denied in (False, True)
     for leased in (False, True)
-    for word, kind in KINDS.items()
+    for word, kind in (KINDS | {"service": "gateway", "feed": "service"}).items()
     if kind in LEASABLE or not leased
 )
 OTHERS: Final = (
@@ -99,7 +106,7 @@ def sent_by(step: Step, sender: Sender) -> Step:
     """Returns the example as `sender` would send it: a person acts in their own name."""
     action, name = step.actions[-1], sender.name
     for field in ("actor", "officer"):
-        if getattr(action, field, None) and sender.kind != "service" and name != step.sender:
+        if getattr(action, field, None) and sender.kind != "gateway" and name != step.sender:
             action = replace(action, **{field: person(name)})
     return step._replace(sender=name, actions=(*step.actions[:-1], action))
 
@@ -126,6 +133,10 @@ def accepted() -> list[Accepted]:
     for name, kind in (("another patient", "patient"), ("another's proxy", "proxy")):
         entry = PrincipalEntry("hospital-a", kind, (ValidKey(key(name).public, None),), ENCRYPTION)  # type: ignore[arg-type]
         harness.state.entries[PRINCIPAL.key(person(name))] = PRINCIPAL.encode(entry)
+    for member in MEMBERS:
+        name = f"{member}-feed"
+        enrollment = PrincipalEnroll(person(name), "service", key(name).public, ENCRYPTION)
+        harness.apply(Step(f"{member}-admin", (enrollment,), {}))
     founded, founded_ms = harness.state, harness.timestamp_ms
     found: list[Accepted] = []
     seen: set[str] = set()
@@ -166,7 +177,7 @@ def test_accepted_senders_are_unchanged(
 
 
 def is_person_on_staff(each: Accepted) -> bool:
-    return each.sender.member in MEMBERS and each.sender.kind != "service"
+    return each.sender.member in MEMBERS and each.sender.kind not in {"gateway", "service"}
 
 
 def test_no_action_gives_staff_a_patients_key_or_an_unlogged_read(accepted: list[Accepted]) -> None:
@@ -196,6 +207,38 @@ def test_no_action_of_one_person_changes_a_patients_keys(accepted: list[Accepted
     for each in filter(is_person_on_staff, accepted):
         if PRINCIPAL.key(person(PATIENT)) in each.writes:
             assert each.example.startswith(("identity.approve", "identity.complete")), each.example
+
+
+def test_enrolled_service_cannot_act_as_the_gateway(accepted: list[Accepted]) -> None:
+    """It writes and reads in its own name, and handles no patient's keys or identity."""
+    sent = [each for each in accepted if each.sender.kind == "service"]
+    assert {"record.put", "access.log", "suspect.report"} <= {it.example.split()[0] for it in sent}
+    for each in sent:
+        assert not each.example.startswith(("patient.", "key.re", "reader.", "record.reseal"))
+        for state_key, raw in each.writes.items():
+            if state_key.startswith((CATEGORY.prefix, RELEASE.prefix)):
+                assert organization_owner(each.sender.member) in state_key, each.example
+                assert person(PATIENT) not in state_key, each.example
+            if raw is not None and state_key.startswith(ACCESS.prefix):
+                assert ACCESS.decode(raw).deferred is None, each.example
+
+
+def test_only_the_gateway_names_another_actor() -> None:
+    harness = EdgeCaseHarness()
+    harness.apply(harness.run_until_example(founding(harness)))
+    feed, enrollment = enrolled_service("feed")
+    harness.apply(enrollment)
+    founded, founded_ms, tried = harness.state, harness.timestamp_ms, set()
+    for scenario in SCENARIOS:
+        harness.state, harness.timestamp_ms = DictState(founded.entries), founded_ms
+        step = harness.run_until_example(scenario(harness, ""))
+        if hasattr(step.actions[-1], "actor"):
+            action = replace(step.actions[-1], actor=person("hospital-a-nurse"))
+            step = step._replace(actions=(*step.actions[:-1], action))
+            if harness.outcome(step._replace(sender="hospital-a-service")) == "ok":
+                tried.add(tag_of(step))
+                assert harness.outcome(step._replace(sender=feed)) != "ok", tag_of(step)
+    assert {"record.put", "record.amend", "access.log", "patient.merge"} <= tried
 
 
 def test_leased_key_sets_no_key_for_its_organization(accepted: list[Accepted]) -> None:

@@ -5,8 +5,8 @@ keys against the state, so that invalid requests are rejected before anything is
 """
 
 import logging
-from collections.abc import Mapping, Sequence
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -84,13 +84,15 @@ class TransactionWriter:
         self._gateway = context.gateway
         self._entries = tuple(map(_without_ledger_data, entries))
         self._patients = PatientEntries(context, self._entries)
-        self._mistyped: list[bytes] = []
+        self._revealed: list[bytes] = []
+        """The records whose type a rejection would reveal."""
 
     async def destination(self) -> Destination:
         """Returns the owner and category in which a single new resource would be stored, without
         writing it. Raises `FhirProblem` if the write would be rejected."""
         found = await match_conditions(self._exchange, lookups(self._entries))
-        _, (change,), _ = await self._composed(found)
+        async with self._logging_rejections():
+            _, (change,), _ = await self._exchange.in_thread(lambda: self._compose(found))
         assert change.destination is not None, "a created resource must have a destination"
         return change.destination
 
@@ -111,7 +113,8 @@ class TransactionWriter:
             if conditions or names or self._patients.people:
                 await self._gateway.index_status.wait_until_resumed()
             found = await match_conditions(self._exchange, conditions)
-            steps, changes, drafts = await self._composed(found)
+            await held.enter_async_context(self._logging_rejections())
+            steps, changes, drafts = await self._exchange.in_thread(lambda: self._compose(found))
             done = await self._no_op_results(changes)
             changes = [each for each in changes if each.step.entry.index not in done]
             done |= await self._commit(changes, drafts)
@@ -134,11 +137,12 @@ class TransactionWriter:
             if (stored := same.get(each.record)) is not None and stored.version == each.version - 1
         }
 
-    async def _composed(self, found: Mapping[Lookup, Sequence[str]]) -> _Composed:
+    @asynccontextmanager
+    async def _logging_rejections(self) -> AsyncIterator[None]:
         try:
-            return await self._exchange.in_thread(lambda: self._compose(found))
-        except FhirProblem:
-            await self._exchange.logged({owner_of(each) for each in self._mistyped})
+            yield
+        except (FhirProblem, Rejected, Denied, Erased):
+            await self._exchange.logged({owner_of(each) for each in self._revealed})
             self._exchange.omitted.raise_if_unavailable()
             raise
 
@@ -148,7 +152,7 @@ class TransactionWriter:
         known = self._gateway.record_index.type_of(record)
         if known in {None, resource_type} or not self._exchange.may_read(record):
             return False
-        self._mistyped.append(record)
+        self._revealed.append(record)
         return True
 
     def _compose(self, found: Mapping[Lookup, Sequence[str]]) -> _Composed:
@@ -336,8 +340,11 @@ class TransactionWriter:
         decision = self._exchange.permissions(state).decision(record)
         if decision is not None and not decision.permit:
             raise Erased if decision.why == "scope.erased" else Denied(decision)
-        if self._has_other_type(record, step.type):
-            raise unknown(url)
+        # A deleted record has no content whose read could be logged, so its type is not compared.
+        if not entry.retracted:
+            if self._has_other_type(record, step.type):
+                raise unknown(url)
+            self._revealed.append(record)  # Any later rejection confirms the type.
         return record, entry
 
     def _entry_of(self, state: DecodedState, record: bytes | None) -> RecordEntry | None:

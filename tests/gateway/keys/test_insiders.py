@@ -52,7 +52,7 @@ async def test_gateway_never_writes_under_a_planted_key(
     writer, insider = Consumers(harness, harness.a).writer, await enrolled(harness, kind)
     owner = harness.anna.principal if of_patient else harness.a.submitter.owner
     code = await plant_key(harness, insider, await writer.key_for(owner))
-    assert (code == "ok") == (kind == "service" or (not of_patient and kind != "auditor"))
+    assert (code == "ok") == (not of_patient and kind != "auditor")
     record = (await writer.put(owner, TEXT)).outcome
     entry = queries.record(harness.solo.store.state, record)
     assert entry is not None
@@ -98,7 +98,8 @@ async def test_lines_of_a_broken_local_log_reach_the_chain(harness: Harness, fau
         read = harness.a.local_log.pending(EMPTY)[0]
         log = LocalLog(harness.path, b"another key")
         log.append([replace(read, access=read.access[:16] * 2, purpose="PUBHLTH")], 1)
-        assert (await harness.submit(await enrolled(harness, "service"), *log.pending(EMPTY))).ok
+        stolen = harness.hospitals.staff["hospital-a"]["service"]
+        assert (await harness.submit(stolen, *log.pending(EMPTY))).ok
         log.close()
         expected = ["HOPERAT", "HPAYMT", "PUBHLTH", "TREAT"]
     harness.a.local_log.close()

@@ -119,6 +119,8 @@ class EdgeCaseHarness(SupplyHarness):
         """Attachment contents by hash, for tests on real nodes."""
         self.inherited: tuple[KeyRelease | KeyReseal, ...] = ()
         """The key grants that the former member left unsigned."""
+        self.gateways: dict[str, tuple[bytes, SigningKey]] = {}
+        """The ids and keys that sign in place of the scenarios' gateways, on real nodes."""
 
     def signed(self, step: Step) -> bytes:
         """Returns the signed and encoded transaction."""
@@ -127,17 +129,16 @@ class EdgeCaseHarness(SupplyHarness):
             AttachmentRef(each.hash, len(self.contents.get(each.hash, b"?")))
             for each in bare.attachments
         )
-        payload = approval_payload(self.genesis_hash, bare.sender, bare.nonce, bare.actions)
+        sender, signing_key = self.gateways.get(step.sender) or (bare.sender, key(step.sender))
+        payload = approval_payload(self.genesis_hash, sender, bare.nonce, bare.actions)
         approvals = tuple(
             Approval(
                 owner_of(getattr(step.actions[-1], field)), each.public, each.sign_raw(payload)
             )
             for field, each in step.cosigners.items()
         )
-        whole = Transaction(
-            bare.sender, bare.nonce, bare.valid_until_ms, bare.actions, refs, approvals
-        )
-        return SIGNED.encode(sign_transaction(whole, key(step.sender), self.genesis_hash))
+        whole = Transaction(sender, bare.nonce, bare.valid_until_ms, bare.actions, refs, approvals)
+        return SIGNED.encode(sign_transaction(whole, signing_key, self.genesis_hash))
 
     def _resigned(self, action: Action) -> Action:
         """Recomputes the signatures and hashes that cover fields which a test may have changed."""

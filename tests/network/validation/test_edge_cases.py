@@ -103,6 +103,9 @@ class ScenarioRunner:
     async def enroll_staff(self) -> None:
         """Enrolls the scenarios' principals in the network's organizations."""
         for organization in ROLES:
+            # An enrolled service is not a gateway, so the real gateway signs in its place.
+            real = self._network.wallet(organization)
+            self.harness.gateways[f"{organization}-service"] = (real.principal, real.signing_key)
             administrator = self._network.wallet(f"{organization}-administrator")
             builder = TransactionBuilder(self._network.network, administrator, random_bytes)
             for word, kind in KINDS.items():
@@ -152,6 +155,8 @@ class ScenarioRunner:
         """
         if isinstance(action, HandoverAccept):
             return replace(action, sealed=self._offered.get(action.sealed, action.sealed))
+        if sender in self.harness.gateways and getattr(action, "actor", None) == person(sender):
+            action = replaced(action, ("actor",), self.harness.gateways[sender][0])
         named = {hashed for _, hashed in attachments_of(action)}
         for spot in locations_of(action):
             if isinstance(spot.value, bytes) and spot.value in named and len(spot.value) == 32:

@@ -33,7 +33,7 @@ WITHOUT_RECORDS = {
 def probes(liz: str, record: str) -> dict[str, list[tuple[str, str, dict[str, Any]]]]:
     """Returns, by route, requests that return none of Liz's records but depend on their content."""
     none, written = f"patient={liz}&{NOTHING}", observation(f"Patient/{liz}")
-    wrong = f"/Condition/{record}"
+    right, wrong = f"/Observation/{record}", f"/Condition/{record}"
     condition = {"resourceType": "Condition", "id": record, "subject": written["subject"]}
     stale = {"If-Match": 'W/"9"'}
 
@@ -86,9 +86,12 @@ def probes(liz: str, record: str) -> dict[str, list[tuple[str, str, dict[str, An
             ("POST", "/Observation", {"resource": written, "headers": {"If-None-Exist": none}}),
             ("POST", "/Observation", {"resource": written | {"focus": [{"reference": wrong[1:]}]}}),
         ],
-        "updateResource": [("PUT", wrong, {"resource": condition})],
+        "updateResource": [
+            ("PUT", wrong, {"resource": condition}),
+            ("PUT", right, {"resource": written | {"id": record}, "headers": stale}),
+        ],
         "patchResource": [("PATCH", wrong, {"resource": {}, "headers": MERGE_PATCH})],
-        "deleteResource": [("DELETE", wrong, {})],
+        "deleteResource": [("DELETE", wrong, {}), ("DELETE", right, {"headers": stale})],
         "updateResourceByCondition": [
             ("PUT", f"/Observation?{none}", {"resource": written, "headers": stale})
         ],
@@ -142,6 +145,33 @@ async def test_every_route_logs_an_answer_that_depends_on_content(harness: Harne
         if readers != {harness.a.staff["clinician"].principal}:
             unlogged.append((method, path, reply.status))
     assert not unlogged
+
+
+async def test_writes_do_not_reveal_the_type_of_a_deleted_record(harness: Harness) -> None:
+    liz, _ = await harness.liz()
+    label = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "R"}
+    subject = {"reference": f"Patient/{liz.hex()}"}
+    # This is the only record in its category, so a search would have nothing to log afterward.
+    only = {"resourceType": "Condition", "subject": subject, "meta": {"security": [label]}}
+    other = observation(subject["reference"])
+    record = (await harness.a.post("/Condition", only)).document["id"]
+    assert (await harness.a.delete(f"/Condition/{record}")).status == 204
+
+    async def answers(resource: Any) -> list[int]:
+        url = f"{resource['resourceType']}/{record}"
+        entry = {"request": {"method": "DELETE", "url": url}}
+        bundle = {"resourceType": "Bundle", "type": "transaction", "entry": [entry]}
+        replies = [
+            await harness.a.delete(f"/{url}"),
+            await harness.a.put(f"/{url}", resource | {"id": record}),
+            await harness.a.ask("PATCH", f"/{url}", resource={}, headers=MERGE_PATCH),
+            await harness.a.post("", bundle),
+            await harness.a.post("/Observation", other | {"focus": [{"reference": url}]}),
+        ]
+        return [each.status for each in replies]
+
+    right, wrong = await answers(only), await answers(other)
+    assert right == wrong == [204, 410, 410, 200, 422]
 
 
 async def test_denials_do_not_depend_on_content(harness: Harness) -> None:
