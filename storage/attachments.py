@@ -255,8 +255,7 @@ class AttachmentStore:
         discarded the unwritten pages, so a retried fsync could falsely succeed.
         """
         with self.lock:
-            if self._failed:
-                raise OSError("an earlier write of attachments failed")
+            self._check_usable()
             if not self._unsynced:
                 return
             self._failed = True
@@ -374,6 +373,7 @@ class AttachmentStore:
         not here yet. If a crash interrupts this, `open` finishes it."""
         with self._erasing:
             with self.lock:
+                self._check_usable()  # A failed erasure has marked content that is still there.
                 fresh = [each for each in dict.fromkeys(hashes) if not self.erased(each)]
                 locations = self._unlist(fresh, marker=_ERASED)
             # This can take seconds. It needs no lock, because nothing can store them again.
@@ -388,6 +388,10 @@ class AttachmentStore:
             finally:
                 self._files.close()
                 self._index.close()
+
+    def _check_usable(self) -> None:
+        if self._failed:
+            raise OSError("an earlier write of attachments failed")
 
     def _holds(self, digest: bytes) -> bool:
         return digest in self._unsynced or bool(self._index.get(keyspace.ATTACHMENT + digest))
@@ -522,6 +526,7 @@ class AttachmentStore:
         try:
             self._files.overwrite(locations)
             with self.lock:
+                self.sync()  # A pack's saved count must not include unsynced attachments.
                 for number in sorted({location.pack for location in locations} - {OWN_FILE}):
                     pack = self._packs[number]
                     pack.live -= sum(location.pack == number for location in locations)

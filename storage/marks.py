@@ -78,10 +78,6 @@ class HighWaterMark:
             self._file.sync()
             self._mark, self._slot = mark, slot
 
-    def note(self, mark: Mark) -> None:
-        """Writes `mark` without a sync, so it survives a killed process but not a power cut."""
-        self._file.write_at((1 - self._slot) * _SLOT_BYTES, _encode(mark))
-
     def close(self) -> None:
         self._file.close()
 

@@ -113,10 +113,10 @@ class VoteStore:
         """Creates an empty vote store, or raises `StoreExists`. Only for a brand-new node."""
         if self._disk.names(self.directory):
             raise StoreExists("votes.exist", f"{self.directory} is not empty")
+        self._disk.make_directory(self.directory)
         self._create()
 
     def _create(self, first: int = 0) -> None:
-        self._disk.make_directory(self.directory)
         self._write(self.directory / _LOG, bytes(2 * self._half))
         for sequence, path in enumerate(self._slots, first):
             self._write(path, _frame(_ENTRY.encode(_Entry(sequence, None))))
@@ -196,6 +196,7 @@ class VoteStore:
             # old mark can be behind by as many entries as the log holds.
             first = self._mark.mark.number + self._half // _PAGE_BYTES + 1
         self.close()
+        self._disk.make_directory(self.directory)
         for path in (*self._slots, self.directory / _LOG, self.directory / _MARK):
             self._disk.remove(path)
         # Make the deletions durable first: a crash could otherwise bring back an old slot, which

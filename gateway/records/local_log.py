@@ -93,6 +93,9 @@ class LocalLog:
         self._key = key
         self._changing = RLock()
         self._base = EMPTY
+        self._start = EMPTY
+        """The chain's position, from which a new log continues. It is saved only with the first
+        line, because it still changes while the node catches up."""
         self._lines: list[_Line] = []
         self._quota = FairBudget(FILE_BYTES_MAX)
         """Limits the space that each reader's lines may take in the local log."""
@@ -117,6 +120,8 @@ class LocalLog:
         """
         with self._changing:
             self._raise_problem()
+            if self._entries < self._start.entries:
+                self._rebase(self._start)
             lines: list[_Line] = []
             head = self._head
             for action in actions:
@@ -224,7 +229,7 @@ class LocalLog:
         position = known.entries - self._base.entries
         if position > len(self._lines):
             if self._entries == 0:
-                self._rebase(known)
+                self._start = known
                 return
             raise LocalLogBroken(
                 self._entries + 1, "the line is on the chain but missing from the file"
@@ -395,8 +400,7 @@ class LocalLog:
 
     def _advance_mark(self, *, sync: bool = True) -> None:
         assert self._mark is not None, "opened"
-        write = self._mark.advance if sync else self._mark.note
-        write(Mark(self._entries, self._mac(self._entries, self._head)))
+        self._mark.advance(Mark(self._entries, self._mac(self._entries, self._head)), sync=sync)
 
     def _current_mark(self) -> Mark:
         assert self._mark is not None, "opened"

@@ -3,15 +3,26 @@
 import subprocess
 from collections.abc import Iterator
 from hashlib import sha256
+from itertools import product
 from pathlib import Path
+from typing import Any, get_args
 
 import pytest
-from msgspec.structs import replace
+from msgspec import Struct
+from msgspec.inspect import type_info
+from msgspec.structs import asdict, replace
+from nacl import bindings
 
+from chain.errors import InvalidMessage
 from chain.keys import SigningKey, verify
 from chain.signatures import GROUP_ORDER, BatchVerifier, Claim, verdicts
 from chain.transaction import SIGNED, signing_payload
+from ledger.actions import Action
+from ledger.wellformed import check_action
 from node.native import LIBRARY, load_batch_verifier
+from tests.ledger.care_scenario import care_scenario
+from tests.ledger.governance_harness import card_of, joining
+from tests.ledger.harness import Harness
 from tests.node.cluster import cluster
 from tests.support.signatures import SMALL_ORDER, sign_with_point, sign_with_torsion
 
@@ -64,6 +75,34 @@ def test_only_the_forged_transaction_of_a_batch_is_rejected(native: BatchVerifie
     for at in range(8):
         claims = [forged if each == at else VALID for each in range(8)]
         assert verdicts(claims, native) == [each != at for each in range(8)]
+
+
+def with_signing_key(value: object, key: bytes) -> Iterator[Any]:
+    """Yields a copy of `value` for each signing key in it, with that key replaced by `key`."""
+    if isinstance(value, tuple):
+        for at, each in enumerate(value):
+            yield from ((*value[:at], it, *value[at + 1 :]) for it in with_signing_key(each, key))
+    elif isinstance(value, Struct):
+        for name, each in asdict(value).items():
+            changed = [key] if name == "signing_key" else with_signing_key(each, key)
+            yield from (replace(value, **{name: it}) for it in changed)
+
+
+def test_every_action_rejects_a_signing_key_of_mixed_order() -> None:
+    """Under such a key, Python would refuse signatures that the library accepts."""
+    blocks = care_scenario(Harness())
+    actions = [action for block in blocks for each in block for action in each.actions]
+    actions.append(joining("hospital-a-admin", card_of("clinic")))
+    keys = {bindings.crypto_core_ed25519_add(KEY.public, each) for each in SMALL_ORDER}
+    tested = set()
+    for action, key in product(actions, keys - {KEY.public}):
+        for changed in with_signing_key(action, key):
+            tested.add(type(action))
+            with pytest.raises(InvalidMessage, match=r"key\.invalid_point"):
+                check_action(changed, "action")
+    assert tested == {
+        kind for kind in get_args(Action) if "name='signing_key'" in repr(type_info(kind))
+    }
 
 
 @pytest.mark.parametrize("damage", ["missing", "truncated", "no checksum", "not a library"])

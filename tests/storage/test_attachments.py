@@ -6,6 +6,7 @@ from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -584,3 +585,24 @@ def test_zeros_are_synced_before_the_index_forgets_the_location(
     )
     harness.store.erase([digest])
     assert steps == ["index", "sync", "index"]
+
+
+def test_attachment_that_arrives_during_an_erasure_is_counted_once(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A pack whose count is too high would never be deleted."""
+    digest = harness.committed(SMALL)
+    monkeypatch.setattr(harness.store._files, "overwrite", lambda _: harness.put(b"meanwhile"))
+    harness.store.erase([digest])
+    harness.crash()
+    assert [each.live for each in harness.store._packs.values()] == [1]
+
+
+def test_repeating_a_failed_erasure_does_not_report_success(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    digest = harness.committed(SMALL)
+    monkeypatch.setattr(harness.store._files, "overwrite", Mock(side_effect=OSError("failed")))
+    for _ in range(2):
+        with pytest.raises(OSError, match="failed"):
+            harness.store.erase([digest])

@@ -397,3 +397,13 @@ def test_slots_from_before_a_renewal_are_behind(directory: Path) -> None:
     for slot in ("slot-0", "slot-1", "log"):
         shutil.copy(backup / slot, directory / slot)
     assert loaded(directory) == (None, {}, "behind")
+
+
+def test_missing_directory_is_renewed(directory: Path) -> None:
+    shutil.rmtree(directory)
+    store = VoteStore(directory)
+    assert store.load().condition == "missing"
+    store.renew()
+    store.save(b"voted again", {})
+    store.close()
+    assert loaded(directory).record == b"voted again"

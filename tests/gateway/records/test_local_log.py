@@ -109,6 +109,19 @@ def test_new_log_continues_from_the_on_chain_state(tmp_path: Path) -> None:
     log.close()
 
 
+def test_new_log_waits_for_a_node_that_is_catching_up(tmp_path: Path) -> None:
+    """A rebuilt node passes through earlier positions of the log that it has lost."""
+    opened(tmp_path, known=LocalLogEntry(b"f" * 32, 2)).close()
+    log = opened(tmp_path, known=LocalLogEntry(b"g" * 32, 5))
+    there = LocalLogEntry(b"h" * 32, 17)
+    assert log.pending(there) == ()
+    log.append([access("18")], 1_000)
+    (action,) = log.pending(there)
+    assert action.deferred is not None
+    assert action.deferred.previous == there.head
+    log.close()
+
+
 Tampering = Callable[[bytearray, list[int]], bytes]
 
 

@@ -10,6 +10,7 @@ import pytest
 
 from chain.errors import InvalidMessage
 from ledger.schema.consent import ConsentRevoke
+from ledger.schema.identity_change import IdentityApprove, IdentityCancel, IdentityComplete
 from node.backend import Busy
 from node.blocks.mempool import SETTLED_MAX, Entry, Mempool, MempoolLimits
 
@@ -58,10 +59,19 @@ def test_attachment_stays_named_until_its_last_transaction_leaves() -> None:
         assert b"shared" not in pool.named
 
 
-def test_tracks_transactions_that_may_end_a_permission() -> None:
+@pytest.mark.parametrize(
+    "action",
+    [
+        ConsentRevoke(bytes(48)),
+        IdentityCancel(bytes(32)),  # Revokes what provisional keys have granted.
+        IdentityApprove(bytes(32), bytes(16)),  # A merge extends denials to the other ID.
+        IdentityComplete(bytes(32)),
+    ],
+)
+def test_tracks_transactions_that_may_end_a_permission(action: object) -> None:
     pool = Mempool(MempoolLimits())
     pool.add(entry(1))
-    pool.add(entry(2, actions=(ConsentRevoke(bytes(48)),)))
+    pool.add(entry(2, actions=(action,)))
     assert pool.restricting == {b"2"}
     pool.remove([b"2"])
     assert not pool.restricting
