@@ -93,7 +93,8 @@ def test_every_table_is_used_with_its_entry_type(monkeypatch: pytest.MonkeyPatch
     for block in care_scenario(Harness()):
         care.commit(*block)
     local_log(care.state, "hospital-a")
-    assert care.submit("admin-b", KeyRotate(person("nurse-b"), key("nobody").public, None, 0)).ok
+    blocking = KeyRotate(person("doctor-a"), key("nobody").public, None, 0)
+    assert Harness().submit("admin-a", blocking).ok
     supply_scenario(SupplyHarness())
     changing = Harness()
     agree(changing, joining("in", card_of("clinic")), "clinic")

@@ -38,7 +38,7 @@ from tests.ledger.harness import (
     record_of,
 )
 
-FIRST_STATE = "18dcb8d90e256f9128494e26289e78506e481615d87b2cc24ef18cea8221c56c"
+FIRST_STATE = "2b6b508f680291f1ff704672375eb5991c464066c348439d539cc97bfd3d70f0"
 
 
 def test_scenario_covers_all_care_actions_and_both_outcomes() -> None:
