@@ -79,9 +79,11 @@ def test_record_uses_everyday_words_and_downloads_with_exact_decimals(patient: P
     raw = saved.value.path().read_bytes()
     assert weight[1:] in raw
     entries = {each["fullUrl"]: each["resource"] for each in json.loads(raw)["entry"]}
-    (condition,) = [each for each in entries.values() if each["resourceType"] == "Condition"]
+    (url,) = [url for url, each in entries.items() if each["resourceType"] == "Condition"]
     assert len(entries) == 9
-    assert entries[condition["encounter"]["reference"]]["resourceType"] == "Encounter"
+    # A relative reference is resolved against the base of its entry's URL (FHIR R4 §2.36.4.1).
+    base, reference = url.rsplit("/", 2)[0], entries[url]["encounter"]["reference"]
+    assert entries[f"{base}/{reference}"]["resourceType"] == "Encounter"
     with page.expect_download() as saved:
         press(page, "Save the file")
     assert saved.value.path().read_bytes() == scan
@@ -168,7 +170,7 @@ def test_card_shows_only_the_summary_and_its_picture_scans(patient: Patient) -> 
     page = patient.open("card")
     shows(page, "Can be life-threatening")
     expect(page.get_by_role("heading", level=3)).to_have_text(
-        ["Allergy to amoxicillin", "warfarin"]
+        ["Allergy to amoxicillin", "warfarin", "warfarin sodium 5 MG Oral Tablet"]
     )
     check(page)
     with page.expect_download() as saved:

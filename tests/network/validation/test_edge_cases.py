@@ -26,11 +26,13 @@ from client.errors import ApiError
 from ledger.actions import ACTION, Action
 from ledger.ids import organization_owner
 from ledger.rules import attachments_of
+from ledger.schema.care import EmergencyOpen
 from ledger.schema.consent import AccessLog
+from ledger.schema.consortium import OrganizationPrefixes, ProposalOpen, ProposalVote
 from ledger.schema.fields import Deferred
 from ledger.schema.goods import ProductRegister
 from ledger.schema.identity import PatientRegister, PrincipalEnroll
-from ledger.schema.record import CategoryOpen, CategoryRotate
+from ledger.schema.record import CategoryOpen, CategoryRotate, RecordPut, RecordReseal
 from ledger.schema.succession import HandoverAccept, HandoverOffer
 from tests.ledger.edge_cases.harness import (
     KINDS,
@@ -39,6 +41,8 @@ from tests.ledger.edge_cases.harness import (
     EdgeCaseHarness,
     Scenario,
     Step,
+    by,
+    members,
 )
 from tests.ledger.edge_cases.scenarios import (
     UNREPEATABLE,
@@ -57,6 +61,8 @@ from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 CONCURRENCY = 200
+OPENERS = [f"hospital-b-nurse{number}" for number in range(16)]
+"""Clinicians who take turns in emergency scenarios, because each has a share of ten."""
 RESOURCES = ("AuditEvent", "Consent")
 LISTS = (
     "accesses",
@@ -95,7 +101,8 @@ class ScenarioRunner:
         self._apis = cycle(apis)
         self._attachments = 0
         self._offered: dict[bytes, bytes] = {}
-        """Maps the hash of each handover in a scenario to its hash on the chain."""
+        """Maps the hash of each handover and record in a scenario to its hash on the chain."""
+        self._openers = cycle(OPENERS)
         self._log = asyncio.Lock()
         """Serializes accesses, because each refers to the previous one in the local log."""
         self._slots = asyncio.Semaphore(CONCURRENCY)
@@ -108,8 +115,10 @@ class ScenarioRunner:
             self.harness.gateways[f"{organization}-service"] = (real.principal, real.signing_key)
             administrator = self._network.wallet(f"{organization}-administrator")
             builder = TransactionBuilder(self._network.network, administrator, random_bytes)
-            for word, kind in KINDS.items():
-                name = f"{organization}-{word}"
+            staff = {f"{organization}-{word}": kind for word, kind in KINDS.items()}
+            if organization == "hospital-b":
+                staff |= dict.fromkeys(OPENERS, "clinician")
+            for name, kind in staff.items():
                 builder.add(PrincipalEnroll(person(name), kind, key(name).public, ENCRYPTION))  # type: ignore[arg-type]
             done = await next(self._apis).submit(builder.sign(in_half_an_hour_ms()).raw)
             assert done.result == OK
@@ -118,6 +127,11 @@ class ScenarioRunner:
         """Commits the setup that all scenarios need."""
         api = next(self._apis)
         self._pass_time()
+        wanted = next(each.gs1_prefixes for each in members() if each.id == "manufacturer")
+        prefixes = ProposalOpen(person("prefixes"), OrganizationPrefixes("manufacturer", wanted))
+        assert (await self._submit(api, by("hospital-a-admin", prefixes)))[0] == "ok"
+        for name in ROLES:  # The manufacturer's vote is rejected, and so are those that come late.
+            await self._submit(api, by(f"{name}-admin", ProposalVote(prefixes.proposal, "for")))
         step = await self._until_example(api, founding(self.harness))
         assert (await self._submit(api, step))[0] == "ok"
 
@@ -153,6 +167,8 @@ class ScenarioRunner:
 
         Category keys are sealed to their author, so that the author's gateway does its usual work.
         """
+        if isinstance(action, RecordReseal):
+            action = replace(action, replaces=self._offered.get(action.replaces, action.replaces))
         if isinstance(action, HandoverAccept):
             return replace(action, sealed=self._offered.get(action.sealed, action.sealed))
         if sender in self.harness.gateways and getattr(action, "actor", None) == person(sender):
@@ -167,8 +183,8 @@ class ScenarioRunner:
                 if is_key and author in ROLES:
                     content = self._sealed(author, action)
                 hashed = sha256(content).digest()
-                if isinstance(action, HandoverOffer):
-                    self._offered[action.sealed] = hashed
+                if isinstance(action, HandoverOffer | RecordPut):
+                    self._offered[spot.value] = hashed
                 self.harness.contents[hashed] = content
                 action = replaced(action, spot.steps, hashed)
         return action
@@ -194,6 +210,8 @@ class ScenarioRunner:
 
     async def _submit(self, api: Client, step: Step) -> tuple[str, int]:
         """Submits a step, and returns its result code and the block's timestamp."""
+        if isinstance(step.actions[0], EmergencyOpen):
+            step = step._replace(sender=next(self._openers))
         actions = tuple(self._attached(step.sender, each) for each in step.actions)
         raw = self.harness.signed(step._replace(actions=actions))
         contents = []
