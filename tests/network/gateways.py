@@ -98,7 +98,7 @@ class Gateways:
                 if reply.status != 401:
                     break
                 # The node has restarted, or newer tokens have displaced this one.
-                del self._tokens[node, who or node]
+                self._tokens.pop((node, who or node), None)
         if reply.status >= 300:
             self.errors.append(reply)
         return reply

@@ -52,7 +52,8 @@ async def sign_in(call: Call) -> web.Response:
         )
     assertion = form.get("client_assertion", "")
     claims = assertions.read(assertion, api.audiences, api.clock(), api.started_s)
-    known = _known_principal(api, claims.principal)
+    # In a thread, because anyone can send these requests in bulk.
+    known = await api.backend.in_thread(lambda: _known_principal(api, claims.principal))
     credential = await api.backend.in_thread(lambda: _verifying_key(assertion, claims, known))
     if known is None or credential is None:
         # Unknown principals, expired keys and bad signatures get the same response, so that it does

@@ -88,11 +88,13 @@ async def test_every_sent_vote_survives_a_power_loss(
                 await asyncio.to_thread(network.testnet, "resume", name)
             received = [await network.why_stalled(name) for name in SURVIVORS]
         mounted.replace(copy)
-        for name in CUT:
-            kept = vote_record(network.path / name)
-            for survivor in received:
-                vote = next(each for each in survivor["validators"] if each["member"] == name)
-                check(kept, survivor["next_height"], vote)
+        kept = {name: vote_record(network.path / name) for name in CUT}
+        for survivor in received:
+            # A quorum decided the previous block. It includes one of the two, but not always both.
+            assert max(each.height for each in kept.values()) >= survivor["next_height"] - 1
+            for vote in survivor["validators"]:
+                if vote["member"] in CUT and vote["vote"] is not None:
+                    check(kept[vote["member"]], survivor["next_height"], vote)
         for name in CUT:
             network.testnet("restart", name)
 
@@ -125,8 +127,8 @@ def vote_record(directory: Path) -> VoteRecord:
 
 def check(kept: VoteRecord, height: int, received: dict[str, object]) -> None:
     """Asserts that the vote record `kept` covers the vote that a peer at `height` received."""
-    assert kept.height >= height - 1 if received["vote"] is None else kept.height >= height
-    if kept.height > height or received["vote"] is None:
+    assert kept.height >= height, received
+    if kept.height > height:
         return
     view = received["vote_view"]
     assert isinstance(view, int)

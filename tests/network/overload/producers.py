@@ -16,7 +16,6 @@ from client.builder import CATEGORY_BYTES
 from client.transport import make_assertion
 from client.wire import ASSERTION_TYPE, CONTENT_TYPE, DISCOVERY_PATH, SUBMISSION, Submission
 from gateway.epcis.service.captures import JOB_BYTES_MIN
-from gateway.records.access_log import WAITING_MAX
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
 from tests.gateway.epcis.epcis_client import document, event
@@ -30,8 +29,8 @@ AT: Final = B
 GREEDY: Final = "doctor-b"
 SIGNS_IN: Final = f"{AT}-administrator"
 """The greedy caller for token tables. It is separate because it displaces its own tokens."""
-PATIENTS: Final = 128
-"""The most patients that one search may name."""
+PATIENTS: Final = 48
+"""Nearly the most patients that a person may name in one search."""
 CONCURRENCY: Final = 16
 EXCESS: Final = 10
 """The number of attempts beyond a table's capacity."""
@@ -256,14 +255,14 @@ async def subscriptions(callers: Callers, table: Table) -> None:
 async def searches(callers: Callers, _: Table) -> None:
     """Runs searches that each read all patients, and so log one access per patient.
 
-    They come in bursts of twice the default share, because a steady stream is logged as fast as it
-    is served and fills nothing.
+    They come in bursts, because a steady stream is logged as fast as it is served and fills
+    nothing.
     """
     form = {"_id": ",".join(callers.patients), "_count": str(PATIENTS)}
     url = callers.network.base(AT) + "/fhir/R4/Patient/_search"
     while True:
         async with asyncio.TaskGroup() as burst:
-            for _search in range(WAITING_MAX // PATIENTS):
+            for _search in range(2 * CONCURRENCY):
                 burst.create_task(callers.gateways.request(AT, "POST", url, GREEDY, data=form))
 
 
