@@ -24,8 +24,7 @@ _TransactionBytes = Annotated[bytes, Meta(max_length=TRANSACTION_BYTES_MAX + 128
 
 class Header(Record, frozen=True):
     """The part of a block that validators sign. It has the Merkle roots of the transactions, of
-    their results (in the same order), and of the state *after* the block.
-    """
+    their results (in the same order), and of the state *after* the block."""
 
     chain_id: ChainId
     height: Height

@@ -33,8 +33,7 @@ class Value(msgspec.Struct, frozen=True, gc=False):
 
 class Record(Value, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
     """Base class for all data structures that are stored or sent (not patient records): immutable,
-    with fields in a fixed order.
-    """
+    with fields in a fixed order."""
 
 
 T = TypeVar("T")

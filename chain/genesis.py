@@ -112,8 +112,7 @@ PARAMETER_RANGES: Final = {
 """The parameters that a vote can change."""
 TESTNET_PARAMETERS: Final = {"recovery_wait_ms": 60_000}
 """The parameters of a test network. A genesis file may use these values, although they are outside
-the ranges that a vote may set.
-"""
+the ranges that a vote may set."""
 _AT_LEAST: Final = {
     "timeout_ms_max": "timeout_base_ms",
     "block_weight_max": "transaction_weight_max",
@@ -160,8 +159,7 @@ class Member(Record, frozen=True):
 
 class Genesis(Record, frozen=True, dict=True, gc=True):
     """The content of the genesis file. `first_proposer` is the member that proposes the first
-    block.
-    """
+    block."""
 
     chain_id: ChainId
     time_ms: Milliseconds

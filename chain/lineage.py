@@ -24,8 +24,7 @@ from chain.validators import ValidatorSet
 
 LINEAGE_MAX: Final = 10_000
 """The most changes to the validator set in a network's lifetime. The ledger rejects any further
-change.
-"""
+change."""
 PROOF_BYTES_MAX: Final = 256 << 20
 """A size that fits a receipt or state proof with the largest lineage, in binary or in JSON."""
 
@@ -69,8 +68,7 @@ class Checkpoint(Record, frozen=True):
 
     def check_header(self, header: Header) -> None:
         """Raises `InvalidMessage` if `header` cannot be on the same chain as the blocks in this
-        checkpoint.
-        """
+        checkpoint."""
         known = range(len(self.lineage) + 1)
         index = bisect_left(known, header.height, key=lambda each: self._known(each).height)
         fits = index == 0 or _can_precede(self._known(index - 1), header)
@@ -84,8 +82,7 @@ class Checkpoint(Record, frozen=True):
 
     def check_history(self, header: Header, lineage: Sequence[LineageStep]) -> None:
         """Raises `InvalidMessage` unless `header` and its `lineage` agree with the checkpoint and
-        omit none of its validator set changes.
-        """
+        omit none of its validator set changes."""
         shown = {step.header.height: step.header for step in lineage}
         for each in (*shown.values(), header):
             self.check_header(each)

@@ -117,5 +117,4 @@ _KEY_AT: Final = _certificate(_signed_part(b"k" * _KEY_BYTES), bytes(_SIGNATURE_
     b"k" * _KEY_BYTES
 )
 """The offset of the public key in the certificate template, found by a placeholder key of `k`
-bytes. The certificate's name is in hex, so it cannot match the placeholder.
-"""
+bytes. The certificate's name is in hex, so it cannot match the placeholder."""

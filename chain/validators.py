@@ -52,8 +52,7 @@ class ValidatorSet:
 
     def __init__(self, validators: tuple[Validator, ...]) -> None:
         """Builds the validator set. Raises `InvalidMessage` if it is empty or has duplicates or bad
-        keys.
-        """
+        keys."""
         ordered = tuple(sorted(validators, key=lambda validator: validator.member))
         if not 1 <= len(ordered) <= VALIDATORS_MAX:
             raise InvalidMessage("validators.count", "validators", "between 1 and 100")
@@ -105,8 +104,7 @@ class ValidatorSet:
     @staticmethod
     def decode(raw: bytes) -> "ValidatorSet":
         """Decodes a validator set. Raises `InvalidMessage` unless it is canonical, sorted and
-        valid.
-        """
+        valid."""
         wire = VALIDATORS.decode(raw)
         result = ValidatorSet(wire.validators)
         if result.validators != wire.validators:

@@ -48,9 +48,8 @@ output_option = click.option("-o", "--output", type=FILE, required=True, help="T
 def require(
     test: Callable[[dict[str, Any]], object], cause: str, fix: str | None = None
 ) -> Callable[[Callable[..., R]], Callable[..., R]]:
-    """Returns a decorator that raises a usage error if `test` is false for a
-    command's arguments.
-    """
+    """Returns a decorator that raises a usage error if `test` is false for a command's
+    arguments."""
 
     def decorate(command: Callable[..., R]) -> Callable[..., R]:
         @functools.wraps(command)
@@ -66,8 +65,7 @@ def require(
 
 def proof_file(command: Callable[..., R]) -> Callable[..., R]:
     """Adds the arguments for a command that verifies a file offline, and loads the genesis file and
-    checkpoint that they specify.
-    """
+    checkpoint that they specify."""
 
     @click.argument("file", type=EXISTING_FILE)
     @click.option("--genesis", type=EXISTING_FILE, help="The network's genesis file.")

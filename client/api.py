@@ -365,8 +365,7 @@ class Client:
 
     async def _earlier_attempt(self, raw: bytes, error: ApiError) -> Submitted:
         """Returns a transaction's result if an earlier attempt to submit it succeeded. Otherwise
-        raises `error`.
-        """
+        raises `error`."""
         is_client_error = HTTPStatus.BAD_REQUEST <= error.status < HTTPStatus.INTERNAL_SERVER_ERROR
         if error.code != "transaction.committed" and (error.attempts == 1 or not is_client_error):
             raise error

@@ -170,8 +170,7 @@ class TransactionBuilder:
 
     def add(self, action: Action) -> None:
         """Adds a ready-made action to the transaction. The action must need no encrypted attachment
-        and no co-signature.
-        """
+        and no co-signature."""
         self._actions.append(action)
 
     @property
@@ -185,8 +184,7 @@ class TransactionBuilder:
 
     def open_proposal(self, subject: Subject) -> bytes:
         """Opens a governance proposal for the change `subject` and returns its ID. Does not cast a
-        vote.
-        """
+        vote."""
         proposal = self.random(RANDOM_BYTES)
         self.add(ProposalOpen(proposal, subject))
         return proposal
@@ -471,8 +469,7 @@ class TransactionBuilder:
     def reference(self, record: bytes, version: int = 1) -> bytes:
         """Returns a keyed hash by which a care plan or goal report can cite a record that was added
         to this builder. Cite it in a later transaction; citing it in the same one would reveal the
-        record's type.
-        """
+        record's type."""
         return self._references[record, version]
 
     def amend(self, record: bytes, version: int, content: bytes, key: CategoryKey) -> None:
@@ -541,8 +538,7 @@ class TransactionBuilder:
 
     def add_approval(self, approval: Approval, nonce: bytes) -> None:
         """Adds a co-signature that another device made for this transaction's actions and
-        `nonce`.
-        """
+        `nonce`."""
         self._approvals.append(approval)
         self._nonce = nonce
 

@@ -62,8 +62,7 @@ async def find_corrected(
 
 def comparable(*, binding: bool) -> tuple[bool, ...]:
     """Returns which earlier events a new one can duplicate, as values of `binding` (whether an
-    event changes custody or status). A binding event can duplicate only another binding event.
-    """
+    event changes custody or status). A binding event can duplicate only another binding event."""
     return (True,) if binding else (False, True)
 
 
@@ -86,8 +85,7 @@ async def difference(
 
 def compared(recapture: Recapture, entry: EventEntry, identity: EventIdentity) -> str:
     """Describes how a new event differs from the committed event whose content hashes are
-    `identity`, or returns `""` if they are the same.
-    """
+    `identity`, or returns `""` if they are the same."""
     if identity != recapture.identity:
         return "the event on the chain has different content"
     if entry.binding != recapture.binding:

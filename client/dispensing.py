@@ -24,16 +24,14 @@ def tag_keys(wallet: Wallet) -> tuple[bytes, ...]:
 
 def tag_of(key: bytes, patient: str, event_id: str) -> bytes:
     """Returns the patient tag (a MAC) that links an event to `patient`, the pharmacy's own ID for
-    the person. The same person must always be given the same ID.
-    """
+    the person. The same person must always be given the same ID."""
     named = len(patient.encode()).to_bytes(4, "big") + patient.encode() + event_id.encode()
     return keyed(key, named, "sha256").digest()[:TAG_BYTES]
 
 
 def tags_of(wallet: Wallet, patient: str, event_id: str) -> tuple[bytes, ...]:
     """Returns the possible patient tags of `patient` for an event, one per organization key, newest
-    first.
-    """
+    first."""
     return tuple(tag_of(key, patient, event_id) for key in tag_keys(wallet))
 
 
@@ -41,8 +39,7 @@ def patient_of(
     keys: Sequence[bytes], tag: bytes, event_id: str, patients: Iterable[str]
 ) -> str | None:
     """Returns the patient in `patients` for whom the event's patient `tag` was computed, or
-    None.
-    """
+    None."""
     for patient in patients:
         for key in keys:
             if compare_digest(tag_of(key, patient, event_id), tag):

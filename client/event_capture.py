@@ -36,8 +36,7 @@ Visibility = Literal["consortium", "parties"]
 
 Facts = Callable[[EventKey, EventContent], SupplyCapture]
 """A function that builds a `supply.capture` action from an event's ledger key and encrypted
-document.
-"""
+document."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,8 +63,7 @@ class CapturedEvent(Record, frozen=True):
 @dataclass(frozen=True, slots=True)
 class CaptureSubmission:
     """A signed transaction that captures events. Save `wallet`, which may have new keys, once the
-    transaction has succeeded.
-    """
+    transaction has succeeded."""
 
     transaction: BuiltTransaction
     events: tuple[CapturedEvent, ...]
@@ -108,8 +106,7 @@ def event_key(event_id: str, key: CategoryKey) -> bytes:
 
 def event_names(event: Event, keys: Iterable[CategoryKey]) -> tuple[bytes, ...]:
     """Returns the ledger keys that `event` could have, as an event that all members can read or
-    encrypted under one of `keys`.
-    """
+    encrypted under one of `keys`."""
     event_id = event.event_id or event_hash_id(event)
     keyed_names = [event_key(event_id, each) for each in keys]
     named = dict.fromkeys((sha256(event_id.encode()).digest(), *keyed_names))

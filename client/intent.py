@@ -52,8 +52,7 @@ class Intent(Redacted, frozen=True):
     @property
     def valid_until_ms(self) -> int:
         """The time (UTC milliseconds) until which the most recently signed copy of the transaction
-        can be committed.
-        """
+        can be committed."""
         return BODY.decode(self.transactions[0].body).valid_until_ms
 
     def renewed(self, key: SigningKey, genesis_hash: bytes, valid_until_ms: int) -> "Intent":
@@ -65,8 +64,7 @@ class Intent(Redacted, frozen=True):
 
     def applied_to(self, wallet: Wallet) -> Wallet:
         """Returns `wallet` with the keys that this transaction created. Use it once the transaction
-        is committed.
-        """
+        is committed."""
         for key in self.keys:
             wallet = wallet.with_category_key(key)
         return wallet
@@ -77,8 +75,7 @@ _INTENT: Final = Codec[Intent](Intent, name="intent", bytes_max=PLAIN_BYTES_MAX)
 
 def capture_intent(submission: CaptureSubmission, document: bytes, wallet: Wallet) -> Intent:
     """Returns the `Intent` to save before EPCIS events are submitted, so that a crash cannot lose
-    keys.
-    """
+    keys."""
     return Intent(
         document,
         (submission.transaction.raw,),
@@ -162,6 +159,5 @@ class IntentFile:
 
     def delete(self) -> None:
         """Deletes the pending transaction's file. Call this once the outcome is known and the
-        wallets are saved.
-        """
+        wallets are saved."""
         self.path.unlink(missing_ok=True)

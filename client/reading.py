@@ -100,8 +100,7 @@ class RecordReader:
 
     async def _find_grant(self, name: CategoryName) -> bytes | None:
         """Returns the hash of the attachment that grants a category key to this reader, if there is
-        one.
-        """
+        one."""
         ours = {self.wallet.principal, self.wallet.author}
         async for each in self._api.items(endpoints.KEY_GRANTS, name.owner):
             if (each.category, each.author, each.epoch) == (

@@ -36,8 +36,7 @@ PROBLEM_TEXT_MAX: Final = 512
 RETRY_AFTER_S_MAX: Final = 10.0
 ASSERTION_LIFE_S: Final = 120
 """The lifetime of a sign-in JWT. The SMART standard allows five minutes; the margin tolerates clock
-skew.
-"""
+skew."""
 TOKEN_MARGIN_S: Final = 10.0
 """How long before its expiry a token is renewed."""
 
@@ -273,8 +272,7 @@ class Transport:
 
     async def _valid_token(self, deadline_s: float, rejected: Token | None = None) -> Token | None:
         """Returns an access token other than the `rejected` one, or None for an anonymous client.
-        Concurrent callers share one sign-in.
-        """
+        Concurrent callers share one sign-in."""
         if self._identity is None:
             return None
         try:

@@ -61,6 +61,5 @@ class Abstention:
 
     def is_over(self, tip_height: int) -> bool:
         """Returns whether a replica that lost its vote record may vote again, which requires it to
-        be two blocks past the heights that its peers reported.
-        """
+        be two blocks past the heights that its peers reported."""
         return self.ends_at is not None and tip_height >= self.ends_at

@@ -33,8 +33,7 @@ class Ballots:
 
     def observe_new_view(self, sender: str, new_view: NewView) -> None:
         """Records that the sender of a NewView, and all whose ViewChanges it includes, are in its
-        view.
-        """
+        view."""
         self.observe_view(sender, new_view.view)
         for nested in new_view.view_changes:
             view_change = nested.view_change

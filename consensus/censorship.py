@@ -79,9 +79,8 @@ class CensorshipWatch:
             self._counts[transaction.member] += 1
 
     def unwatch(self, transaction_id: bytes) -> None:
-        """Stops monitoring a transaction for censorship, once it is committed,
-        expired or invalid.
-        """
+        """Stops monitoring a transaction for censorship, once it is committed, expired or
+        invalid."""
         if (watched := self._watched.pop(transaction_id, None)) is not None:
             self._counts[watched.transaction.member] -= 1
         self._passed.pop(transaction_id, None)
@@ -110,9 +109,8 @@ class CensorshipWatch:
 
     @property
     def has_skipped(self) -> bool:
-        """Whether a block has left out a transaction that is still being monitored
-        for censorship.
-        """
+        """Whether a block has left out a transaction that is still being monitored for
+        censorship."""
         return bool(self._passed)
 
     def suspect(self, now: float) -> str | None:

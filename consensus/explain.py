@@ -26,9 +26,8 @@ Waiting = Literal[
     "disk",
 ]
 Stage = Phase | Literal["observing"]
-"""How far a replica has come in deciding the current height. Observers have a stage
-of their own.
-"""
+"""How far a replica has come in deciding the current height. Observers have a stage of their
+own."""
 Timer = Literal["view", "idle", "none"]
 VoteName = Literal["prepare", "commit", "view-change"]
 _NAMES: Final[tuple[tuple[type[Vote], VoteName], ...]] = (

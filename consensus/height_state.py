@@ -73,8 +73,7 @@ class HeightState:
         """This replica's messages in the current view, kept for retransmission."""
         self.certificate: Certificate | None = None
         """The certificate that decided this height, built from Commits or received from the peer
-        `source`.
-        """
+        `source`."""
         self.source: str | None = None
         self.finalizing = False
         self.is_awaited = False
@@ -102,9 +101,8 @@ class HeightState:
 
     @property
     def phase(self) -> Phase:
-        """How far this replica has come in the current view's voting steps, assuming
-        that it votes.
-        """
+        """How far this replica has come in the current view's voting steps, assuming that it
+        votes."""
         if self.certificate is not None and not self.finalizing:
             return "syncing"
         if self.is_prepared:
@@ -132,8 +130,7 @@ class HeightState:
 
     def proposal_due(self, *, work_pending: bool) -> ProposalDue | None:
         """Returns a request to build a block if this replica is the primary and must propose a new
-        one.
-        """
+        one."""
         if not self.is_primary or self.has_proposed:
             return None
         if self.view == 0:
@@ -195,8 +192,7 @@ class HeightState:
 
     def add_view_change(self, signed: Signed, asked: ViewChange, block: Block | None) -> None:
         """Counts a ViewChange. An invalid one reveals its sender's view but is not stored, so it
-        cannot displace a valid one.
-        """
+        cannot displace a valid one."""
         if not is_valid_view_change(asked, self.height, self.tip.validators):
             self.ballots.observe_view(signed.sender, asked.view)
             return

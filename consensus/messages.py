@@ -100,8 +100,7 @@ Message = PrePrepare | Prepare | Commit | ViewChange | NewView | Status
 
 class Signed(Record, frozen=True):
     """A consensus message and its author's signature, which also covers the network and message
-    type.
-    """
+    type."""
 
     sender: MemberId
     message: Message

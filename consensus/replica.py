@@ -176,9 +176,8 @@ class Replica:
 
     @property
     def proposal_due(self) -> ProposalDue | None:
-        """The height and view for which this replica must propose a block, or None
-        if it need not.
-        """
+        """The height and view for which this replica must propose a block, or None if it need
+        not."""
         return self._state.proposal_due(work_pending=self._work_pending) if self._can_vote else None
 
     def block(self, block_hash: bytes) -> Block | None:
@@ -277,8 +276,7 @@ class Replica:
 
     def configure(self, timing: Timing, term_blocks: int) -> None:
         """Sets the consensus parameters for the next height. All replicas must change
-        `term_blocks`, the number of blocks after which the primary changes, at the same height.
-        """
+        `term_blocks`, the number of blocks after which the primary changes, at the same height."""
         self._timing, self._term_blocks = timing, term_blocks
 
     def adopt(self, tip: Tip, now: float) -> list[Effect]:
@@ -326,9 +324,8 @@ class Replica:
         return self._apply_rules(now)
 
     def suspect_primary(self, primary: str, now: float) -> list[Effect]:
-        """Marks `primary` as censoring transactions, and requests a view change if
-        it still leads.
-        """
+        """Marks `primary` as censoring transactions, and requests a view change if it still
+        leads."""
         self._suspected = primary
         return self._apply_rules(now)
 
@@ -420,9 +417,8 @@ class Replica:
             self._on_certificate(sender, status.tip)
 
     def _on_certificate(self, source: str, certificate: Certificate) -> None:
-        """Handles the certificate of a peer's latest block. Voting stops if it
-        decides this height.
-        """
+        """Handles the certificate of a peer's latest block. Voting stops if it decides this
+        height."""
         if certificate.height > self.height:
             self._emit(CatchUp(certificate, source))
         elif self._state.certificate is None:
@@ -481,8 +477,7 @@ class Replica:
 
     def _prepare(self, now: float) -> bool:
         """Sends a Commit vote once a quorum has sent Prepare votes for the proposed block (PBFT
-        §4.2).
-        """
+        §4.2)."""
         state, accepted = self._state, self._state.accepted
         if accepted is None or state.is_prepared or not self._can_vote:
             return False
@@ -552,8 +547,7 @@ class Replica:
 
     def _jump(self) -> bool:
         """Moves to a higher view once f+1 validators are in higher views, picking the lowest of
-        them.
-        """
+        them."""
         state = self._state
         above = state.ballots.views_above(state.view, self.me)
         # Any f+1 validators include an honest one, so the lowest of their views is no higher than
@@ -564,9 +558,8 @@ class Replica:
         return has_jumped
 
     def _repropose(self, now: float) -> bool:
-        """As a new primary, proposes again the block that was prepared in an earlier
-        view, if any.
-        """
+        """As a new primary, proposes again the block that was prepared in an earlier view, if
+        any."""
         state = self._state
         if state.view == 0 or not state.is_primary or state.has_proposed or not self._can_vote:
             return False
@@ -594,9 +587,8 @@ class Replica:
         self._peers.start_pushing(now)
 
     def _request_view(self, view: int) -> None:
-        """Leaves the current view, and sends a ViewChange that asks the others to
-        move to `view`.
-        """
+        """Leaves the current view, and sends a ViewChange that asks the others to move to
+        `view`."""
         if not self._can_vote or view > VIEW_MAX:
             return
         # Move first: moving clears the retransmission buffer, which must keep the ViewChange.
@@ -676,9 +668,8 @@ class Replica:
         return signed
 
     def _retransmissions(self) -> tuple[Packet, ...]:
-        """Returns this replica's messages in the current view, without their blocks,
-        for resending.
-        """
+        """Returns this replica's messages in the current view, without their blocks, for
+        resending."""
         own = self._state.own
         return tuple(Packet(own[kind], None) for kind in _RESENT if kind in own)
 

@@ -23,8 +23,7 @@ def is_valid_view_change(view_change: ViewChange, height: int, validators: Valid
 
 def highest_prepared(view_changes: Iterable[SignedViewChange]) -> PreparedCertificate | None:
     """Returns proof of the block that a new primary must propose again, or None if any block will
-    do.
-    """
+    do."""
     certificates = [
         signed.view_change.prepared
         for signed in view_changes

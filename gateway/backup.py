@@ -32,8 +32,7 @@ def back_up(database: Database) -> tuple[bytes, dict[str, int]]:
 def restore_from(database: Database, backup: bytes, keys: Keys | None = None) -> dict[str, int]:
     """Atomically adds the backup's entries that the database lacks, and returns how many it added
     of each kind. `keys` decrypt the backup, and default to those of the database. Raises
-    `OperatorError` (E018) if the backup cannot be decrypted.
-    """
+    `OperatorError` (E018) if the backup cannot be decrypted."""
     try:
         plain = (keys or database.keys).open(backup.removeprefix(_MAGIC), _MAGIC)
     except DatabaseProblem:

@@ -88,8 +88,7 @@ class Failures:
 
     async def add(self, place: FailurePosition, sender: bytes, error: str) -> None:
         """Durably records a failure of the action at the chain position `place` and doubles its
-        retry delay.
-        """
+        retry delay."""
         known = self._waiting.get(sender, place)
         if known is None or known.error != error:
             raw = _STORED.encode(_StoredFailure(place, sender, error))
@@ -106,8 +105,7 @@ class Failures:
 
     async def _remove_dropped(self) -> None:
         """Deletes from the database the failed actions that were evicted from the in-memory
-        table.
-        """
+        table."""
         stored = dict(await run_with_retries(self._backend, self._storage.items))
         kept = {_POSITION.encode(place) for _, place, _ in self._all()}
         for name in stored.keys() - kept:

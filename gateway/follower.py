@@ -37,8 +37,7 @@ RETRY_S_MIN: Final = 0.1
 RETRY_S_MAX: Final = 10.0
 BUSY_S_MAX: Final = 60.0
 """How long a block consumer may keep raising `Busy` for an action before the action is retried
-later.
-"""
+later."""
 
 
 class FollowedAction(Value, frozen=True):
@@ -115,8 +114,7 @@ class _ConsumerState:
 
     def batches(self, first: FollowedBlock) -> Iterator[list[FollowedBlock]]:
         """Yields the block `first`, together with the queued blocks if the consumer accepts
-        batches.
-        """
+        batches."""
         batch, size = [first], len(first.actions)
         for _ in range(self.queue.qsize() if self.batch_actions else 0):
             block = self.queue.get_nowait()
@@ -138,8 +136,7 @@ class BlockReader:
 
     def from_memory(self, block: FreshBlock) -> FollowedBlock:
         """Returns the successful actions of the wanted types from a block that is still in
-        memory.
-        """
+        memory."""
         followed = []
         committed = zip(block.transactions, block.results, strict=True)
         for number, (prepared, result) in enumerate(committed):
@@ -154,8 +151,7 @@ class BlockReader:
 
     def read(self, height: int) -> FollowedBlock:
         """Reads the block at `height` from disk and returns its successful actions of the wanted
-        types.
-        """
+        types."""
         store = self._backend.store
         encoded, header = store.block_bytes(height), store.header(height)
         assert encoded is not None, "a committed block is missing from the store"
@@ -183,8 +179,7 @@ class BlockReader:
 
 class Follower:
     """Delivers blocks to a set of block consumers. Runs in the event loop and reads blocks in
-    threads.
-    """
+    threads."""
 
     def __init__(
         self,
@@ -231,8 +226,7 @@ class Follower:
 
     def _unsaved_cursors(self) -> list[tuple[_ConsumerState, int]]:
         """Returns the consumers whose progress has not been saved yet, with their heights. Must be
-        called from the event loop.
-        """
+        called from the event loop."""
         return [(state, state.seen) for state in self._states if state.seen > state.durable]
 
     def _save_cursors(self, seen: Sequence[tuple[_ConsumerState, int]]) -> None:
@@ -273,8 +267,7 @@ class Follower:
 
     async def _serve(self, state: _ConsumerState) -> None:
         """Feeds queued blocks to one block consumer, and retries its failed actions between
-        blocks.
-        """
+        blocks."""
         await self._wait_until_caught_up()
         while True:
             failure = self._failures.next(state.consumer.name)

@@ -229,8 +229,7 @@ class Gateway:
 
     def _prepare(self) -> None:
         """Stores the service wallet's category keys in the vault and clears an outdated record
-        index.
-        """
+        index."""
         self.vault.store_write_keys(*self.submitter.wallet.category_keys)
         self.record_index.cursor(RecordIndexUpdater.name)  # Clears an index in an outdated format.
 
@@ -267,8 +266,7 @@ class Gateway:
 
     def heights(self) -> dict[str, int]:
         """Returns the last processed block height of each block consumer that must keep up for the
-        node to report itself healthy.
-        """
+        node to report itself healthy."""
         # The webhook's receiver is another system, whose outage must not take this node offline.
         return {name: at for name, at in self._all_heights().items() if name != PatientWebhook.name}
 

@@ -65,8 +65,7 @@ class Submitter:
         self.owner = organization_owner(self.member)
         self.account = account_of(self.member, wallet.principal)
         """The account whose storage quota the gateway's attachments use until they are
-        committed.
-        """
+        committed."""
         self.network = Network(backend.genesis.chain_id, backend.genesis.hash)
         self._large = Turns(LARGE_PENDING_MAX)
 

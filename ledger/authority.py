@@ -65,8 +65,7 @@ def reviewer_of(state: EntryReader, home: str | None, accused: str | None) -> st
 
 def reviewer_owner(reviewer: str | None) -> bytes:
     """Returns the id under which a reviewer's emergencies and disputes are listed. Pass None for
-    those that any uninvolved member may review.
-    """
+    those that any uninvolved member may review."""
     return OUTSIDERS if reviewer is None else organization_owner(reviewer)
 
 

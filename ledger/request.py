@@ -57,8 +57,7 @@ class Request:
         self.action_index = 0
         self.checked_epoch: tuple[int, bytes, bytes, int] | None = None
         """The action index, owner, category and epoch of the last record whose category key was
-        found to be current, so that the check need not be repeated.
-        """
+        found to be current, so that the check need not be repeated."""
         self.registered: bytes | None = None
         """The patient that this transaction has registered last, if any."""
         self._approvals = approvals
@@ -84,8 +83,7 @@ class Request:
 
     def require_approval(self, principal: bytes, field: str) -> None:
         """Rejects the transaction unless `principal` co-signed it. `check_approvals` later checks
-        that the signing key is theirs.
-        """
+        that the signing key is theirs."""
         if all(approval.principal != principal for approval in self._approvals):
             raise Rejected("approval.missing", field)
 

@@ -33,8 +33,7 @@ class EntryReader(Protocol):
 
 class EntryScanner(Protocol):
     """Anything that yields decoded state entries by key prefix, with or without uncommitted
-    changes.
-    """
+    changes."""
 
     def scan(self, prefix: bytes, codec: Codec[T], after: bytes = b"") -> Iterator[tuple[bytes, T]]:
         """Yields (key, entry) in key order for keys that start with `prefix` and exceed `after`."""

@@ -68,6 +68,5 @@ class FairBudget:
 @lru_cache(maxsize=4_096)
 def _prefixes(path: Path) -> tuple[Path, ...]:
     """Returns all prefixes of the (party, user) tuple `path`, shortest first. Cached because this
-    is a hot path.
-    """
+    is a hot path."""
     return tuple(path[:depth] for depth in range(len(path) + 1))

@@ -34,19 +34,16 @@ class FairQueue(Generic[Owner, Item]):
         self._owners: dict[Owner, _Waiting[Item]] = {}
         self._heap: list[tuple[int, int, Owner, _Waiting[Item]]] = []
         """The producers with queued items, ordered by how much they were served, then by
-        arrival.
-        """
+        arrival."""
         self._numbers = count()
         self._served = 0
         """The total size served to the producer that was served last. A new producer's count starts
-        here.
-        """
+        here."""
         self._count = 0
 
     def put(self, owner: Owner, item: Item, size: int = 1) -> bool:
         """Queues `item`. Returns False, changing nothing, if it would exceed its producer's share
-        of the queue.
-        """
+        of the queue."""
         own = self._owners.get(owner)
         if size + (own.size if own is not None else 0) > self.share:
             return False

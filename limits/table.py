@@ -27,8 +27,7 @@ class FairTable(Generic[Owner, Key, Value]):
 
     def put(self, owner: Owner, key: Key, value: Value) -> Value | None:
         """Inserts or replaces an entry as the newest of the party `owner`. Returns the evicted
-        value, if any.
-        """
+        value, if any."""
         own = self._owners.setdefault(owner, OrderedDict())
         if key in own:
             own.move_to_end(key)

@@ -141,5 +141,4 @@ class Backend(Protocol):
 
     def heal_links(self) -> None:
         """Allows the peer connections that were blocked to simulate a partition. For development
-        only.
-        """
+        only."""

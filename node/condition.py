@@ -220,8 +220,7 @@ def _participation_problems(facts: Facts, behind_s: float) -> Iterator[Reason]:
 
 def _disagreements(facts: Facts) -> Iterator[Reason]:
     """Yields the reasons for not being ready that suggest a disagreement with peers: no new blocks,
-    a differing clock or rejected proposals.
-    """
+    a differing clock or rejected proposals."""
     if facts.stalled_s is not None and facts.stalled_s >= STALLED_TIMEOUTS * facts.timeout_s:
         yield Reason(
             "transactions.stalled",

@@ -173,8 +173,7 @@ class DiskSpace:
 
 class DiskAwareBackend(NodeBackend):
     """A wrapper around a node that, while the disk is nearly full, accepts only transactions for
-    governance, erasure and reads.
-    """
+    governance, erasure and reads."""
 
     def __init__(self, node: MemberNode, space: DiskSpace) -> None:
         super().__init__(node)
@@ -183,9 +182,8 @@ class DiskAwareBackend(NodeBackend):
     async def submit_many(
         self, submissions: Sequence[tuple[bytes, Sequence[bytes]]]
     ) -> list[bytes | Exception]:
-        """Submits transactions. If the disk is nearly full, returns `Busy` for those
-        that can wait.
-        """
+        """Submits transactions. If the disk is nearly full, returns `Busy` for those that can
+        wait."""
         try:
             self._space.check_writable()
         except Busy as busy:

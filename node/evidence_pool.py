@@ -43,8 +43,7 @@ class EvidencePool:
         deliver: Callable[[str, bytes], None],
     ) -> None:
         """Loads the stored evidence. `deliver(member, packet)` passes a consensus packet to the
-        engine as if it came from that peer.
-        """
+        engine as if it came from that peer."""
         self._me = me
         self._genesis = genesis
         self._store = store

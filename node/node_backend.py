@@ -26,8 +26,7 @@ from p2p.mesh import Channel
 T = TypeVar("T")
 BACKLOG_BLOCKS: Final = 2
 """How many blocks' worth of this member's transactions can be pending before the node delays new
-submissions.
-"""
+submissions."""
 BACKLOG_S: Final = 1.0
 """The longest time that a submission is delayed because of a backlog in the mempool."""
 

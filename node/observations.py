@@ -78,9 +78,8 @@ class Observations:
         return now_s - self._last_block_s
 
     def refused(self, now_s: float) -> Refused | None:
-        """Returns the latest decided block if this node had found it invalid when it
-        was proposed.
-        """
+        """Returns the latest decided block if this node had found it invalid when it was
+        proposed."""
         if self._refused is None:
             return None
         height, code, at_s = self._refused
@@ -94,8 +93,7 @@ class Observations:
 
     def late(self, missing: int, is_awaited: Callable[[bytes], bool], now_s: float) -> int:
         """Returns how many of the `missing` attachments have been missing long enough to be
-        reported.
-        """
+        reported."""
         while self._recent and self._recent[0][0] < now_s - ATTACHMENT_GRACE_S:
             self._recent.popleft()
         return missing - sum(is_awaited(each) for _, each in self._recent) if missing else 0

@@ -44,8 +44,7 @@ def check_software(
     software: SoftwareVersion, version: int, activation: ActivationEntry | None
 ) -> None:
     """Raises `OperatorError` (E037) if `software` does not implement rules `version`, which the
-    next block requires. `activation` is the rules upgrade that the members last approved.
-    """
+    next block requires. `activation` is the rules upgrade that the members last approved."""
     if version > software.rules_version:
         needs = f"this chain needs version {version} of the rules"
         if activation is not None:

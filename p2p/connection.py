@@ -61,8 +61,7 @@ class Connection:
         self.rtt_s: float | None = None
         self.clock_offset_ms: int | None = None
         """How far the peer's wall clock is ahead of this node's, according to its last reply to a
-        ping.
-        """
+        ping."""
         self.delay_s = 0.0
         """An artificial delay for outgoing frames, for development."""
         self.ended: str | None = None

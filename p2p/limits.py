@@ -19,8 +19,7 @@ CLOCK_BYTES: Final = 8
 @dataclass(frozen=True, slots=True)
 class Limits:
     """The limits of the peer network, in seconds and bytes. Unless its name says otherwise, a limit
-    applies to each connection.
-    """
+    applies to each connection."""
 
     consensus_frame_bytes_max: int = CONSENSUS_FRAME_BYTES_MAX
     bulk_frame_bytes_max: int = BULK_FRAME_BYTES_MAX

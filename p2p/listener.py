@@ -165,8 +165,7 @@ class Listener:
 
     async def _requested(self, request: web.BaseRequest) -> web.StreamResponse:
         """Passes a peer's HTTP upgrade request to the task that accepted its socket, and waits for
-        it.
-        """
+        it."""
         waiting = self._requests.get(request.protocol)
         if waiting is None or waiting.done():
             return web.Response(status=400)

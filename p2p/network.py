@@ -63,8 +63,7 @@ class _Peer:
 
 class Network:
     """A node's connections to its peers over real sockets. Call `start`, then `run` until it is
-    canceled or `stop` is called.
-    """
+    canceled or `stop` is called."""
 
     def __init__(  # noqa: PLR0913, PLR0917 - composed once, by the daemon
         self,

@@ -64,8 +64,7 @@ class TrustedPeers:
 
     def _trust(self, der: bytes) -> str | None:
         """Trusts a certificate for inbound and outbound TLS. Returns an error description on
-        failure.
-        """
+        failure."""
         try:
             check_transport_certificate(der, "transport_certificate")
             self.server.load_verify_locations(cadata=der)

@@ -30,8 +30,7 @@ CHUNK_BYTES_MAX: Final = 4 << 20
 
 class Kind(IntEnum):
     """The byte that identifies a frame's message type. Values below `frames.FIRST_KIND` are
-    reserved.
-    """
+    reserved."""
 
     PACKET = 16
     """A `consensus.messages.Packet`, sent on the consensus channel."""

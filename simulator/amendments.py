@@ -39,15 +39,13 @@ class Amendments:
 
     def stop(self) -> None:
         """Stops retrying parameter changes and rule activations. Submitted transactions may still
-        commit.
-        """
+        commit."""
         self._pending.clear()
 
     @property
     def pending(self) -> list[Amendment]:
         """The proposed parameter changes and rule activations that no honest machine has committed
-        yet.
-        """
+        yet."""
         self._pending = [each for each in self._pending if not self._is_settled(each)]
         return self._pending
 

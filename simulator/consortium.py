@@ -72,8 +72,7 @@ class Consortium:
         self, sender: str, now_ms: int, count: int, make: Callable[[bytes], Action] | None = None
     ) -> bytes:
         """Returns a signed transaction with `count` actions, each built by `make` from a unique
-        value.
-        """
+        value."""
         actions = [(make or enroll_action)(self._next_nonce()) for _ in range(count)]
         return self.transaction(sender, now_ms, *actions)
 

@@ -12,8 +12,7 @@ from simulator.runtime.trace import Event
 
 class EventDispatcher(MachineListener):
     """Passes machine events to the trace and to the invariant checkers and other listeners. Calls
-    `cut` when a planned crash occurs.
-    """
+    `cut` when a planned crash occurs."""
 
     def __init__(
         self,

@@ -82,8 +82,7 @@ class Membership:
 
     def stop(self) -> None:
         """Stops retrying validator and key changes. Transactions already submitted may still
-        commit.
-        """
+        commit."""
         self._is_stopped = True
 
     @property
@@ -105,8 +104,7 @@ class Membership:
 
     def allows(self, kind: ChangeKind, member: str, faulty: Collection[str]) -> bool:
         """Returns whether every validator set that the pending changes could yield would tolerate
-        the members in `faulty`.
-        """
+        the members in `faulty`."""
         sets = self.reachable((kind, member))
         return all(len(each.intersection(faulty)) <= faults_max(len(each)) for each in sets)
 

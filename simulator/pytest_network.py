@@ -43,8 +43,7 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
 
     def __init__(self, n: int, seed: int, *, within_s: float, reproduce: str) -> None:
         """Creates the network. `within_s` limits the test's duration in virtual seconds, and
-        `reproduce` is the command that reruns the test.
-        """
+        `reproduce` is the command that reruns the test."""
         self.simulation = Simulation(n, seed)
         self.seed = seed
         self._within_s = within_s

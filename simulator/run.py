@@ -72,9 +72,8 @@ class Outcome:
     scenario: str = ""
     """The path of the scenario file, or "" for a random run."""
     other_hash: str = ""
-    """The hash of the events in a second run of the same seed, if it differed from
-    the first run's.
-    """
+    """The hash of the events in a second run of the same seed, if it differed from the first
+    run's."""
     wall_s: float = 0.0
 
     @property
@@ -237,8 +236,7 @@ def _is_enough(simulation: Simulation, core: list[str], later: list[frozenset[st
 
 def require_liveness(simulation: Simulation, core: list[str], views: DecisionViews) -> None:
     """Checks that the quorum of recovered nodes in `core` reaches one tip, and commits a
-    transaction within f+2 view changes.
-    """
+    transaction within f+2 view changes."""
     require(
         simulation,
         lambda: len({simulation.height(name) for name in core}) == 1,
@@ -328,8 +326,7 @@ def _submit_and_wait(simulation: Simulation, core: list[str]) -> Submission:
 
 def require_acknowledged_on_chain(simulation: Simulation, core: list[str]) -> None:
     """Checks that each node in `core` has every transaction for which a client got a receipt, at
-    the position that the receipt states.
-    """
+    the position that the receipt states."""
     receipts = simulation.acknowledged
     _await_receipt_heights(simulation, receipts, core)
     for acknowledged in receipts:

@@ -83,8 +83,7 @@ class AttachmentStore:
         self._pending = PendingAttachments(pairs, pending_bytes_max)
         self._claimed: set[bytes] = set()
         """The attachments of proposed blocks, which neither expire nor count toward the storage
-        quota.
-        """
+        quota."""
         self._missing = 0
         self._arrived: set[bytes] = set()
         """The committed attachments that were missing and have arrived since the last `sync`."""
@@ -319,9 +318,8 @@ class AttachmentStore:
             self._claimed.update(hashes)
 
     def release_claims(self) -> None:
-        """Makes the attachments of proposed blocks expire and count toward the
-        storage quota again.
-        """
+        """Makes the attachments of proposed blocks expire and count toward the storage quota
+        again."""
         with self.lock:
             self._claimed.clear()
 
@@ -624,8 +622,7 @@ class AttachmentWriter:
         reserved: tuple[bytes, int],
     ) -> None:
         """Initializes the writer. Callers use `AttachmentStore.writer` instead. `reserved` is the
-        account and the number of bytes charged to the storage quota.
-        """
+        account and the number of bytes charged to the storage quota."""
         self._store = store
         self._digest = digest
         self._size = size

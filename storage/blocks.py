@@ -21,8 +21,7 @@ from storage.protocols import KeyValueReader
 Changes = list[tuple[bytes, bytes | None]]
 ERA_TRANSACTIONS: Final = 1 << 17
 """The number of transactions in each era, a range of consecutive blocks with its own section of the
-transaction ID index. A lookup needs one read per era.
-"""
+transaction ID index. A lookup needs one read per era."""
 _POSITION: Final = Struct(">QI")
 _ID_BYTES: Final = 32
 
@@ -45,8 +44,7 @@ def block_changes(
     transactions_before: int,
 ) -> Changes:
     """Returns the database writes that store a block, except for its state changes and the new tip.
-    `transactions_before` is the number of transactions already on the chain.
-    """
+    `transactions_before` is the number of transactions already on the chain."""
     height = block.header.height
     assert len(transaction_ids) == len(block.transactions) == len(results)
     prefix = keyspace.transaction(transactions_before // ERA_TRANSACTIONS, b"")

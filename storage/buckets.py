@@ -53,14 +53,12 @@ _PREFIX: Final = Struct(f">I{PAIR_BYTES - 4}x")
 
 Pairs = bytes
 """State changes as one byte string. Each is the hash of a key followed by the hash of its new
-value, or by zeros if the key is deleted.
-"""
+value, or by zeros if the key is deleted."""
 
 
 class Step(NamedTuple):
     """The database writes that store a block's state tree changes, and any bucket file it
-    completes.
-    """
+    completes."""
 
     changes: Changes
     height: int
@@ -93,8 +91,7 @@ class Buckets:
         """The height at which the next bucket file was started. It has all changes up to there."""
         self._credit = 0
         """The fraction of a bucket that is still to be written to the next bucket file. It is
-        carried over from block to block.
-        """
+        carried over from block to block."""
         self._journal: dict[int, int] = {}
         """The number of changes in each height's journal entry, in height order."""
         self._journal_changes = 0
@@ -194,8 +191,7 @@ class Buckets:
 
     def _write_due(self, tip: int, more: int) -> None:
         """Writes part of the next bucket file, in proportion to `more`, a block's number of
-        changes.
-        """
+        changes."""
         if self.folder is None:
             return
         cycle_changes = max(
@@ -280,8 +276,7 @@ class Buckets:
 
 def pairs_of(writes: Mapping[bytes, bytes | None]) -> list[bytes]:
     """Returns the key's hash followed by the value's hash for each write, with zeros for a
-    deletion.
-    """
+    deletion."""
     return [
         sha256(key).digest() + (_DELETED if value is None else sha256(value).digest())
         for key, value in writes.items()

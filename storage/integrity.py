@@ -42,8 +42,7 @@ def create_store(
     disk: Disk | None = None,
 ) -> LedgerStore:
     """Creates a ledger store and the file that records its highest block, or raises
-    `StoreExists`.
-    """
+    `StoreExists`."""
     pairs = LevelKeyValues.create(directory, compression, cache_bytes)
     try:
         return create_over(pairs, directory, buckets, disk or RealDisk())

@@ -17,8 +17,7 @@ NOTE_BYTES: Final = 32
 _MAGIC: Final = b"MLMARK\0\1"
 _SLOT_BYTES: Final = 4_096
 """The size of each of the two copies in a high-water mark file. It is a whole page, so that a torn
-write damages only one copy.
-"""
+write damages only one copy."""
 _BODY: Final = struct.Struct(f">8sQ{NOTE_BYTES}s")
 _CHECK_BYTES: Final = 32
 

@@ -74,8 +74,7 @@ class PackFiles:
 
     def append_to(self, number: int) -> None:
         """Selects the pack file to which attachments are appended, durably creating it if
-        necessary.
-        """
+        necessary."""
         self.close()
         new = not self._disk.exists(self._pack(number))
         self._current = self._disk.open(self._pack(number), create=True)
@@ -107,8 +106,7 @@ class PackFiles:
 
     def repair_tail(self, number: int, start: int) -> list[Location]:
         """Returns the locations of a pack file's intact attachments from byte `start` on, and
-        truncates the file at the first corrupt one.
-        """
+        truncates the file at the first corrupt one."""
         file = self._disk.open(self._pack(number))
         try:
             locations, end = [], start
@@ -132,8 +130,7 @@ class PackFiles:
 
     def read(self, location: Location, start: int, size: int) -> bytes:
         """Reads up to `size` bytes of an attachment from offset `start`, without verifying its
-        hash. Returns no bytes if its file is missing.
-        """
+        hash. Returns no bytes if its file is missing."""
         start = min(start, location.size)
         try:
             file = self._disk.open(self.path(location))

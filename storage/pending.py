@@ -73,8 +73,7 @@ class PendingAttachments:
 
     def add(self, arrived: Iterable[tuple[bytes, int, int, bytes]]) -> None:
         """Tracks uncommitted attachments, given as (hash, size, arrival time, owner), in memory
-        only.
-        """
+        only."""
         sizes: dict[bytes, int] = {}
         for digest, size, arrived_ms, owner in arrived:
             self._entries[digest] = _ARRIVAL.pack(digest, size, arrived_ms, owner)
@@ -86,8 +85,7 @@ class PendingAttachments:
 
     def remove(self, hashes: Iterable[bytes]) -> list[bytes]:
         """Stops tracking uncommitted attachments, in memory only. Returns the hashes that were
-        tracked.
-        """
+        tracked."""
         gone = []
         sizes: dict[bytes, int] = {}
         for digest in hashes:
@@ -117,8 +115,7 @@ class PendingAttachments:
 
     def reserve(self, owner: bytes, size: int) -> None:
         """Charges `size` bytes to the storage quota of `owner`. The caller must have called
-        `check`.
-        """
+        `check`."""
         self.budget.take(_path(owner), size)
 
     def release(self, owner: bytes, size: int) -> None:
@@ -141,9 +138,8 @@ class PendingAttachments:
         return changes
 
     def departures(self, hashes: Sequence[bytes]) -> Changes:
-        """Returns the database writes that record that these attachments are no
-        longer uncommitted.
-        """
+        """Returns the database writes that record that these attachments are no longer
+        uncommitted."""
         return [self._entry(_DEPARTED + b"".join(part)) for part in _parts(hashes)]
 
     def _entry(self, raw: bytes) -> tuple[bytes, bytes]:

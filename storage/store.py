@@ -29,8 +29,7 @@ BUCKETS_DEFAULT: Final = 65_536
 
 BITS_DEFAULT: Final = 26
 """The default size of each bitmap that tracks recent transaction IDs: 2^26 bits, or 8 MiB. Its
-false-positive rate is 1 in 7 after an hour at 3,000 transactions per second.
-"""
+false-positive rate is 1 in 7 after an hour at 3,000 transactions per second."""
 _ID_BITS: Final = 64
 _PAGE_BITS: Final = 12
 _PAGE_BYTES: Final = 1 << (_PAGE_BITS - 3)
@@ -72,8 +71,7 @@ class RecentIds:
 
     def may_contain(self, identifier: bytes) -> bool:
         """Returns False only if the transaction was certainly not committed in the last
-        `window_ms`.
-        """
+        `window_ms`."""
         position = int.from_bytes(identifier[:8], "big") >> self._shift
         number, position = position >> _PAGE_BITS, position & _IN_PAGE
         bit, position = 1 << (position & 7), position >> 3
@@ -86,22 +84,18 @@ class RecentIds:
 
 BITS_MAX: Final = 25
 """The largest size of the bitmap that tracks which state keys exist: 2^25 bits, or 4 MiB. Its
-false-positive rate is 1 in 30 at a million keys and 1 in 4 at ten million.
-"""
+false-positive rate is 1 in 30 at a million keys and 1 in 4 at ten million."""
 KNOWN_KEYS_MAX: Final = 1 << 24
 """Above this many state entries, the bitmap would be nearly full, so a start does not fill it."""
 _BITS_PER_BUCKET: Final = 9
 """The bitmap that tracks which state keys exist has 2^9 bits for each bucket of the state tree, so
-that a small state gets a small bitmap.
-"""
+that a small state gets a small bitmap."""
 _PREFIX: Final = Struct(">I")
 """Extracts the first four bytes of a state key's hash, which select the key's bit in the bitmap
-that tracks which keys exist.
-"""
+that tracks which keys exist."""
 _PAIR: Final = Struct(f">I{PAIR_BYTES - _PREFIX.size}x")
 """Extracts the first four bytes of a state key's hash from a (key hash, value hash) pair. They
-select the key's bit in the bitmap that tracks which keys exist.
-"""
+select the key's bit in the bitmap that tracks which keys exist."""
 
 
 class KnownKeys:
@@ -121,9 +115,8 @@ class KnownKeys:
         self._map = bytearray(b"\xff") * len(self._map)
 
     def add(self, pairs: bytes) -> None:
-        """Records that the state keys in `pairs`, a series of key hashes and value
-        hashes, exist.
-        """
+        """Records that the state keys in `pairs`, a series of key hashes and value hashes,
+        exist."""
         known, shift = self._map, self._shift
         for (prefix,) in _PAIR.iter_unpack(pairs):
             position = prefix >> shift
@@ -350,8 +343,7 @@ class LedgerStore(BlockReader):
 
     def keep_evidence(self, key: bytes, raw: bytes) -> None:
         """Durably stores evidence of equivocation. It is not part of the chain, so any thread may
-        call this.
-        """
+        call this."""
         self._all.write_batch([(keyspace.EVIDENCE + key, raw)])
 
     @contextmanager

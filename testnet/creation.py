@@ -104,8 +104,7 @@ def _testnet_node(
     organization: Organization, given: Mapping[str, object], ports: tuple[int, int]
 ) -> TestnetNode:
     """Describes a test node that listens on the loopback `ports`, unless the settings in `given`
-    specify other addresses.
-    """
+    specify other addresses."""
     api = given.get("api.listen", f"{HOST}:{ports[0]}")
     scheme = "https" if "api.tls_certificate" in given else "http"
     return TestnetNode(

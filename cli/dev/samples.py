@@ -71,8 +71,7 @@ PACKS: Final = {
 
 def load_goods(network: Testnet) -> int:
     """Creates sample packs in various conditions, such as recalled. Returns the last block's
-    height.
-    """
+    height."""
     now_ms = time.time_ns() // 1_000_000
     made_ms, sent_ms, received_ms, given_ms = (now_ms - days * DAY_MS for days in (9, 5, 4, 1))
     expired = PACKS["expired"].name

@@ -242,9 +242,8 @@ def announce(
 
 @dataclass(frozen=True, slots=True)
 class _Announcer:
-    """Publishes a node's keys and addresses on the chain. `own` is the address of
-    that node's API.
-    """
+    """Publishes a node's keys and addresses on the chain. `own` is the address of that node's
+    API."""
 
     directory: Directory
     config: NodeConfig

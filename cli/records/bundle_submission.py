@@ -175,8 +175,7 @@ class BundleSubmitter:
 
     async def finish_earlier(self, digest: bytes) -> dict[str, Any] | None:
         """Completes the wallet's interrupted submissions. If one of them was for the input with the
-        hash `digest`, returns its output.
-        """
+        hash `digest`, returns its output."""
         done: dict[str, Any] | None = None
         for file in IntentFile.all_of(self.path, self.endpoint.unlocked.passphrase):
             intent = file.load()

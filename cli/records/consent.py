@@ -227,8 +227,7 @@ async def add_grant(
     standing: bool,
 ) -> bytes:
     """Adds a consent to the transaction in `builder` and returns its ID. If `standing` is true,
-    also grants the reader the current category keys.
-    """
+    also grants the reader the current category keys."""
     if not standing:
         return builder.grant_consent(patient, grantee, provision)
     if provision.effect == "deny":

@@ -402,8 +402,7 @@ class EventKeys:
 
     async def known_for(self, event: Event) -> tuple[CategoryKey, ...]:
         """Returns the keys that may have encrypted `event`, if only the members involved can read
-        it.
-        """
+        it."""
         readers = self._readers(event, "parties")
         category = readers_category("parties", [each.id for each in readers])
         if category not in self._looked:
@@ -455,9 +454,8 @@ async def load_context(api: Client, events: Sequence[Event]) -> LedgerContext:
 
 
 def _digest(events: Sequence[Event], capture_options: CaptureOptions) -> bytes:
-    """Hashes an EPCIS file and its options, so that an interrupted submission of it
-    is recognized.
-    """
+    """Hashes an EPCIS file and its options, so that an interrupted submission of it is
+    recognized."""
     seen = sha256(
         f"{capture_options.binding} {capture_options.visibility} {capture_options.patient}".encode()
     )

@@ -21,8 +21,7 @@ _GONE: Final = frozenset({404, 410})
 
 async def add_documents(session: Session, trace: dict[str, Any]) -> None:
     """Adds the decrypted EPCIS event to each step of an item's history, as `document`. The value is
-    None if this wallet cannot decrypt it.
-    """
+    None if this wallet cannot decrypt it."""
     reader, parties, products = session.reader(), Parties(session), session.products()
     for step in (each for leg in trace["legs"] for each in leg["steps"]):
         entry: EventEntry = from_document(EventEntry, step["event"], "event")

@@ -60,9 +60,8 @@ _PROGRESS: Final = (
     *("organization", "in stock", "dispensed", "dispensings"),
     *("acknowledged", "held", "dispensed", "notified"),
 )
-"""The table columns for a recall's progress: the ledger's counts, then those the
-member reported.
-"""
+"""The table columns for a recall's progress: the ledger's counts, then those the member
+reported."""
 
 
 @click.group()

@@ -239,8 +239,7 @@ def _format_content(each: dict[str, Any]) -> str:
 
 def _trace_lines(found: dict[str, Any], number: int, indent: str) -> Iterator[str]:
     """Yields the lines of an item's history, between those of its ingredients and of goods made
-    from it.
-    """
+    from it."""
     leg = found["legs"][number]
     yield f"{indent}{leg['subject']}"
     yield from _branch_lines(found, number, "origin", f"{indent}├ made of", indent)

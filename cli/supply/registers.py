@@ -139,8 +139,7 @@ async def register(  # noqa: PLR0913 - one parameter per option
 
 async def _own_readers(session: Session) -> tuple[Recipient, ...]:
     """Returns who may decrypt a new key for hidden serial numbers: the organization and, if one is
-    in use, a personal wallet.
-    """
+    in use, a personal wallet."""
     members = await session.api.members()
     found = [
         organization_recipient(each) for each in members if each.id == session.wallet.organization

@@ -160,8 +160,7 @@ def open_category_key(
 
 def check_seals(seals: Seals) -> Seals:
     """Validates and returns `seals`, a list of sealed keys. Raises `InvalidMessage` if recipients
-    are repeated or out of order.
-    """
+    are repeated or out of order."""
     ids = [each.recipient for each in seals.seals]
     if ids != sorted(set(ids)):
         raise InvalidMessage("seals.order", "seals.seals", "recipients must be unique and sorted")

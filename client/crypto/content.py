@@ -83,8 +83,7 @@ class DataKey(Redacted, frozen=True):
     @property
     def commitment(self) -> bytes:
         """The key commitment stored on the chain: BLAKE2b-256 of record ‖ version, keyed with the
-        key.
-        """
+        key."""
         named = self.content_id.record + self.content_id.version.to_bytes(8, "big")
         return blake2b(named, key=self.secret, digest_size=32).digest()
 
@@ -163,8 +162,7 @@ class ContentSealer:
 
     def finish(self) -> Iterator[bytes]:
         """Yields the rest of the attachment. Raises `InvalidMessage` if the content did not have
-        the announced size.
-        """
+        the announced size."""
         if self._seen != self._size:
             raise InvalidMessage(
                 "content.wrong_size", "content", "the content does not have its declared size"

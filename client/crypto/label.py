@@ -38,8 +38,7 @@ _DECODER: Final = msgspec.json.Decoder(
 
 def encode_label(kind: str, date: str = "", code: str = "", title: str = "") -> bytes:
     """Encodes a label from a FHIR resource type (`kind`), the clinical `date`, the title's `code`
-    (such as `loinc-6301-6`) and the `title`. Unknown parts are empty.
-    """
+    (such as `loinc-6301-6`) and the `title`. Unknown parts are empty."""
     raw = "\n".join(" ".join(each.split()) for each in (kind, date, code, title)).encode()
     if len(raw) > LABEL_BYTES:
         raw = raw[: LABEL_BYTES - len(_ELLIPSIS)].decode(errors="ignore").encode() + _ELLIPSIS

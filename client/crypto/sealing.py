@@ -40,8 +40,7 @@ _X25519_BYTES: Final = 32
 PRIVATE_BYTES: Final = 32
 SEALED_BYTES_MAX: Final = 2_048
 """The size limit of a sealed key. A 32-byte key seals to 80 bytes with X25519, or 1,168 with
-ML-KEM-768 added.
-"""
+ML-KEM-768 added."""
 
 _SUITES: Final = {
     Suite.X25519: HpkeSuite(KEM.X25519, KDF.HKDF_SHA256, AEAD.AES_256_GCM),

@@ -51,8 +51,7 @@ _KEYS: Final = (
 """The GS1 keys to look for in a barcode, with their qualifiers. Items come before locations."""
 _LOT_AND_EXPIRY: Final = ("10", "17", "7003")
 """Application identifiers for an item's lot and expiry, which are validated along with its GTIN or
-other GS1 key.
-"""
+other GS1 key."""
 
 _Elements = list[tuple[str, str, int]]
 """A barcode's parsed fields, as (application identifier, value, offset)."""
@@ -196,8 +195,7 @@ def _raw(text: str) -> _Elements:
 
 def _bracketed(text: str) -> _Elements:
     """Parses the `(01)…(21)…` form of a barcode. Parentheses around an unknown application
-    identifier count as data.
-    """
+    identifier count as data."""
     marks = [mark for mark in _BRACKETED.finditer(text) if str(_known(mark[1])) == mark[0]]
     if not marks or marks[0].start():
         raise InvalidMessage("barcode.unknown_ai", "at 0", "unknown application identifier")

@@ -174,8 +174,7 @@ def _listed(reader: FieldReader, found: dict[str, Value]) -> list[tuple[Value, s
 
 def _found(reader: FieldReader, found: dict[str, Value]) -> list[tuple[Value, str]]:
     """Returns the events in an EPCISQueryDocument with their JSON pointers (EPCIS 2.0 section
-    10).
-    """
+    10)."""
     part, at = found, ""
     for name, fields in _RESULTS:
         if name not in part:

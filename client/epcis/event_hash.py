@@ -213,8 +213,7 @@ class _PreHash:
 
     def _typed(self, value: Value, key: str, vocabulary: Vocabulary) -> str:
         """Serializes an event's business transaction, source or destination and its type, for
-        hashing.
-        """
+        hashing."""
         found = _object(value)
         written = f"{key}={self._identifier(found[key])}"
         return written + (
@@ -259,8 +258,7 @@ class _PreHash:
 
     def _extension(self, name: str, value: Value) -> list[str]:
         """Serializes an event's extension field for hashing. Lists become repeated elements, as in
-        XML.
-        """
+        XML."""
         match value:
             case dict():
                 return [name + self._extensions(value, ())]

@@ -71,8 +71,7 @@ class SensorReport:
 @dataclass(frozen=True, slots=True)
 class ErrorDeclaration:
     """Declares that an earlier event with the same content was wrong (EPCIS 2.0 section
-    7.4.1.2).
-    """
+    7.4.1.2)."""
 
     time_ms: int
     reason: str

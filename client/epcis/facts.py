@@ -58,8 +58,7 @@ _COUNT_UNITS: Final = frozenset({"C62", "EA", "H87"})
 _OWN_STEPS: Final = frozenset({"administering"})
 _OWN_DISPOSITIONS: Final = frozenset({"exported"})
 """Medlock's own dispositions (conditions of goods), which GS1's vocabulary lacks. An event uses one
-by giving a URI that ends in it.
-"""
+by giving a URI that ends in it."""
 
 _KINDS: Final[Mapping[EventType, EventKind]] = MappingProxyType(
     {
@@ -201,8 +200,7 @@ def _items(event: Event) -> _Items:
 
 def _is_device(event: Event, identifier: Identifier) -> bool:
     """Returns whether `identifier` is a sensor: a GS1 asset identifier (GIAI) in an
-    AssociationEvent.
-    """
+    AssociationEvent."""
     return event.type is EventType.ASSOCIATION and identifier.kind is Kind.GIAI
 
 
@@ -231,8 +229,7 @@ def _known_term(text: str, words: Collection[str], own: Collection[str]) -> str:
 
 def _conditions(event: Event) -> tuple[str, ...]:
     """Returns the lasting conditions of goods that `event` sets or clears, and its sensor
-    alerts.
-    """
+    alerts."""
     found = {each for each in event.persistent_set if each in DISPOSITIONS.words}
     found |= {f"{ENDS}{each}" for each in event.persistent_unset if each in DISPOSITIONS.words}
     found |= {each.exception for each in event.sensor_reports} & SENSOR_ALERTS.words
@@ -276,8 +273,7 @@ def _groups(
     identifiers: Sequence[Identifier], hidden: Mapping[str, bytes], field: str
 ) -> tuple[ItemGroup, ...]:
     """Groups item identifiers by their common prefix, up to the last slash, to save space on the
-    chain.
-    """
+    chain."""
     _check_count(identifiers, NAMES_MAX, field, "individual items")
     found = dict[str, set[str]]()
     for identifier in identifiers:
@@ -371,8 +367,7 @@ def _receiver(event: Event, parties: Mapping[str, str]) -> str | None:
 
 def _readings(event: Event) -> tuple[Reading, ...]:
     """Returns an event's temperature readings in time order. Readings that name no device are
-    merged.
-    """
+    merged."""
     found: list[Reading] = []
     manual: list[Reading] = []
     for report in event.sensor_reports:

@@ -18,8 +18,7 @@ _INDEX: Final = re.compile(r"\[([0-9]+)\]")
 @dataclass(frozen=True, slots=True)
 class Fault:
     """A validation error with a stable `code`, a JSON `pointer` (`""` for the root) and a
-    message.
-    """
+    message."""
 
     code: str
     pointer: str
@@ -55,8 +54,7 @@ class Faults:
 
 def child_pointer(pointer: str, name: str) -> str:
     """Returns the JSON pointer to the field `name`. A name that could leak data is replaced with
-    `?`.
-    """
+    `?`."""
     return f"{pointer}/{name if _PLAIN_NAME.match(name) else '?'}"
 
 

@@ -23,8 +23,7 @@ class EventIdentity(NamedTuple):
 
 def event_identity(document: bytes) -> EventIdentity:
     """Returns the values that identify an event. For an invalid document, its bytes are used
-    instead.
-    """
+    instead."""
     try:
         (event,) = parse_document(document).events
     except (InvalidMessage, ValueError):

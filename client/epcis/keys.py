@@ -141,8 +141,7 @@ _QUALIFIERS: Final = MappingProxyType(
 
 _FINEST: Final = ("235", "21", "254", "8011", "10")
 """The GS1 qualifiers (such as serial number or lot) that an identifier keeps, most specific
-first.
-"""
+first."""
 
 
 def check_digit(digits: str) -> str:

@@ -93,8 +93,7 @@ class FieldReader:
 
     def zone(self, value: Value, at: str) -> int:
         """Reads a UTC offset of at most 14:00 and returns it in minutes (EPCIS 2.0 section
-        7.4.1).
-        """
+        7.4.1)."""
         match = _ZONE.match(value) if isinstance(value, str) else None
         minutes = 60 * int(match[2]) + int(match[3]) if match else -1
         if match is None or minutes > 14 * 60:

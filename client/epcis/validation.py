@@ -28,8 +28,7 @@ EPCS_MAX: Final = 10_000
 
 ENTRIES_MAX: Final = 256
 """Maximum length of an event's lists other than items, such as business transactions and
-sources.
-"""
+sources."""
 
 _COMMON: Final = (
     "@context",
@@ -156,8 +155,7 @@ class _Fields:
 
     def typed(self, name: str, key: str, vocabulary: Vocabulary) -> tuple[Typed, ...]:
         """Reads an event's list of sources, destinations or business transactions. Only the last
-        may omit `type`.
-        """
+        may omit `type`."""
         read = list[Typed]()
         for value, here in self.reader.items(
             self.found.get(name, []), self.pointer(name), ENTRIES_MAX

@@ -32,8 +32,7 @@ class CommittedTransaction(Record, frozen=True):
 
 class TransactionStatus(Record, frozen=True):
     """A transaction's `status`: `committed`, `pending` or `unknown`. The remaining fields are null
-    until the transaction is committed.
-    """
+    until the transaction is committed."""
 
     id: TransactionId
     status: str
@@ -44,8 +43,7 @@ class TransactionStatus(Record, frozen=True):
 
 class TransactionReceipt(Record, frozen=True):
     """A receipt in its canonical encoding. A client that asks for MessagePack gets only those
-    bytes.
-    """
+    bytes."""
 
     id: TransactionId
     receipt: bytes

@@ -55,8 +55,7 @@ class ConflictingVote(Record, frozen=True):
 
 class Equivocation(Record, frozen=True):
     """Two `votes` that `member` signed for different blocks at the same height and view. `kind` is
-    `pre-prepare`, `prepare` or `commit`. `key` is the member's consensus key at `height`.
-    """
+    `pre-prepare`, `prepare` or `commit`. `key` is the member's consensus key at `height`."""
 
     member: MemberId
     kind: str
@@ -128,8 +127,7 @@ class NodeStatus(TypedDict):
 
 class PeerStatus(TypedDict):
     """The status of the link to another member's node. `connected` is true if both the consensus
-    and bulk data connections are open, and `cut` if a simulated partition blocks them.
-    """
+    and bulk data connections are open, and `cut` if a simulated partition blocks them."""
 
     member: str
     connected: bool

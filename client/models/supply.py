@@ -271,8 +271,7 @@ class DerivedLots(Record, frozen=True):
 
 class RecallDetails(Record, frozen=True):
     """A recall and its progress. `outcomes` lists lots that are recalled because they were made
-    from recalled goods, up to a limit. `cut` is true if lots or units were omitted.
-    """
+    from recalled goods, up to a limit. `cut` is true if lots or units were omitted."""
 
     id: SupplyId
     recall: RecallEntry
@@ -298,8 +297,7 @@ class Dispensing(Record, frozen=True):
 
 class RejectedAttempt(Record, frozen=True):
     """A rejected transaction that is kept on the chain as evidence. `kind` is `rejected.` followed
-    by the kind of action, `code` names the broken rule, and `things` are the affected goods.
-    """
+    by the kind of action, `code` names the broken rule, and `things` are the affected goods."""
 
     transaction: TransactionId
     height: Height

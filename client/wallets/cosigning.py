@@ -83,8 +83,7 @@ class Cosigning(Record, frozen=True):
 
 def fingerprint(card: GenesisPrincipal) -> str:
     """Returns a 16-character fingerprint that two people compare to verify the public keys on a
-    card.
-    """
+    card."""
     key = card.encryption_key
     parts = (b"medlock keys", card.id, card.signing_key, bytes([key.suite % 256]), key.public)
     digest = sha256(b"".join(parts)).digest()[:FINGERPRINT_BYTES]
@@ -93,8 +92,7 @@ def fingerprint(card: GenesisPrincipal) -> str:
 
 def fits(cosigning: Cosigning, card: GenesisPrincipal, action: CosignedAction) -> bool:
     """Returns whether an action to co-sign is of the type that the co-signing session was opened
-    for, and has the co-signer's public keys from `card`.
-    """
+    for, and has the co-signer's public keys from `card`."""
     if action.__struct_config__.tag != cosigning.purpose:
         return False
     keys = (card.signing_key, card.encryption_key)
@@ -133,8 +131,7 @@ class CosigningApi:
 
     async def post(self, step: Literal["card", "draft", "signature"], document: Record) -> None:
         """Sends this device's next step to the co-signing session: its public keys, a draft
-        transaction or a signature.
-        """
+        transaction or a signature."""
         await self._api.post_json(f"{self._path}/{step}", to_document(document))
 
     async def cancel(self) -> None:

@@ -59,8 +59,7 @@ def activate_pending_keys(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
 
 def activate_organization_key(wallet: Wallet, current: EncryptionKey) -> Wallet:
     """Returns `wallet` with the organization key whose public key is `current` as the active
-    one.
-    """
+    one."""
     return replace(wallet, organization_keys=_move_to_front(current, wallet.organization_keys))
 
 

@@ -5,8 +5,7 @@ from gateway.database.database import Database, Rows
 
 def height(rows: Rows, name: str) -> int:
     """Returns the last height that the block consumer `name` has processed, or 0 for a new
-    consumer.
-    """
+    consumer."""
     return rows.value("SELECT height FROM cursor WHERE name = ?", (name,)) or 0
 
 
@@ -26,8 +25,7 @@ def rewind(rows: Rows, name: str) -> None:
 
 class Cursors:
     """Reads and updates the last processed height of block consumers, each call in its own database
-    transaction.
-    """
+    transaction."""
 
     def __init__(self, database: Database) -> None:
         self._database = database

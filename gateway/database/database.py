@@ -28,8 +28,7 @@ _COUNT_COMMIT: Final = (
 
 class Rows(ABC):
     """Runs statements in one database transaction. In SQL, `?` is always a placeholder for an
-    argument: a 64-bit integer, a string without NUL, bytes, or None.
-    """
+    argument: a 64-bit integer, a string without NUL, bytes, or None."""
 
     @abstractmethod
     def all(self, sql: str, arguments: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
@@ -106,13 +105,11 @@ class Database(ABC):
         """The most recent database error, or None once the database has recovered."""
         self.is_stopping = False
         """A flag that is set when the node begins to stop, so that waits for the database server
-        end early.
-        """
+        end early."""
         self._is_write_failing = False
         self._undos: list[Callable[[], None]] = []
         """The functions that undo database writes that reported an error but may have taken
-        effect.
-        """
+        effect."""
         self._schemas = {_CORE.name: _CORE}
         self._prepared = 0
         self._instance: int | None = None
@@ -351,8 +348,7 @@ class Database(ABC):
     def _succeeded(self, *, changed: bool) -> None:
         """Clears the recorded error if a successful transaction shows that the database has
         recovered. A corruption error is never cleared. A failed write is cleared only by a
-        successful one, because a server that is full or waits for a standby still serves reads.
-        """
+        successful one, because a server that is full or waits for a standby still serves reads."""
         problem = self.problem
         if problem is None or problem.code == "database.damaged":
             return

@@ -30,8 +30,7 @@ class Keys:
 
     def derive_for_ids(self, purpose: bytes) -> bytes:
         """Returns a key for deriving IDs for `purpose`. Rotating the vault key does not change
-        it.
-        """
+        it."""
         return blake2b(key=self._id_secret, person=purpose, digest_size=32).digest()
 
     def tag(self, *parts: bytes | str) -> bytes:

@@ -69,8 +69,7 @@ class _TimedConnection(psycopg.Connection[Any]):
 
     def _timed(self, exchange: PQGen[T]) -> PQGen[T]:
         """Runs `exchange`, the driver's generator for one request, and disconnects if it times
-        out.
-        """
+        out."""
         started_s = time.monotonic()
         try:
             wanted = next(exchange)

@@ -65,8 +65,7 @@ class StaffSession(Record, frozen=True):
 
 class RenewLease(Record, frozen=True):
     """A request to keep a staff session's signing key valid. `kind`, the staff role, must not
-    change within a session.
-    """
+    change within a session."""
 
     session: _Secret
     kind: LeasedKind

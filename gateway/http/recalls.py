@@ -32,16 +32,14 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 CANDIDATES_MAX: Final = 5_000
 DISPENSINGS_MAX: Final = 50
 """The most dispensing events per page. Each must be checked against every patient ID in the
-request.
-"""
+request."""
 _BODY_BYTES_MAX: Final = 1 << 20
 RECALL_ROUTES: Final = Router()
 
 
 class Candidates(Redacted, frozen=True):
     """A pharmacy's own IDs of the patients to check for recalled goods, as given when
-    dispensing.
-    """
+    dispensing."""
 
     patients: Annotated[
         tuple[Annotated[str, Meta(min_length=1, max_length=256)], ...],

@@ -54,8 +54,7 @@ class AwaitedKeys:
 
     async def keys(self, wanted: Sequence[WantedKey]) -> Found:
         """Returns each wanted category key by its key name, or the error that explains why it is
-        unavailable.
-        """
+        unavailable."""
         height = tip_height(self._backend)
         found: Found = {}
         awaited: list[CategoryName] = []

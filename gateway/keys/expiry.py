@@ -61,8 +61,7 @@ class ConsentExpiry:
         self._is_resumed = False
         self._soonest_ms: int | None = 0
         """A time before which no consent expires, or None. It is updated under the database's write
-        lock.
-        """
+        lock."""
 
     def wants(self, block: FollowedBlock) -> bool:
         soonest_ms = self._soonest_ms
@@ -101,8 +100,7 @@ class ConsentExpiry:
 
     def _assigned(self, height: int, failed: int) -> list[ConsentEnd]:
         """Returns a page of the consent expiries to process at `height`, skipping the first
-        `failed` ones.
-        """
+        `failed` ones."""
         with self._database.reading() as rows:
             found = []
             for at_ms, sealed, *tags in rows.all(
@@ -133,8 +131,7 @@ class ConsentExpiry:
 
     async def watch(self, names: Iterable[CategoryName]) -> None:
         """Schedules a rotation of each given category key for when the next consent that covers it
-        expires.
-        """
+        expires."""
         if ends := await self._submitter.backend.in_thread(partial(self._next_expiries, names)):
             await self._submitter.backend.in_thread(partial(self._store, ends))
 

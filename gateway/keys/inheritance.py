@@ -43,8 +43,7 @@ class Inheritance:
 
     def authors(self, state: StateReader) -> dict[bytes, str]:
         """Maps owner ID to member ID for each former member whose keys this organization
-        inherited.
-        """
+        inherited."""
         found = queries.predecessors(state, self._submitter.member)
         return {organization_owner(each): each for each in found}
 
@@ -90,8 +89,7 @@ class Inheritance:
 
     def _acceptable(self, offer: HandoverOffer) -> str | None:
         """Returns the departing member if the key handover `offer` is for this organization,
-        pending and valid.
-        """
+        pending and valid."""
         state = decoded(self._submitter.backend.store.state)
         proposal = governance_queries.proposal(state, offer.proposal)
         latest = HANDOVER.get(state, offer.proposal)
@@ -121,8 +119,7 @@ class Inheritance:
 
     def _keys_of(self, member: str) -> tuple[PrivateKey, ...]:
         """Returns the private keys of the former `member`, inherited directly or through its
-        successors.
-        """
+        successors."""
         if member == self._submitter.member:
             return self._submitter.wallet.organization_keys
         left = former_member(decoded(self._submitter.backend.store.state), member)

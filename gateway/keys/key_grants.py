@@ -38,8 +38,7 @@ ATTEMPTS_MAX: Final = 3
 STANDBY_POLL_S: Final = 0.5
 STANDBY_LAG_BLOCKS: Final = 4 * CHECKPOINT_BLOCKS
 """How many blocks key granting may fall behind before a fallback that needs no database takes
-over.
-"""
+over."""
 
 
 class PendingGrant(NamedTuple):

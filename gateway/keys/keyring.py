@@ -48,8 +48,7 @@ class Keyring:
 
     def is_fetched(self, name: CategoryName) -> bool:
         """Returns whether the attachment with the sealed copies of the category key `name` is
-        downloaded. If it is not, `find` may return None now and succeed later. Blocking.
-        """
+        downloaded. If it is not, `find` may return None now and succeed later. Blocking."""
         backend = self._submitter.backend
         place = (name.owner, name.category, name.author, name.epoch)
         epoch, attachments = patient_queries.epoch(backend.store.state, *place), backend.attachments

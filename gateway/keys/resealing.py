@@ -106,8 +106,7 @@ class KeyResealer:
 
     def _first_epochs(self, block: FollowedBlock) -> list[CategoryName]:
         """Returns the key name of this organization's first key in each category that `block`
-        creates.
-        """
+        creates."""
         return [
             CategoryName(action.owner, action.category, self._submitter.owner, FIRST_EPOCH)
             for action in (each.action for each in block.actions)

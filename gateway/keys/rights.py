@@ -39,8 +39,7 @@ _EPOCH_BYTES: Final = 4
 
 class GrantedKey(NamedTuple):
     """A grant of one epoch of a category key to `reader`. `entry` says which consent or access
-    justified it.
-    """
+    justified it."""
 
     epoch: int
     reader: bytes
@@ -154,8 +153,7 @@ def is_opened_by(state: DecodedState, name: CategoryName, principal: bytes) -> b
 def may_be_sealed_to_old_key(state: DecodedState, name: CategoryName) -> bool:
     """Returns whether a category was created so soon after its patient got new keys that its
     category key may be sealed to the patient's old key. The ciphertext does not show which key was
-    used.
-    """
+    used."""
     changed = changed_ms(state, name.owner) if name.epoch == FIRST_EPOCH else 0
     validity_ms = queries.highest_parameters_in(decoded(state)).validity_ms_max
     return 0 < changed < _opened_ms(state, name) <= changed + validity_ms

@@ -183,8 +183,7 @@ class KeyRotator:
 
     async def rotate(self, names: Sequence[CategoryName], *, force: bool = False) -> None:
         """Rotates those of the given category keys that are no longer safe for writing, or all of
-        them if `force` is true. Raises `NoQuorum` or `Busy`.
-        """
+        them if `force` is true. Raises `NoQuorum` or `Busy`."""
         for start in range(0, len(names), TRANSACTION_ROTATIONS_MAX):
             await self._rotate(names[start : start + TRANSACTION_ROTATIONS_MAX], force=force)
 
@@ -229,8 +228,7 @@ class KeyRotator:
 
     async def _commit(self, overdue: Sequence[OverdueRotation]) -> bool:
         """Submits key rotations to the chain. Returns False if the ledger rejected them as
-        outdated.
-        """
+        outdated."""
         builder = self._submitter.builder()
 
         def seal() -> list[CategoryKey]:

@@ -52,8 +52,7 @@ KEY_BYTES: Final = 2 * SECRET_BYTES
 """The vault key's size in bytes. One half encrypts the database, and IDs derive from the other."""
 PURPOSE_PREFIX: Final = b"for "
 """A label prefix that keeps subkeys derived for other components distinct from the database's
-own.
-"""
+own."""
 _FILE_BYTES_MAX: Final = 4_096
 _WALLET_BYTES_MAX: Final = 64 << 20
 
@@ -91,8 +90,7 @@ class Vault(Cursors):
 
     def current_key(self, owner: bytes) -> CategoryKey | None:
         """Returns this organization's newest key for the general category of `owner`, or None. In a
-        rebuilt vault, that is the category of this organization's Patient records.
-        """
+        rebuilt vault, that is the category of this organization's Patient records."""
         with self.database.reading():
             first = self._category_keys("owner = ? AND general = 1", self._tag(owner))[:1]
             categories = {key.name.category for key in first} or {
@@ -109,8 +107,7 @@ class Vault(Cursors):
 
     def store_write_keys(self, *keys: CategoryKey) -> None:
         """Stores category keys for new records. An owner's first stored key sets its general
-        category.
-        """
+        category."""
         with self.database.writing() as rows:
             for key in keys:
                 name = key.name
@@ -119,8 +116,7 @@ class Vault(Cursors):
 
     def store_recovered_keys(self, *keys: CategoryKey) -> None:
         """Stores category keys recovered from the chain, without changing any owner's general
-        category.
-        """
+        category."""
         with self.database.writing() as rows:
             for key in keys:
                 self._store_key(rows, key, general=False)
@@ -189,14 +185,12 @@ class Vault(Cursors):
 
     def patients_of(self, owner: bytes) -> tuple[tuple[bytes, Demographics], ...]:
         """Returns the ID and demographics of each Patient record that this organization wrote for
-        `owner`.
-        """
+        `owner`."""
         return tuple((each.record, each.person) for each in self._own_entries(owner))
 
     def patients_with_number(self, number: str) -> tuple[tuple[bytes, Demographics], ...]:
         """Returns the ID and demographics of this organization's Patient records with the
-        identifier `number`.
-        """
+        identifier `number`."""
         found = self._entries(
             "SELECT tag, sealed FROM person_term JOIN person USING (tag) "
             "WHERE kind = ? AND term = ?",
@@ -212,8 +206,7 @@ class Vault(Cursors):
 
     def shared_numbers(self) -> tuple[str, ...]:
         """Returns the identifiers that appear in more than one of this organization's Patient
-        records.
-        """
+        records."""
         return tuple(
             number
             for term, entries in self._shared_terms(_NUMBER)
@@ -223,8 +216,7 @@ class Vault(Cursors):
 
     def similar_patients(self) -> tuple[tuple[bytes, ...], ...]:
         """Returns groups of this organization's Patient records with the same family name, birth
-        date and sex.
-        """
+        date and sex."""
         return tuple(
             tuple(each.record for each in group) for _, group in self._shared_terms(_SIMILARITY)
         )
@@ -262,8 +254,7 @@ class Vault(Cursors):
         self, owner: bytes, category: bytes | None = None, record: bytes | None = None
     ) -> None:
         """Deletes the vault's rows for `record`, for `category`, or for all of `owner` if neither
-        is given. Idempotent. Call `Database.purge` afterward to remove remnants from the disk.
-        """
+        is given. Idempotent. Call `Database.purge` afterward to remove remnants from the disk."""
         assert category is None or record is None, "pass a category or a record, not both"
         scope, tags = "owner = ?", [self._tag(owner)]
         if record is not None:

@@ -44,8 +44,7 @@ AUTHENTICATION_AGE_S_MAX: Final = 120.0
 class OidcSettings:
     """The [oidc] table of node.toml. `roles` maps each kind of staff to the provider's role names
     that grant it. If `acr_values` is not empty, a sign-in needs one of these authentication
-    classes.
-    """
+    classes."""
 
     issuer: str
     client_id: str
@@ -69,8 +68,7 @@ class ProviderError(Exception):
 @dataclass(frozen=True, slots=True, repr=False)
 class Person:
     """A user authenticated by the provider. `kinds` lists the staff roles that they may use, if
-    any.
-    """
+    any."""
 
     subject: str
     name: str | None

@@ -28,8 +28,7 @@ from limits.usage import Producer, Usage
 
 LEASE_MS: Final = LEASE_MS_MAX - 30_000
 """How long the ledger accepts a staff session's key: the ledger's limit, minus a margin for clock
-skew.
-"""
+skew."""
 TICKET_MS: Final = 600_000
 SESSION_MS: Final = 14 * 3_600_000
 """Maximum duration of a staff session, chosen to outlast a hospital shift."""
@@ -58,12 +57,10 @@ class _Session:
     ends_ms: int
     lease: KeyLease | None = None
     """The latest action that extends the validity of the session's signing key, which may not be
-    committed yet.
-    """
+    committed yet."""
     changing: asyncio.Lock = field(default_factory=asyncio.Lock)
     """A lock that allows one token refresh at a time. Providers end a session if a token is used
-    twice.
-    """
+    twice."""
 
 
 class StaffSessions:
@@ -93,8 +90,7 @@ class StaffSessions:
         self, redirect: str, ticket: bytes, state: str, code: str, signing_key: bytes
     ) -> tuple[bytes, Person]:
         """Creates a staff session for `signing_key` and returns its token and user. Raises
-        `NoRole`.
-        """
+        `NoRole`."""
         now_ms = self._submitter.clock.wall_ms()
         expected, nonce, verifier = self._derive_secrets(ticket)
         is_ours = state.isascii() and hmac.compare_digest(state, expected)

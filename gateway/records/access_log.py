@@ -116,8 +116,7 @@ class AccessLogger:
 
     async def _send_next(self) -> None:
         """Sends one batch of waiting accesses, then wakes their callers and the caller that will
-        send the next batch.
-        """
+        send the next batch."""
         self._is_sending = True
         batch = self._take()
         try:

@@ -35,8 +35,7 @@ Forget = Callable[[bytes, bytes | None, bytes | None], None]
 
 class Eraser:
     """A block consumer that executes erasures. It calls `forget` callbacks to clear the vault and
-    the index.
-    """
+    the index."""
 
     name = "erasure"
     kinds: frozenset[type[Action]] = frozenset({ErasureApprove, RecordMove, RecordReseal})
@@ -129,8 +128,7 @@ class Eraser:
     async def _attest(self, submitter: Submitter, erasure: bytes) -> None:
         def is_required() -> bool:
             """Returns whether this member must confirm the erasure on the chain. Members that
-            joined later need not.
-            """
+            joined later need not."""
             listed = patient_queries.attestations(self._backend.store.state, erasure)
             return (submitter.member, None) in listed
 

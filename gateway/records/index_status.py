@@ -18,8 +18,7 @@ WAIT_S: Final = 10.0
 POLL_S: Final = 0.01
 FIRST_LIVE: Final = "first live block"
 """The database key that stores the height from which the record index follows new blocks. Earlier
-blocks are indexed as part of a rebuild.
-"""
+blocks are indexed as part of a rebuild."""
 EVENTS_FIRST_LIVE: Final = "first live block of events"
 
 
@@ -30,8 +29,7 @@ class IndexStatus:
         self, backend: Backend, database: Database, indexed: Callable[[int], int], first_live: str
     ) -> None:
         """`indexed(needed)` returns the index's height, and lets it know which one is awaited.
-        `first_live` is the database key of the height at which it began to follow new blocks.
-        """
+        `first_live` is the database key of the height at which it began to follow new blocks."""
         self._backend = backend
         self._database = database
         self._cursors = Cursors(database)
@@ -44,8 +42,7 @@ class IndexStatus:
 
     async def start(self) -> None:
         """Records how far the search index must get before it is complete. Waits until the node has
-        caught up, because the missing blocks may contain this gateway's earlier writes.
-        """
+        caught up, because the missing blocks may contain this gateway's earlier writes."""
         first = await run_with_retries(
             self._backend, partial(self._cursors.cursor, self._first_live)
         )

@@ -104,8 +104,7 @@ class KnownPatients:
 
     def records_of(self, person: Demographics) -> list[bytes]:
         """Returns the sorted IDs of the Patient records of the known patient who matches
-        `person`.
-        """
+        `person`."""
         patient = self.recognize(person)
         return sorted(
             {
@@ -118,8 +117,7 @@ class KnownPatients:
 
     def holders(self, number: str) -> set[bytes] | None:
         """Returns the pseudonyms with this patient number, or None if its issuer is not
-        configured.
-        """
+        configured."""
         if not issued_by((number,), self._systems):
             return None
         return {patient for patient, _ in self._with_number(self._state(), number)}
@@ -148,8 +146,7 @@ class KnownPatients:
 
     def has_number(self, record: bytes, system: str, value: str) -> bool:
         """Returns whether Patient `record` has this patient number. Only configured issuers
-        count.
-        """
+        count."""
         entry = self._vault.entry(record)
         if entry is None:
             return False

@@ -317,8 +317,7 @@ class LocalLog:
 
     def _check_mark(self, durable: int) -> None:
         """Verifies the local log's first `durable` lines against the MAC saved when they were
-        written to disk.
-        """
+        written to disk."""
         if durable == 0 and not self._lines:
             return  # Nothing was ever deferred here, though the chain may have an earlier log.
         position = durable - self._base.entries
@@ -434,8 +433,7 @@ def _line(
 
 def _read_line(raw: bytes, start: int, previous: bytes | None) -> _Line | None:
     """Returns the local log's line at `start`, or None if it is incomplete or its hash does not
-    follow from the `previous` hash. If that is None, the line is checked on its own.
-    """
+    follow from the `previous` hash. If that is None, the line is checked on its own."""
     size = int.from_bytes(raw[start : start + _SIZE_BYTES], "big")
     body = start + _SIZE_BYTES
     end = body + size + _HEAD_BYTES

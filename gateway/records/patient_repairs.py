@@ -254,8 +254,7 @@ class PatientRepairs:
 
     def _destination(self, new: bytes, old: bytes, category: bytes) -> Destination:
         """Returns the category into which records from `category` move when two patients are
-        separated.
-        """
+        separated."""
         patient, other = owner_of(old), owner_of(new)
         general = self._vault.current_key(patient)
         if general is not None and general.name.category == category:

@@ -159,8 +159,7 @@ class Permissions:
 
     def _has_data_period(self, target: Target) -> bool:
         """Returns whether an active consent with a data period may permit some records of this
-        category and author.
-        """
+        category and author."""
         for grantee in (self._actor.principal, organization_owner(self._member)):
             listed = ACTIVE_CONSENTS.get(self._state, target.patient, grantee)
             for consent in listed.consents if listed is not None else ():
@@ -288,8 +287,7 @@ def _cited(decision: Decision | None) -> Basis | None:
 
 def _error_for_groups(groups: Collection[Group]) -> ReadError:
     """Returns the most informative error for a patient whose records are all denied, preferring one
-    that cites consents.
-    """
+    that cites consents."""
     usual = [each for each in groups if each.category != restricted_category(each.owner)]
     decisions = [each.decision for each in usual or groups if each.decision is not None]
     decisions.sort(key=lambda each: (each.why == "scope.erased", -len(each.considered)))

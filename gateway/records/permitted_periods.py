@@ -21,12 +21,10 @@ ANY_STAFF: Final = b""
 """Placeholder for any staff member who is not named in one of the patient's consents."""
 END_MS: Final = (1 << 43) - 1
 """The end of an open-ended period: the latest time (in 2248) that fits into a search index row
-id.
-"""
+id."""
 GRANTEES_MAX: Final = 4_096
 """Maximum number of distinct consent recipients examined when listing the staff that one patient's
-consents name.
-"""
+consents name."""
 _DECISION_COST: Final = 10
 """The work of one access decision, as the equivalent number of consents examined."""
 

@@ -292,8 +292,7 @@ class AuditedReader:
         self, plans: Sequence[ReadPlan | ReadError]
     ) -> list[ReadPlan | ReadError]:
         """Replaces reads that exceed the limit for decrypting in memory with `TooLarge`, so that
-        they are not logged.
-        """
+        they are not logged."""
         remaining = WHOLE_BYTES_MAX
         fitting: list[ReadPlan | ReadError] = []
         for plan in plans:
@@ -490,8 +489,7 @@ def _claims(
     requester: Requester, plans: Sequence[ReadPlan]
 ) -> list[tuple[AccessClaim, Sequence[ReadPlan]]]:
     """Groups the permitted reads in `plans` into access log entries: one per patient and basis for
-    up to 128 records, and one per category and author that is read as a whole.
-    """
+    up to 128 records, and one per category and author that is read as a whole."""
     grouped: dict[tuple[object, ...], list[ReadPlan]] = {}
     for plan in plans:
         assert plan.basis is not None, "a read that is logged must have a basis"
@@ -532,8 +530,7 @@ def _group_of(plan: ReadPlan) -> GroupKey:
 
 def _join_chunks(chunks: Iterator[bytes]) -> bytes:
     """Joins a stream's next decrypted chunks into about 1 MiB. Returns empty bytes at the end of
-    the stream.
-    """
+    the stream."""
     gathered = bytearray()
     for plaintext in chunks:
         gathered += plaintext

@@ -273,8 +273,7 @@ class RecordIndex:
 
     def _withdraw_outdated(self, rows: Rows, records: Sequence[bytes]) -> None:
         """Hides replaced versions from searches, even if the gateway cannot read the new
-        version.
-        """
+        version."""
         indexed = self._index.known(rows, records)
         with self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)

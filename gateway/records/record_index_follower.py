@@ -43,8 +43,7 @@ class RecordIndexUpdater:
         self, record_index: RecordIndex, backend: Backend, member: str, awaited: Callable[[], int]
     ) -> None:
         """Creates an index updater for `member`. It indexes blocks up to height `awaited()` without
-        pausing, because requests are waiting for them.
-        """
+        pausing, because requests are waiting for them."""
         self._record_index = record_index
         self._backend = backend
         self._member = member

@@ -44,8 +44,7 @@ _ID: Final = re.compile(r"[0-9a-f]{32}\Z")
 class StaffNames:
     """Staff names by principal ID, from the node's `staff.toml` or else from the identity provider
     (`signed_in`). The file is optional and is reloaded when it changes. An invalid or unreadable
-    file is ignored, and the reason is logged once.
-    """
+    file is ignored, and the reason is logged once."""
 
     def __init__(self, path: Path, signed_in: EncryptedMap) -> None:
         self._signed_in = signed_in
@@ -132,8 +131,7 @@ class ReaderIntroducer:
 
     async def consume(self, block: FollowedBlock) -> None:
         """Sends each patient the encrypted names of this organization's staff who read their
-        records in `block`.
-        """
+        records in `block`."""
         due = await self._submitter.backend.in_thread(lambda: self._find_pending(block))
         for start in range(0, len(due), TRANSACTION_NAMES_MAX):
             part = due[start : start + TRANSACTION_NAMES_MAX]
@@ -174,8 +172,7 @@ class ReaderIntroducer:
 
     async def _introduce(self, due: Sequence[_Introduction]) -> bool:
         """Submits staff names, sealed to the patient, to the chain. Returns False if the ledger
-        rejected them.
-        """
+        rejected them."""
         builder = self._submitter.builder()
 
         def seal() -> None:

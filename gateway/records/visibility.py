@@ -100,8 +100,7 @@ AFFECTED_PATIENTS: Final[Mapping[type[Action], Callable[[Any], tuple[bytes, ...]
     )
 )
 """Maps each action type that can change staff permissions to a function that returns the patients
-that it affects.
-"""
+that it affects."""
 
 ID_SHIFT: Final = 20
 """The number of bits by which a write time is shifted left to form a search index row id."""
@@ -440,8 +439,7 @@ class Visibility:
         cost_max: int,
     ) -> _Decisions:
         """Computes the access decisions of the `wanted` readers, within a work limit. Any error
-        results in denied access.
-        """
+        results in denied access."""
         member, at_ms = self._submitter.member, self._submitter.next_block_ms()
         try:
             decided = _Decisions(wanted())
@@ -492,8 +490,7 @@ class Visibility:
 
 def _schedule_affected(rows: Rows, state: DecodedState, actions: Sequence[Action]) -> bool:
     """Schedules permission updates for the patients affected by `actions`. Returns whether any is
-    indexed.
-    """
+    indexed."""
     named = {patient for each in actions for patient in AFFECTED_PATIENTS[type(each)](each)}
     changes = (
         IDENTITY_CHANGE.get(state, it.change) for it in actions if isinstance(it, ChangeStep)

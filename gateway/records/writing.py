@@ -43,8 +43,7 @@ T = TypeVar("T")
 class Destination(NamedTuple):
     """The owner and category to write a record to. A `category` of None is the owner's general
     category. For the organization's own categories, `readers` lists the members that get the key
-    (None: all).
-    """
+    (None: all)."""
 
     owner: bytes
     category: bytes | None = None
@@ -81,8 +80,7 @@ class Draft:
 
     def register(self, patient: NewPatient, author: Recipient) -> None:
         """Registers a new patient and creates a general category that this transaction can write
-        to.
-        """
+        to."""
         wallet = patient.demo_wallet
         if wallet is None:
             key = self.builder.register_without_keys(patient.principal, author)
@@ -96,8 +94,7 @@ class Draft:
 
     def key(self, destination: Destination) -> CategoryKey:
         """Returns the category key for `destination`, creating the category if the patient is
-        new.
-        """
+        new."""
         if destination not in self._keys:
             owner, category, _ = destination
             self._keys[destination] = self.builder.open_category(owner, self._new[owner], category)
@@ -333,16 +330,14 @@ class RecordWriter:
 
     async def _names_of(self, destinations: Sequence[Destination]) -> list[CategoryName]:
         """Returns the key name for each (owner, category) to write to, creating its category if
-        necessary.
-        """
+        necessary."""
         in_thread = self._submitter.backend.in_thread
         names: dict[Destination, CategoryName] = {}
 
         def look() -> dict[Destination, _PendingOpen]:
             """Resolves each (owner, category) to a key name, and returns the categories that must
             be created first: at most one per owner, because two destinations may resolve to the
-            same category.
-            """
+            same category."""
             closed: dict[bytes, tuple[Destination, _PendingOpen]] = {}
             for each in destinations:
                 found = names.get(each) or self._resolve(each)
@@ -397,8 +392,7 @@ class RecordWriter:
     def general_category(self, state: DecodedState, owner: bytes) -> bytes | None:
         """Returns the general category of `owner`, or None if it is ambiguous. Falls back to the
         one that the patient's hospital uses, so that consents for it also cover this organization's
-        records.
-        """
+        records."""
         kept = self._vault.current_key(owner)
         if kept is not None:
             return kept.name.category

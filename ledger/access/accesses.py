@@ -64,8 +64,7 @@ from ledger.state import EntryReader
 
 DEFERRABLE: Final[tuple[BasisKind, ...]] = ("author", "emergency")
 """The grounds for access that let an organization read while the network has no quorum, and log the
-read later: it wrote the records, or it already has the keys for an emergency that it opened.
-"""
+read later: it wrote the records, or it already has the keys for an emergency that it opened."""
 REPEAT_MS: Final = 5 * 60_000
 """How long after an access the same reader's further reads may be logged locally first."""
 
@@ -151,15 +150,13 @@ class Claim(Protocol):
     @property
     def basis(self) -> BasisKind:
         """The claimed grounds for the access: `author`, `patient`, `proxy`, `consent` or
-        `emergency`.
-        """
+        `emergency`."""
         ...
 
     @property
     def cited(self) -> Cited | None:
         """The id of the consent or emergency that the reader gives as grounds for the access, if
-        any.
-        """
+        any."""
         ...
 
 

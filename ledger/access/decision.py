@@ -201,8 +201,7 @@ def decide_for_staff(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> Decision:
     """Decides whether a staff member may read `target`. The caller must have checked with
-    `blocking_reason` that no suspension or erasure forbids the read.
-    """
+    `blocking_reason` that no suspension or erasure forbids the read."""
     assert actor.organization is not None, "a staff member must belong to an organization"
     considered = applicable_consents(state, actor, target, purpose, at_ms)
     if organization_owner(actor.organization) == target.author:
@@ -344,9 +343,8 @@ def specificity(entry: ConsentEntry, *, clinician: bool) -> Specificity:
 
 
 def permits(considered: Sequence[Considered]) -> bool:
-    """Returns True if the first of a read's consents, sorted most specific first,
-    permits access.
-    """
+    """Returns True if the first of a read's consents, sorted most specific first, permits
+    access."""
     return bool(considered) and considered[0].effect == "permit"
 
 
@@ -376,8 +374,7 @@ def author_right(
 
 def has_duty_to_treat(state: EntryReader, member: str) -> bool:
     """Returns True if the consortium's policy lets `member` read its own records for treatment,
-    even if the patient denies it access.
-    """
+    even if the patient denies it access."""
     return policies(state).duty_to_treat and treats_patients(state, member)
 
 

@@ -291,9 +291,8 @@ def local_log(state: StateReader, member: str) -> LocalLogEntry:
 
 
 class _Moved(NamedTuple):
-    """A record that was moved between patients. At `since_ms`, it belonged to the
-    patient `before`.
-    """
+    """A record that was moved between patients. At `since_ms`, it belonged to the patient
+    `before`."""
 
     record: bytes
     now: Target

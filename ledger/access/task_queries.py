@@ -194,9 +194,8 @@ def _homes(state: DecodedState, member: str) -> list[bytes]:
 
 
 def _reviewers(state: DecodedState, member: str) -> list[bytes]:
-    """Returns the ids under which the emergencies and disputes that `member` may
-    review are listed.
-    """
+    """Returns the ids under which the emergencies and disputes that `member` may review are
+    listed."""
     if not _can_substitute(state, member):
         return [organization_owner(member)]
     reviewers = dict.fromkeys((member, *(each.organization for each in former_members(state))))
@@ -207,8 +206,7 @@ def _reviews_case(
     state: DecodedState, member: str, reviewer: str | None, accused: str | None
 ) -> bool:
     """Returns True if `member` must review an access by the organization `accused`. `reviewer` is
-    the organization to which the review was first assigned.
-    """
+    the organization to which the review was first assigned."""
     is_accused = accused is not None and acting_for(state, accused) == member
     return not is_accused and reviewer_of(state, reviewer, accused) in {member, None}
 
@@ -217,8 +215,7 @@ def _cursors(
     state: DecodedState, index: Table[Any, bytes, int, bytes], owners: list[bytes], after: bytes
 ) -> Iterator[bytes]:
     """Yields the positions (time + id) of the entries that `index` lists for `owners`, oldest
-    first.
-    """
+    first."""
     ranges = (index.scan(state, owner, after) for owner in owners)
     yield from merge(*((cursor for cursor, _ in each) for each in ranges))
 
@@ -285,8 +282,7 @@ def access_counts(page: StaffAccesses) -> tuple[AccessCount, ...]:
 
 def lists_all_accesses(state: StateReader, member: str, from_ms: int) -> bool:
     """Returns True if the list of reads by an organization's staff, which drops its oldest entries,
-    still has every read since `from_ms`.
-    """
+    still has every read since `from_ms`."""
     owner = organization_owner(member)
     for key, raw in state.scan(STAFF_ACCESS.prefix + owner):
         oldest_ms = logged_ms(STAFF_ACCESS.decode(raw).access)

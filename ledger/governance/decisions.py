@@ -115,8 +115,7 @@ def _related(state: EntryReader, subject: Subject) -> Iterator[DecisionEntry]:
 
 def _names(subject: Subject) -> list[str]:
     """Returns the names of the parameters, or the id of the member, that a proposal would change.
-    For a proposal about a rules version, returns one empty string.
-    """
+    For a proposal about a rules version, returns one empty string."""
     if isinstance(subject, ParametersChange):
         return [each.name for each in subject.values]
     return [concerned(subject) or ""]

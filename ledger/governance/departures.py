@@ -112,8 +112,7 @@ def check_acceptance(request: Request, action: HandoverAccept) -> ProposalEntry:
 
 def missing_keys(count: int, held: Iterable[int], lost: Iterable[KeyRange]) -> list[KeyRange]:
     """Returns the numbers, from 1 to `count`, of a departing member's encryption keys that it
-    neither hands over (`held`) nor declares `lost`.
-    """
+    neither hands over (`held`) nor declares `lost`."""
     covered = [(each, each) for each in held] + [(each.first, each.last) for each in lost]
     missing, expected = [], 1
     for first, last in sorted([*covered, (count + 1, count + 1)]):

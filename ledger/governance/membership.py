@@ -38,8 +38,7 @@ READY_MS_MAX: Final = 600_000
 """The maximum difference between the timestamp of a readiness statement and block time."""
 CHANGES_RESERVED: Final = 1_000
 """The part of the limit on validator set changes that only adding or removing validators can use,
-so that key rotations cannot use it all up.
-"""
+so that key rotations cannot use it all up."""
 
 
 def announce(request: Request, action: NodeAnnounce) -> None:

@@ -85,8 +85,7 @@ def set_prefixes(state: Overlay, subject: OrganizationPrefixes) -> None:
 
 def reserve_ids(state: Overlay, member: Member) -> None:
     """Reserves the organization and principal ids of a proposed member. Otherwise anyone, even a
-    patient, could block its admission by enrolling one of them during the vote.
-    """
+    patient, could block its admission by enrolling one of them during the vote."""
     for each in (organization_owner(member.id), *(each.id for each in member.principals)):
         RESERVED_ID.put(state, each, entry=OwnerEntry(member.id))
 
@@ -106,9 +105,8 @@ def add_member(state: Overlay, member: Member) -> None:
 
 
 def check_restorable(request: Request, subject: OrganizationRestore, field: str) -> None:
-    """Rejects a restore unless the member is suspended and its restore card has new
-    keys and ids.
-    """
+    """Rejects a restore unless the member is suspended and its restore card has new keys and
+    ids."""
     state, member, card, here = request.state, subject.organization, subject.card, f"{field}.card"
     entry = organization_of(state, member)
     if card.id != member:

@@ -19,8 +19,7 @@ class Rate(NamedTuple):
 
     def allowed_from_ms(self, recent: RecentActionsEntry | None) -> int:
         """Returns the block time from which a member may repeat a rate-limited action, given the
-        `recent` times at which it took that action.
-        """
+        `recent` times at which it took that action."""
         times_ms = () if recent is None else recent.times_ms
         return times_ms[-self.most] + WINDOW_MS if len(times_ms) >= self.most else 0
 

@@ -103,8 +103,7 @@ def _block_leased(request: Request, action: KeyRotate, entry: PrincipalEntry) ->
 def _check_not_just_replaced(request: Request) -> None:
     """Rejects a key rotation signed with a key that the same block has replaced. Signatures are
     checked against the state before the block, so a stolen key could otherwise undo its
-    replacement.
-    """
+    replacement."""
     before = request.state.read_before(PRINCIPAL.key(request.sender), PRINCIPAL)
     assert before is not None, "admissible"
     now_ms = request.block.timestamp_ms

@@ -92,9 +92,8 @@ def check_end(start_ms: int, valid_until_ms: int | None, field: str) -> None:
 
 
 def _require_cosignature(request: Request, proxy: bytes, keys: ProxyKeys | None) -> None:
-    """Requires a proxy to co-sign their appointment, and adds them as a principal if
-    they are new.
-    """
+    """Requires a proxy to co-sign their appointment, and adds them as a principal if they are
+    new."""
     if keys is None:
         entry = PRINCIPAL.get(request.state, proxy)
         if entry is None or entry.kind not in PROXY_KINDS:

@@ -1,6 +1,5 @@
-"""The effects of a patient's first keys and of a key recovery (ADR 0040).
-`ledger.identity.changes` decides when they happen.
-"""
+"""The effects of a patient's first keys and of a key recovery (ADR 0040). `ledger.identity.changes`
+decides when they happen."""
 
 from msgspec.structs import replace
 

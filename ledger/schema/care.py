@@ -229,8 +229,7 @@ ErasureStatus = Literal["requested", "examining", "burying", "erased", "refused"
 
 class Walk(Record, frozen=True):
     """Where the scan for the data to erase resumes: a range of state keys (`place`) and the last
-    key.
-    """
+    key."""
 
     place: Unsigned
     after: Annotated[bytes, Meta(max_length=256)]

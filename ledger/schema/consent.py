@@ -296,8 +296,7 @@ class DisputeEntry(Record, frozen=True):
 
 class AccessedContent(Record, frozen=True):
     """The category and author of records that were read, which determine the key that decrypts
-    them.
-    """
+    them."""
 
     category: CategoryId
     author: PrincipalId

@@ -25,8 +25,7 @@ Epoch = Annotated[int, Meta(ge=0, le=2**32 - 1)]
 
 KeyCommitment = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
 """A keyed hash (BLAKE2b) of a record's id and version, made with the key that encrypts the record.
-It ensures that all readers decrypt the same content.
-"""
+It ensures that all readers decrypt the same content."""
 
 Reference = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
 """A keyed hash of a record id. Only holders of the record's key can tell which record it is."""

@@ -303,8 +303,7 @@ class ContainerEntry(Record, frozen=True):
 
 class EmptiedEntry(Record, frozen=True):
     """A container's custodian, quality holds and time out of temperature range when it was emptied.
-    The items that were inside inherit these values.
-    """
+    The items that were inside inherit these values."""
 
     custodian: MemberId
     holds: Unsigned
@@ -326,8 +325,7 @@ class HoldingEntry(Record, frozen=True):
 class OutcomeEntry(Record, frozen=True):
     """One element of the linked list of lots that were made from a source lot. `events` counts the
     transformations, less any reversed, that made this lot from it. `next` is the next lot, or
-    empty.
-    """
+    empty."""
 
     next: ItemOrEmpty
     events: Unsigned
@@ -418,8 +416,7 @@ class LooseEntry(Record, frozen=True):
 
 class ShareEntry(Record, frozen=True):
     """The key that hides a product's serial numbers on the chain, encrypted for one
-    organization.
-    """
+    organization."""
 
     sealed: Hash
     shared_ms: Milliseconds

@@ -200,8 +200,7 @@ class DelegationEntry(Record, frozen=True):
 
 class Rekeying(Record, frozen=True):
     """The time at which a member replaced its encryption key or left. Category keys sealed to its
-    old key may still arrive until `overlap_until_ms`.
-    """
+    old key may still arrive until `overlap_until_ms`."""
 
     organization: MemberId
     replaced_ms: Milliseconds

@@ -158,8 +158,7 @@ QualityAction: TypeAlias = (
 
 class Ahead(Record, frozen=True):
     """Where a recall resumes its search for lots made from the recalled goods: at the lot
-    `outcome`, which was made from the lot or product at index `position` in the recall's list.
-    """
+    `outcome`, which was made from the lot or product at index `position` in the recall's list."""
 
     position: Unsigned
     outcome: ItemOrEmpty
@@ -199,8 +198,7 @@ class AcknowledgementEntry(Record, frozen=True):
 
 class QuarantineEntry(Record, frozen=True):
     """An active quarantine. `right` says whether the custodian, manufacturer or a regulator placed
-    it.
-    """
+    it."""
 
     organization: MemberId
     right: Right

@@ -164,9 +164,8 @@ class RecordEntry(Record, frozen=True):
 
 
 SCOPED_CATEGORIES_MAX: Final = 256
-"""The most categories for which one patient's key revocations and erasures are
-tracked separately.
-"""
+"""The most categories for which one patient's key revocations and erasures are tracked
+separately."""
 
 
 class CategoryScope(Record, frozen=True):

@@ -27,8 +27,7 @@ RECEIPTS_MAX: Final = 16
 """The number of recent receiving events kept in a shipment's entry."""
 OUTSIDE_MAX: Final = 8
 """How many out-of-range periods are kept per container, so that overlapping temperature reports
-count only once.
-"""
+count only once."""
 UNITS_MAX: Final = 64
 """The maximum number of different units of measure in a total across lots."""
 MIXED_LOTS_MAX: Final = 64
@@ -106,8 +105,7 @@ pieces."""
 
 class ItemGroup(Record, frozen=True):
     """Item identifiers that share a prefix, which is stored once. Each identifier is `stem`/`name`,
-    or just the name if `stem` is empty. `names` is sorted and has no duplicates.
-    """
+    or just the name if `stem` is empty. `names` is sorted and has no duplicates."""
 
     stem: Annotated[str, Meta(max_length=64, pattern=r"^[!-~]*\Z")]
     names: Annotated[tuple[Item, ...], Meta(min_length=1, max_length=NAMES_MAX)]

@@ -33,8 +33,7 @@ def time_bytes(time: int) -> bytes:
 
 class KeyFormat(Generic[*Parts]):
     """The layout of a state table's keys, as a (name, format, encoder) tuple for each part of the
-    key. The `+` operator concatenates layouts.
-    """
+    key. The `+` operator concatenates layouts."""
 
     def __init__(self, *parts: tuple[str, str, Callable[[Any], bytes]]) -> None:
         self.parts = parts

@@ -34,15 +34,13 @@ def in_transit(sender: str, receiver: str) -> str:
 
 def ended(member: str, status: Status) -> str:
     """Returns the stock location that represents a member's goods with a status like
-    `dispensed`.
-    """
+    `dispensed`."""
     return f"{member}!{status}"
 
 
 def parts_of(location: str) -> tuple[str, str | None, Status]:
-    """Parses a stock location into its member, its receiver (if in transit) and the
-    goods' status.
-    """
+    """Parses a stock location into its member, its receiver (if in transit) and the goods'
+    status."""
     member, _, receiver = location.partition(">")
     if receiver:
         return member, receiver, "active"

@@ -16,9 +16,8 @@ _LEADING_DIGIT: Final = ("00", "01", "8003", "8006")
 
 
 def names_in(groups: Iterable[ItemGroup]) -> Iterator[str]:
-    """Yields the full identifiers of all items in `groups`, which store shared
-    prefixes only once.
-    """
+    """Yields the full identifiers of all items in `groups`, which store shared prefixes only
+    once."""
     for group in groups:
         for name in group.names:
             yield f"{group.stem}/{name}" if group.stem else name

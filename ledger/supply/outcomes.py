@@ -92,14 +92,12 @@ def _with_products(sources: Iterable[str]) -> list[str]:
 
 
 def own_lot(number: int) -> str:
-    """Returns a lot identifier for goods without a GTIN that the event `number` made
-    from others.
-    """
+    """Returns a lot identifier for goods without a GTIN that the event `number` made from
+    others."""
     return f"made/{number}"
 
 
 def shared_lot(organization: str, transformation: bytes) -> str:
     """Returns a placeholder lot that links the ingredients and products of a manufacturing step
-    that is reported in several events.
-    """
+    that is reported in several events."""
     return f"made/{organization}/{transformation.hex()}"

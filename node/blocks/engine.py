@@ -75,8 +75,7 @@ CHECKS_COUNTED_MAX = 1_024
 ensures that the largest block or NewView message still fits."""
 OWN_INPUTS_MAX = 1_000
 """The reported limit of the engine's queue of local events. It is not enforced, because these
-events must never be dropped.
-"""
+events must never be dropped."""
 INLINE_CHECKS_MAX = 8
 """The most signatures and transactions in a packet that are verified on the event loop instead of
 in a thread. They take under half a millisecond, about as long as a handoff to a thread."""
@@ -96,8 +95,7 @@ class PacketReceived(Value, frozen=True):
 
 class BlockValidated(Value, frozen=True, gc=True):
     """The result of validating a block. Garbage collection is enabled for this class, because a
-    stored exception can form a reference cycle.
-    """
+    stored exception can form a reference cycle."""
 
     block_hash: bytes
     outcome: Executed | InvalidBlock
@@ -198,14 +196,12 @@ class EngineHost(Protocol):
         """Fetches a possibly undecided block from any peer. Returns None if none has it."""
 
     def catch_up(self, certificate: Certificate, source: str) -> None:
-        """Starts fetching the decided blocks that this node lacks. They are queued
-        for the engine.
-        """
+        """Starts fetching the decided blocks that this node lacks. They are queued for the
+        engine."""
 
     def poll_peers(self) -> None:
         """Asks peers whether they have newer decided blocks. Any that arrive are queued for the
-        engine.
-        """
+        engine."""
 
     def send_decided(self, member: str, height: int) -> None:
         """Sends `member` the decided block at `height` with its certificate."""
@@ -266,8 +262,7 @@ class Engine:
     @property
     def is_before_checkpoint(self) -> bool:
         """Whether the node has not yet reached its checkpoint. Until then, it only fetches blocks:
-        all of those heights are decided, and their validators may have been replaced.
-        """
+        all of those heights are decided, and their validators may have been replaced."""
         checkpoint = self._checkpoint
         return checkpoint is not None and self.tip.header.height < checkpoint.header.height
 
@@ -482,8 +477,7 @@ class Engine:
 
     async def _replay(self, block: Block, certificate: Certificate) -> Executed:
         """Executes a block that a quorum has decided, even if this node found it invalid as a
-        proposal. Raises `Diverged` if the outcome differs from the hashes in its header.
-        """
+        proposal. Raises `Diverged` if the outcome differs from the hashes in its header."""
         executed = self._executed.get(certificate.block_hash)
         if executed is not None:
             return executed

@@ -32,8 +32,7 @@ COMMITTED_ALREADY: Final = "attachment.committed_already"
 """The error code for naming an attachment that another transaction has committed."""
 SETTLED_MAX: Final = 16_384
 """How many recently committed attachments are remembered, so that the mempool can reject a
-transaction that reuses one and was validated while the block was being committed.
-"""
+transaction that reuses one and was validated while the block was being committed."""
 BANNED_MAX: Final = 16_384
 """How many transactions that hit a defect are remembered, because peers may still offer them."""
 LANES: Final = tuple(sorted(int(lane) for lane in Lane))
@@ -84,8 +83,7 @@ class Entry:
 
     def with_prepared(self, prepared: Prepared) -> "Entry":
         """Returns a copy of this mempool entry with a newly decoded transaction. The original is
-        left unchanged, since other threads may be reading it.
-        """
+        left unchanged, since other threads may be reading it."""
         if prepared is self.prepared:
             return self
         return Entry(
@@ -133,9 +131,8 @@ class _Member:
             del rows[sender]
 
     def round_robin(self, received_s: float) -> Iterator[Entry]:
-        """Yields the transactions received by `received_s`, by priority, alternating
-        among senders.
-        """
+        """Yields the transactions received by `received_s`, by priority, alternating among
+        senders."""
         for rows in self.lanes.values():
             waiting = deque[Iterator[Entry]]()
             for row in rows.values():
@@ -152,8 +149,7 @@ class _Member:
 
     def oldest_per_sender(self, received_s: float) -> Iterator[Entry]:
         """Yields each sender's next transaction, by priority, if it was received by
-        `received_s`.
-        """
+        `received_s`."""
         for rows in self.lanes.values():
             for row in rows.values():
                 if (first := next(iter(row.values()))).received_s <= received_s:
@@ -285,8 +281,7 @@ class Mempool:
         """All mempool transactions by ID, in arrival order."""
         self.budget = FairBudget(limits.bytes_max)
         """Each sender's share of the mempool's bytes. Small transactions are charged a minimum
-        size, which also limits their number.
-        """
+        size, which also limits their number."""
         self.bytes = 0
         self.restricting: set[bytes] = set()
         """The IDs of the transactions that may end someone's permission to read."""
@@ -306,8 +301,7 @@ class Mempool:
 
     def late(self, received_s: float) -> Iterator[Entry]:
         """Yields the transactions that arrived at or before `received_s`, alternating among
-        members.
-        """
+        members."""
         return self._fair_order(lambda _: True, received_s)
 
     def oldest_per_sender(self, received_s: float, count_max: int) -> Iterator[Entry]:

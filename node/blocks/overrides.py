@@ -51,15 +51,13 @@ class VoteOverride(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 def accept_loss(votes: VoteStore, override: VoteOverride) -> None:
     """Records an operator's decision to vote despite a lost vote record, and starts an empty
-    record. `votes` must have been loaded and found lost.
-    """
+    record. `votes` must have been loaded and found lost."""
     votes.accept_loss(json.dumps(msgspec.to_builtins(override), ensure_ascii=False).encode())
 
 
 def latest(notes: Sequence[bytes]) -> VoteOverride | None:
     """Returns the latest operator's decision to vote despite a lost vote record, if there is one. A
-    damaged entry yields a placeholder.
-    """
+    damaged entry yields a placeholder."""
     if not notes:
         return None
     try:

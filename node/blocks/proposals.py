@@ -31,16 +31,14 @@ from storage.errors import AttachmentErased, QuotaExceeded
 T = TypeVar("T")
 TIMEOUTS_MAX: Final = 4
 """The cap on a block's measured time to decide, in view timeouts, when sizing later blocks. A
-longer time means that the quorum was lost, not that the block was too large.
-"""
+longer time means that the quorum was lost, not that the block was too large."""
 
 
 DECAY: Final = 0.7
 """The factor by which each new block discounts older measurements of the time to decide a block."""
 VARIANCE_MIN: Final = 0.01
 """How much the weights of recent blocks must vary before the time to decide a block can be split
-into a fixed part and a part per unit of weight.
-"""
+into a fixed part and a part per unit of weight."""
 
 
 class Pace:
@@ -116,8 +114,7 @@ class Proposals:
         began."""
         self._tried: tuple[int, list[bytes]] = (0, [])
         """The height and the transactions that were last executed one by one to find any that hit a
-        defect in Medlock.
-        """
+        defect in Medlock."""
 
     def has_work(self, parameters: Parameters) -> bool:
         """Returns whether there is a transaction that this node could propose now."""
@@ -242,8 +239,7 @@ class Proposals:
 
     def _check_time(self, tip: Header, header: Header, parameters: Parameters) -> None:
         """Requires a newly proposed block's timestamp to be near the local clock or, if the chain
-        is ahead of the clock, one millisecond after its parent's (ADR 0034).
-        """
+        is ahead of the clock, one millisecond after its parent's (ADR 0034)."""
         wall_ms = self._clock.wall_ms()
         due_ms = next_block_ms(wall_ms, tip)
         drift_ms = header.timestamp_ms - wall_ms
@@ -330,7 +326,6 @@ class Proposals:
 
 
 def _named_by(entries: Sequence[Entry]) -> list[bytes]:
-    """Returns the hashes of all attachments that the transactions in `entries` refer
-    to, in order.
-    """
+    """Returns the hashes of all attachments that the transactions in `entries` refer to, in
+    order."""
     return [each for entry in entries for each in entry.attachments]

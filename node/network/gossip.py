@@ -40,12 +40,10 @@ COMMITTED_MAX: Final = 16_384
 """How many committed transaction IDs are remembered, because lagging peers still offer them."""
 INBOX_MEMBER_BYTES_MAX: Final = 16 << 20
 """The most bytes of one peer's transactions that can wait to be validated. Excess transactions are
-dropped, and arrive later in a block or when they are announced again.
-"""
+dropped, and arrive later in a block or when they are announced again."""
 INBOX_BATCH_MAX: Final = 128
 """The most transactions from peers that are validated in one batch. A batch takes about 20 ms,
-during which the validation of a proposed block may have to wait.
-"""
+during which the validation of a proposed block may have to wait."""
 INBOX_BATCH_BYTES_MAX: Final = 2 << 20
 """The approximate size limit of a batch of peers' transactions that are validated together."""
 HARMLESS: Final = frozenset(
@@ -109,8 +107,7 @@ class Gossip:
         """The transactions awaiting admission, by their encoded bytes."""
         self._queue: FairQueue[str, _Arrival] = FairQueue(INBOX_MEMBER_BYTES_MAX)
         """The transactions received from peers, ordered so that peers take turns. Some may already
-        have been validated as part of a block.
-        """
+        have been validated as part of a block."""
         self._arriving: set[bytes] = set()
         """The IDs of received transactions that await admission, and so need not be requested."""
         self._protocol = GossipProtocol(LIMITS, self._item, self._arriving)

@@ -45,8 +45,7 @@ from storage.pending import NOBODY
 
 WANTED_OWNER_MAX: Final = 16_384
 """The most attachments queued for download for one member's transactions. The same limit applies to
-the attachments of committed blocks.
-"""
+the attachments of committed blocks."""
 OFFERS_MEMBER_MAX: Final = 1_024
 """The most uploads that one peer may have queued for this node to copy in advance."""
 INITIAL_HASHES_MAX: Final = 1 << 14
@@ -413,8 +412,7 @@ class Replication:
         self, member: str, peer: Source, request: AttachmentRequest
     ) -> AttachmentChunk | None:
         """Requests attachments from a peer. Returns the response, or None if it is late or
-        malformed.
-        """
+        malformed."""
         begun_s = self._now_s()
         response = await self._requests.ask(member, request)
         now_s = self._now_s()

@@ -16,9 +16,8 @@ from p2p.wire import (
 OUTSTANDING_MAX: Final = 256
 RESPONSE_S: Final = 5.0
 _NUMBERS: Final = 2**32
-"""The value at which the IDs of requests to peers wrap around. ID 0 marks an
-unrequested message.
-"""
+"""The value at which the IDs of requests to peers wrap around. ID 0 marks an unrequested
+message."""
 
 PeerRequest: TypeAlias = BlockRequest | BlockByHashRequest | AttachmentRequest
 PeerResponse: TypeAlias = BlockRange | AttachmentChunk

@@ -25,8 +25,7 @@ PAUSE_S_MAX: Final = 8.0
 """The longest pause before a peer is asked for attachments again. Each failure doubles it."""
 PROMPT_S, SLOW_S = 0.25, 0.5
 """More attachment data is requested from a peer after it responds within `PROMPT_S`, and less after
-it takes longer than `SLOW_S`.
-"""
+it takes longer than `SLOW_S`."""
 ASKED_MIN: Final = 16
 RESPONSE_BYTES_MIN: Final = 64 << 10
 """The fewest bytes requested from a slow peer. Less would waste a high-latency link."""
@@ -37,8 +36,7 @@ concurrent responses in time."""
 
 class Subject(Enum):
     """Why attachments are requested: a vote, block or transaction needs them, or a peer offered
-    them.
-    """
+    them."""
 
     VOTES = 0
     NAMED = 1
@@ -86,8 +84,7 @@ class Source:
 
     def on_response(self, took_s: float) -> None:
         """Adjusts how much attachment data to request from the peer, after a response that took
-        `took_s`.
-        """
+        `took_s`."""
         self.pause_s = PAUSE_S_MIN
         if took_s < PROMPT_S:
             self.asked_max = min(4 * self.asked_max, ASKED_ATTACHMENTS_MAX)

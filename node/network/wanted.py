@@ -247,8 +247,7 @@ class Wanted:
 
     def _wake(self, now_s: float) -> None:
         """Queues missing attachments again once their retry delay has ended or their request is
-        overdue.
-        """
+        overdue."""
         while self._backing_off and self._backing_off[0][0] <= now_s:
             digest = heappop(self._backing_off)[1]
             if (want := self._wants.get(digest)) is not None and digest not in self._asked:

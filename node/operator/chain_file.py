@@ -71,8 +71,7 @@ class ChainEntry(Record, frozen=True):
 class VerifiedChain:
     """The tip and the transaction counts of a verified chain export. `signers` signed the tip.
     `replaced` says whether their validator set changed before the checkpoint, or is None if that is
-    unknown.
-    """
+    unknown."""
 
     height: int
     block_hash: bytes

@@ -38,8 +38,7 @@ OTHER_VARIABLES: Final = frozenset(
 
 Check = Callable[[Any], Any]
 """A function that returns a setting's normalized value, or raises `ValueError` with the expected
-form.
-"""
+form."""
 
 
 def _boolean(value: Any) -> bool:

@@ -41,8 +41,7 @@ from node.operator.keys import (
 LOCK_TRIES_MAX: Final = 10
 LOCK_PAUSE_S: Final = 0.02
 """The pause between attempts to lock a node's directory. Locking is retried because a process that
-checks for a running node holds the lock briefly.
-"""
+checks for a running node holds the lock briefly."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -42,8 +42,7 @@ PASSPHRASE: Final = "passphrase"  # noqa: S105 - a file's name
 """The file that stores the random passphrase if the operator did not supply one."""
 RANDOM_PASSPHRASE: Final = KdfLimits(operations=1, memory_bytes=8_192)
 """The cost of deriving a key from a randomly generated passphrase. It is minimal, because such a
-passphrase cannot be guessed.
-"""
+passphrase cannot be guessed."""
 CONSENSUS_KEYS_MAX: Final = 2
 """A node stores at most two consensus keys: the current one and, during a rotation, the next."""
 _KEYS_BYTES_MAX: Final = 1 << 16

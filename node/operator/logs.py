@@ -113,8 +113,7 @@ def open_sink(config: NodeConfig, log_path: Path) -> logging.Handler:
 
 def install(sink: logging.Handler, level: str) -> None:
     """Sends log records of `level` and above to the handler `sink`, and closes the previous
-    handlers.
-    """
+    handlers."""
     root = logging.getLogger()
     for other in list(root.handlers):
         root.removeHandler(other)

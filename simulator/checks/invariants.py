@@ -72,8 +72,7 @@ class OneBlockPerHeight(Invariant):
 
 class PrefixChains(Invariant):
     """Invariant S2: each block extends its node's tip, and a restart never loses a durable block. A
-    block's timestamp is later than its parent's and not too far ahead of the honest clocks.
-    """
+    block's timestamp is later than its parent's and not too far ahead of the honest clocks."""
 
     name = "S2"
 
@@ -147,8 +146,7 @@ class EqualEffects(Invariant):
 
 class NoEquivocation(Invariant):
     """Invariant S4: an honest node never sends two different messages of one type for a height and
-    view, nor a message for a view that it has left. This holds across restarts.
-    """
+    view, nor a message for a view that it has left. This holds across restarts."""
 
     name = "S4"
 
@@ -184,8 +182,7 @@ class NoEquivocation(Invariant):
 
 class Certified(Invariant):
     """Invariant S5: a committed block is signed by a quorum of the validators at its height, and
-    its header has the hashes of the validator sets for that height and the next.
-    """
+    its header has the hashes of the validator sets for that height and the next."""
 
     name = "S5"
 

@@ -43,9 +43,8 @@ REMEMBERED_MAX: Final = 64
 
 
 class Equivocator(Adversary):
-    """An adversary that proposes different blocks to two halves of its peers, and
-    votes for both.
-    """
+    """An adversary that proposes different blocks to two halves of its peers, and votes for
+    both."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -107,8 +106,7 @@ class Withholder(Adversary):
 
 class CommitWithholder(Adversary):
     """An adversary that sends its proposals to just enough peers for a quorum, and never sends a
-    Commit vote.
-    """
+    Commit vote."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         signed = packet.signed
@@ -140,9 +138,8 @@ class WrongRoots(Adversary):
 
 
 class InvalidBlocks(Adversary):
-    """An adversary that proposes blocks with duplicates, a wrong timestamp or
-    undecodable content.
-    """
+    """An adversary that proposes blocks with duplicates, a wrong timestamp or undecodable
+    content."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         signed, block = packet.signed, packet.block
@@ -163,8 +160,7 @@ class InvalidBlocks(Adversary):
 
 class Forger(Adversary):
     """An adversary that sends ViewChanges with forged certificates, NewViews with too few
-    ViewChanges, and proposals that lack the NewView required after view 0.
-    """
+    ViewChanges, and proposals that lack the NewView required after view 0."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         signed = packet.signed
@@ -258,8 +254,7 @@ class Censor(Adversary):
 
 class BadBlockSource(Adversary):
     """An adversary that serves corrupted blocks, or bad certificates, to nodes that are catching
-    up.
-    """
+    up."""
 
     def outgoing(self, frame: Frame) -> Iterable[Frame]:
         if frame.channel is not Channel.BULK or frame.kind != Kind.BLOCK_RANGE:
@@ -289,8 +284,7 @@ class BadBlockSource(Adversary):
 
 class Flooder(Adversary):
     """An adversary that sends a batch of transactions, sometimes badly signed, with every
-    heartbeat.
-    """
+    heartbeat."""
 
     BATCH: Final = 20
 
@@ -307,9 +301,8 @@ class Flooder(Adversary):
 
 
 class Garbler(Adversary):
-    """An adversary that truncates, or flips a bit in, one of every fifty of its
-    consensus frames.
-    """
+    """An adversary that truncates, or flips a bit in, one of every fifty of its consensus
+    frames."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         if packet.signed.sender != self.me or self.rng.random() > 0.02:
@@ -324,8 +317,7 @@ class Garbler(Adversary):
 
 class FormerValidator(Adversary):
     """An adversary that signs copies of other nodes' votes, even with old keys or as a
-    non-validator.
-    """
+    non-validator."""
 
     simulation: Simulation
 
@@ -416,8 +408,7 @@ MEMBERSHIP_ADVERSARIES: Final = ("former-validator", "height-inflater")
 """Adversaries that are used only in runs where the validator set changes."""
 ADDED_ADVERSARIES: Final = ("selective-sender", "counterfeiter")
 """Adversaries that were added later. They are picked with a separate random number generator, so
-that existing seeds still produce the same runs.
-"""
+that existing seeds still produce the same runs."""
 ADVERSARIES: Final[dict[str, Callable[[], Adversary]]] = {
     "equivocator": Equivocator,
     "double-voter": DoubleVoter,

@@ -17,9 +17,8 @@ from simulator.simulation import Simulation
 _STEP_S_MIN: Final = 0.001
 _STEP_S_MAX: Final = 1.0
 BURST_ADMISSIONS: Final = 240
-"""The size of a burst of load: the number of transactions multiplied by the number
-of validators.
-"""
+"""The size of a burst of load: the number of transactions multiplied by the number of
+validators."""
 OUTAGE_HOURS: Final = (0.1, 0.6, 2.5, 30.0, 120.0)
 """The outage lengths to try: shorter and longer than the expiry of transactions and uploads."""
 OUTAGE_ATTACHMENT_BYTES: Final = (2_000, 2_000, 300_000)

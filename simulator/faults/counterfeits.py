@@ -67,8 +67,7 @@ class Counterfeiter(Adversary):
 
     def _falsified(self, each: CertifiedBlock) -> CertifiedBlock:
         """Sometimes replaces a block that is sent to a peer with an altered one, keeping its
-        signatures.
-        """
+        signatures."""
         if each.certificate is None or self.rng.random() > FORGERY_SHARE:
             return each
         block = altered_block(BLOCK.decode(each.block), self.me)

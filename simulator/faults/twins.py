@@ -37,12 +37,10 @@ CHOICES: Final = len(LEADERS) * len(PARTITIONS)
 SCENARIOS: Final[int] = CHOICES**ROUNDS
 _STRIDE: Final = 2_654_435_769_443
 """The multiplier that spreads consecutive scenario numbers over all possible sequences of primaries
-and partitions. It is coprime to their count.
-"""
+and partitions. It is coprime to their count."""
 PACES_S: Final = (0.15, 0.25, 0.35, 1.5, 5.0)
 """How long each partition of a twins scenario lasts, from less than one voting phase to a full
-rotation of primaries.
-"""
+rotation of primaries."""
 _CONDITIONS: Final = NetworkConditions(delay_ms_min=90, delay_ms_max=110)
 HEALED_S: Final = 60.0
 _PARAMETERS: Final = Parameters(
@@ -62,9 +60,8 @@ class Round(NamedTuple):
 
 
 def scenario(number: int) -> tuple[Round, ...]:
-    """Returns the sequence of primaries and partitions for twins scenario `number`,
-    counted from 1.
-    """
+    """Returns the sequence of primaries and partitions for twins scenario `number`, counted from
+    1."""
     assert 1 <= number <= SCENARIOS, f"the scenario number must be from 1 to {SCENARIOS}"
     rest = number * _STRIDE % SCENARIOS
     rounds = []
@@ -193,9 +190,8 @@ def _require_progress(simulation: Simulation) -> None:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Runs the twins scenarios in the command line's range, `FIRST..LAST`. Returns 1
-    if any failed.
-    """
+    """Runs the twins scenarios in the command line's range, `FIRST..LAST`. Returns 1 if any
+    failed."""
     first, _, last = arguments[0].partition("..")
     report = run_twins(int(first), int(last or first))
     print(report)  # noqa: T201 - this is the command's output

@@ -270,8 +270,7 @@ class MachineDisk:
         self, device: SimulatedDisk, power: Power, synced: Callable[[Path], None] = lambda _: None
     ) -> None:
         """Gives one node process access to the simulated disk `device`. `synced` is called with
-        each file's path after a sync.
-        """
+        each file's path after a sync."""
         self.device = device
         self.power = power
         self.synced = synced

@@ -119,8 +119,7 @@ class Keyring:
 
 class MachineListener:
     """Receives a simulated machine's events. `Observer` documents the methods that both classes
-    have.
-    """
+    have."""
 
     def persisted(self, machine: "Machine", record: VoteRecord, *, durable: bool) -> None: ...
 
@@ -444,8 +443,7 @@ class Machine:
     @property
     def is_sound(self) -> bool:
         """Whether the machine's synced data is undamaged, in which case its node must be able to
-        start.
-        """
+        start."""
         return not (self.damaged or self.ledger.corrupted)
 
     @property

@@ -101,8 +101,7 @@ class Endpoint:
         release: SoftwareVersion,
     ) -> None:
         """Creates an endpoint for the machine `name`, which equals `member` except for a twin
-        (`a2`).
-        """
+        (`a2`)."""
         self.name = name
         self.member = member
         self.events = events
@@ -254,9 +253,8 @@ class Network:
                     self._dial(one, other)
 
     def fall_silent(self, endpoint: Endpoint, is_paused: Callable[[], bool]) -> None:
-        """Closes a paused node's connections after `SILENCE_S`, as its peers' ping
-        timeouts would.
-        """
+        """Closes a paused node's connections after `SILENCE_S`, as its peers' ping timeouts
+        would."""
 
         def give_up() -> None:
             if is_paused():

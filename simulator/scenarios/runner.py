@@ -227,8 +227,7 @@ class ScenarioActions(Observer):
 
     def do(self, event: ScenarioEvent, context_node: str | None = None) -> None:
         """Performs `event`. `context_node`, the node that triggered the event or that the preceding
-        event acted on, is used to resolve the node names `same` and `any`.
-        """
+        event acted on, is used to resolve the node names `same` and `any`."""
         simulation, arguments = self.simulation, dict(event.arguments)
         self._left.remove(event)
         wanted = arguments.pop("node", None)

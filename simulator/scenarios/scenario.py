@@ -21,9 +21,8 @@ from simulator.runtime.network import NetworkConditions
 STEPS: Final = ("proposed", "accepted", "prepared", "view_change", "new_view", "committed")
 ROLES: Final = ("primary", "backup", "any")
 SAME: Final = "same"
-"""The placeholder with which a scenario event refers to the same node as the event
-that it follows.
-"""
+"""The placeholder with which a scenario event refers to the same node as the event that it
+follows."""
 TIMEOUT_BASE_MS: Final = PARAMETERS.timeout_base_ms
 TIMEOUT_MS_MAX: Final = PARAMETERS.timeout_ms_max
 SECONDS_MAX: Final = 86_400.0
@@ -159,9 +158,8 @@ _TOP: Final = {
 }  # fmt: skip
 _EVENT: Final = ("do", "at", "when", "after", "delay_s", "id")
 _PREREQUISITES: Final = {"restore_backup": "back_up", "resume": "pause"}
-"""The scenario actions that require an earlier action on the same node, such as
-resume and pause.
-"""
+"""The scenario actions that require an earlier action on the same node, such as resume and
+pause."""
 _NOT_RATES: Final = {"n", "standbys", "chaos_s", "conditions", "byzantine", "disk_failures"}
 """The fault profile's fields that a scenario file cannot set as numbers in its `[swarm]` table."""
 RATE_MAX: Final = 100_000
@@ -284,8 +282,7 @@ class _Reader:
 
     def _swarm(self, document: dict[str, Any], byzantine: Mapping[str, str]) -> FaultProfile | None:
         """Reads a scenario file's `[swarm]` table of random fault rates. The network size and
-        adversaries come from the rest of the file.
-        """
+        adversaries come from the rest of the file."""
         table, line = document.get("swarm"), self._line("swarm")
         if table is None:
             return None
@@ -387,8 +384,7 @@ class _Reader:
         self, event: ScenarioEvent, by_id: dict[str, ScenarioEvent], seconds: float
     ) -> None:
         """Checks that the scenario events that follow one another (`after`) form no cycle and occur
-        before the run ends.
-        """
+        before the run ends."""
         chain, delay_s = [event], event.delay_s
         while chain[-1].after:
             before = by_id[chain[-1].after]

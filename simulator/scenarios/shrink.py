@@ -111,15 +111,13 @@ class _Search:
 
     def descend(self, smaller: Callable[[Scenario], Iterator[Scenario]]) -> None:
         """Repeatedly replaces the smallest failing scenario so far with a smaller one that still
-        fails.
-        """
+        fails."""
         while any(self.accepts(each) for each in smaller(self.best)):
             pass
 
     def record_events(self) -> None:
-        """Replaces the random faults of the smallest failing scenario so far with
-        scripted events.
-        """
+        """Replaces the random faults of the smallest failing scenario so far with scripted
+        events."""
         if self.best.swarm is None:
             return
         recorder = ScenarioRecorder()
@@ -149,8 +147,7 @@ class _Search:
 
     def accepts(self, candidate: Scenario) -> bool:
         """Runs the reduced scenario `candidate`. If it fails in the same way, keeps it and returns
-        True.
-        """
+        True."""
         is_known = candidate.swarm is None and _members(candidate) == _members(self.best)
         others = () if is_known else range(1, OTHER_SEEDS + 1)
         for seed in dict.fromkeys((candidate.seed, *others)):

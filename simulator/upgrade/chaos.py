@@ -16,9 +16,8 @@ from simulator.upgrade.releases import Samples
 
 AFTER_MS: Final = (0, 0, 100, 500, 1_500, 4_000)
 CHANGE_FACTOR: Final = 4
-"""The factor by which new rules are delayed in runs that change the validator set in
-the meantime.
-"""
+"""The factor by which new rules are delayed in runs that change the validator set in the
+meantime."""
 DOWNGRADE_SHARE: Final = 0.2
 """The probability that an operator downgrades a machine, if one can be downgraded."""
 ALL_IN_TIME_SHARE: Final = 0.4
@@ -53,8 +52,7 @@ class UpgradeChaos(Chaos):
         self._late = set(rng.sample(members, late))
         self._forced = [False, True] if rng.random() < 0.7 else [True]
         """For each rules activation still to be proposed, whether it needs only a quorum of
-        validators to have upgraded (`forced`).
-        """
+        validators to have upgraded (`forced`)."""
         self.is_proposed = False
         """Whether an activation was proposed and might therefore be decided."""
         once = 60 / profile.chaos_s

@@ -157,8 +157,7 @@ def is_converted(machine: Machine) -> bool:
 
 def upgrade_invariants(samples: Samples) -> tuple[Callable[[], Invariant], ...]:
     """Returns the invariants to check during an upgrade. `samples` tracks the transactions that are
-    valid under only one rules version.
-    """
+    valid under only one rules version."""
     return (
         ActivatedWhenReady,
         partial(ActiveRulesApply, samples),

@@ -33,8 +33,7 @@ from simulator.upgrade.releases import Releases, Samples
 
 CHAOS_S_MIN: Final = 15.0
 """The minimum time for which faults are injected, which leaves time to upgrade and vote. It applies
-only to networks of up to `SMALL` members, because larger ones are too slow to simulate.
-"""
+only to networks of up to `SMALL` members, because larger ones are too slow to simulate."""
 SMALL: Final = 7
 
 

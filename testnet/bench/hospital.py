@@ -112,8 +112,7 @@ class _State(dict[bytes, bytes]):
 
 class Hospital:
     """A synthetic hospital's record index, stored in `folder`. The benchmark's clinician may see
-    95% of the records: all of the hospital's own (90%) and half of another hospital's.
-    """
+    95% of the records: all of the hospital's own (90%) and half of another hospital's."""
 
     def __init__(self, folder: Path) -> None:
         key = EncryptionKey(Suite.X25519.value, b"e" * 32)

@@ -27,8 +27,7 @@ GROWTH_FROM: Final = 10_000
 GROWTH_STEP: Final = 10_000
 GROWTH_SAMPLES: Final = 3
 """How many times the CPU time per transaction is measured. The median is reported, since LevelDB
-compacts in bursts.
-"""
+compacts in bursts."""
 MANY_ACTIONS: Final = 50
 """The number of actions in a large transaction, such as a bundle or a hospital's nightly batch."""
 IDLE_S: Final = 0.5
@@ -106,8 +105,7 @@ async def _commit_share(
 @dataclass(frozen=True, slots=True)
 class Growth:
     """The CPU time of a one-action transaction on a short and on a long chain, and of a transaction
-    with `MANY_ACTIONS` actions on the long one.
-    """
+    with `MANY_ACTIONS` actions on the long one."""
 
     early: Throughput
     late: Throughput

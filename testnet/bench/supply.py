@@ -63,9 +63,8 @@ class Goods:
 
     @staticmethod
     async def open(testnet: Testnet) -> "Goods":
-        """Creates a key for each member's EPCIS events, and registers the
-        manufacturer's product.
-        """
+        """Creates a key for each member's EPCIS events, and registers the manufacturer's
+        product."""
         authors = {
             each: await open_author(testnet, each) for each in (MANUFACTURER, *dict.fromkeys(ROUTE))
         }
@@ -103,9 +102,8 @@ class Goods:
         return builder
 
     async def commit(self, member: str, built: BuiltTransaction) -> None:
-        """Submits the transaction `built` to the node of `member`, and raises unless
-        it succeeds.
-        """
+        """Submits the transaction `built` to the node of `member`, and raises unless it
+        succeeds."""
         async with operating(self.testnet, member, WAIT_S) as transport:
             submitted = await Client(transport).submit(built.raw, built.attachments)
         if submitted.result is None or not submitted.result.ok:
@@ -125,8 +123,7 @@ async def commission(goods: Goods, count: int) -> Throughput:
 
 async def travel(goods: Goods) -> str:
     """Ships a new pack through the members in `ROUTE`, inside `LEVELS` nested containers, and
-    returns its identifier.
-    """
+    returns its identifier."""
     pack = names.pack(goods.product, os.urandom(7).hex())
     await _commit_capture(
         goods,

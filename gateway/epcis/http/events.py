@@ -52,8 +52,7 @@ async def one(context: RequestContext) -> web.Response:
 
 def paged(query: Query, context: RequestContext) -> Query:
     """Returns the stored query that the URL names, with the page size and token from the request
-    URL applied.
-    """
+    URL applied."""
     token = dict(context.query).get("nextPageToken")
     return replace(query, per_page=per_page(context), token=token)
 

@@ -115,8 +115,7 @@ def member(top: TopLevel) -> Handler:
 
 async def known(context: RequestContext, top: TopLevel) -> OneOf:
     """Returns a query condition for the value in the URL path, such as one business step. Raises
-    `EpcisProblem` (404) if the value is unknown.
-    """
+    `EpcisProblem` (404) if the value is unknown."""
     name = canonical_name(context, top)
     index = context.gateway.supply.index
     if name not in top.standard and not await context.in_thread(
@@ -148,8 +147,7 @@ def canonical_name(context: RequestContext, top: TopLevel) -> str:
 
 def per_page(context: RequestContext) -> int:
     """Returns the requested page size. Raises `EpcisProblem` (400) for any non-pagination
-    parameter.
-    """
+    parameter."""
     seen: set[str] = set()
     page = PAGE_DEFAULT
     for index, (name, text) in enumerate(context.query):

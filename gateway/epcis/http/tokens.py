@@ -24,8 +24,7 @@ def make(context: RequestContext, numbers: Numbers) -> str:
 
 def read(context: RequestContext, text: str, count: int) -> Numbers:
     """Decodes a page token into `count` integers. Raises `EpcisProblem` (400) if it was issued for
-    another query.
-    """
+    another query."""
     body = open_page(text, context.gateway.supply.token_key, *_token_context(context))
     numbers = () if body is None else msgspec.msgpack.decode(body, type=Numbers)
     if len(numbers) != count:

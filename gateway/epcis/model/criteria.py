@@ -31,8 +31,7 @@ class Criterion(Protocol):
     @property
     def terms(self) -> frozenset[Term] | None:
         """The (field, value) pairs to look up in the event index, of which every matching event has
-        at least one. None if the index cannot narrow the search.
-        """
+        at least one. None if the index cannot narrow the search."""
         ...
 
 
@@ -57,8 +56,7 @@ class OneOf:
 class Pattern:
     """An EPC pattern (`urn:epc:idpat:`) for all items of a product or company. `expression` is a
     regex for identifiers such as `01/GTIN/21/SERIAL`. `product` is `01/GTIN`, or None if the
-    pattern covers several products.
-    """
+    pattern covers several products."""
 
     expression: re.Pattern[str]
     product: str | None
@@ -82,8 +80,7 @@ class Matching:
     @property
     def terms(self) -> frozenset[Term] | None:
         """The (field, value) pairs to look up in the event index. For a pattern that covers a whole
-        company, the value is empty, which matches any.
-        """
+        company, the value is empty, which matches any."""
         wanted = [(facet, value) for facet in self.facets for value in self.values]
         for facet in self.facets:
             for pattern in self.patterns:
@@ -109,8 +106,7 @@ class Within:
     @property
     def terms(self) -> frozenset[Term] | None:
         """The (field, value) pairs to look up in the event index, for the locations and
-        sublocations.
-        """
+        sublocations."""
         facets = (self.facet, PRODUCT + self.facet)
         return frozenset((facet, each) for facet in facets for each in self.values)
 
@@ -149,8 +145,7 @@ class Compared:
     @property
     def terms(self) -> frozenset[Term] | None:
         """The (field, value) pairs to look up in the event index. Only a test for equality has
-        values; other comparisons look up every event that has the field.
-        """
+        values; other comparisons look up every event that has the field."""
         if self.comparison == "EQ" and not self.timed:
             return frozenset((self.facet, number_text(Decimal(bound))) for bound in self.bounds)
         return frozenset({(self.facet, "")})

@@ -116,8 +116,7 @@ class _Contexts:
 
     def add_event(self, shown: ResultEvent, epc_format: EpcFormat) -> Document:
         """Moves an event's `@context` to the response's top level unless they conflict. Returns the
-        event.
-        """
+        event."""
         event: Document = {name: value for name, value in shown.event.items() if name != "@context"}
         event["recordTime"] = instant(shown.recorded_ms)
         own = shown.event.get("@context")

@@ -342,8 +342,7 @@ class _Walk:
 
 def class_of(name: str) -> str:
     """Returns the GS1 key that an item's identifier starts with, such as `01/GTIN`, or its URI
-    scheme.
-    """
+    scheme."""
     parts = name.split("/")
     return "/".join(parts[:2]) if parts[0].isdigit() else name.partition(":")[0]
 

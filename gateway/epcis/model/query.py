@@ -170,8 +170,7 @@ ANY_TIME: Final = Times()
 class Query:
     """A parsed query, which matches the events that meet all `criteria`. `order_by` is `eventTime`,
     `recordTime`, a user-defined field, or None for chain order. Results beyond `limit` are dropped,
-    whereas exceeding `max_event_count` is an error.
-    """
+    whereas exceeding `max_event_count` is an error."""
 
     criteria: tuple[Criterion, ...] = ()
     event_times: Times = ANY_TIME
@@ -188,8 +187,7 @@ class Query:
 
     def since(self, recorded_ms: int) -> "Query":
         """Returns a copy of this query that is restricted to events recorded at or after
-        `recorded_ms`.
-        """
+        `recorded_ms`."""
         earliest = max(recorded_ms, self.record_times.from_ms or 0)
         return replace(self, record_times=Times(earliest, self.record_times.until_ms))
 
@@ -197,8 +195,7 @@ class Query:
 @dataclass(frozen=True, slots=True)
 class QueryContext:
     """The inputs for parsing a query: its JSON-LD prefixes, and the current year for barcode
-    dates.
-    """
+    dates."""
 
     this_year: int
     prefixes: Prefixes = dataclasses.field(default_factory=lambda: names.STANDARD_PREFIXES)

@@ -221,8 +221,7 @@ class Captures:
     async def _corrected(self, events: Sequence[PendingEvent]) -> dict[PendingEvent, bytes]:
         """Maps each error declaration in `events` to the ledger key of the event that it corrects.
         Only events restricted to their parties need this, because their ledger keys change with
-        each epoch.
-        """
+        each epoch."""
 
         async def declares(document: bytes) -> bool:
             identity = await self._backend.in_thread(lambda: event_identity(document))
@@ -243,8 +242,7 @@ class Captures:
 
     async def _uncommitted(self, events: Sequence[PendingEvent]) -> list[PendingEvent]:
         """Returns the events that are not on the chain yet. Raises `EpcisProblem` (409) if a
-        different event has the same ID.
-        """
+        different event has the same ID."""
         destinations = await self._destinations(events)
         return [
             each
@@ -328,8 +326,7 @@ _UNEXPECTED: Final = JobError(
 
 def _event_at(field: str, events: Sequence[PendingEvent]) -> tuple[int | None, str]:
     """Returns which of the request's events the error path `field` points to, together with
-    `field`.
-    """
+    `field`."""
     found = re.match(r"/epcisBody/eventList/(\d+)", field)
     if found is not None:
         return int(found[1]), field
@@ -340,8 +337,7 @@ def _renumbered(
     error: Rejected | InvalidMessage, events: Sequence[PendingEvent]
 ) -> Rejected | InvalidMessage:
     """Rewrites an error's field from a path such as `actions[2].items` to a JSON pointer into the
-    request.
-    """
+    request."""
     found = _ACTION.match(error.field)
     if found is None or int(found[1]) >= len(events):
         return error

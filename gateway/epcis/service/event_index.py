@@ -101,8 +101,7 @@ class EventIndex:
         self, number: int, event: Event, event_ms: int, recorded_ms: int, *, differs: bool
     ) -> Listing:
         """Returns the event index's rows for `event`. The number and times come from the ledger,
-        and `differs` is true if the document contradicts the ledger.
-        """
+        and `differs` is true if the document contradicts the ledger."""
         words = tuple(
             (self._database.keys.number("event word", facet, name), facet, raw)
             for facet, name, written in list_members(event)
@@ -170,8 +169,7 @@ class EventIndex:
     ) -> list[str]:
         """Returns a sorted page of the values of the field `facet`, including the `standard` ones.
         Locations keep the notation of their first capture, and terms are short (`shipping`). Raises
-        `TooCostly`.
-        """
+        `TooCostly`."""
         with self._database.reading(QUERY_S_MAX) as rows:
             found = rows.all(
                 "SELECT written FROM (SELECT written FROM event_word WHERE facet = ? "
@@ -222,8 +220,7 @@ class EventIndex:
 
 class _Planner:
     """Chooses the SQL for an event search by counting rows, because the tables have no planner
-    statistics.
-    """
+    statistics."""
 
     def __init__(
         self, rows: Rows, query: Query, position: Position | None, bound: int | None

@@ -68,8 +68,7 @@ class Events:
     async def existing(self, event_id: str, key: CategoryKey | None = None) -> list[Opened]:
         """Returns the readable events and error declarations with this eventID. The organization's
         own events are found even if not yet indexed, if all members can read them or they are
-        encrypted under `key`.
-        """
+        encrypted under `key`."""
         names = [sha256(event_id.encode()).digest()]
         if key is not None:
             names.append(named_under(event_id, key))

@@ -46,8 +46,7 @@ class EventIndexer:
         self._differs = differs
         self.progress = Progress()
         """How far events have been indexed. Subscribers receive events only up to the first one
-        that is still downloading.
-        """
+        that is still downloading."""
         self._progressed = asyncio.Condition()
 
     async def load(self) -> None:
@@ -70,8 +69,7 @@ class EventIndexer:
 
     async def rebuild(self) -> int:
         """Reindexes every event and returns the number of indexed events. Nothing is deleted first,
-        so queries and subscribers miss no events during the rebuild or after a crash.
-        """
+        so queries and subscribers miss no events during the rebuild or after a crash."""
         await self.load()
         for part in _parts(0, self.progress.seen):
             await self._add(part, seen=())
@@ -106,8 +104,7 @@ class EventIndexer:
 
     async def _add(self, numbers: Sequence[int], seen: Sequence[int]) -> None:
         """Indexes the events with these `numbers`, and saves indexing progress up to those in
-        `seen`.
-        """
+        `seen`."""
         listings: dict[int, Listing] = {}
         awaited: set[int] = set()
 

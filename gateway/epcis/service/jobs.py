@@ -28,8 +28,7 @@ Behaviour = Literal["rollback", "proceed"]
 JobId = Annotated[bytes, Meta(min_length=JOB_ID_BYTES, max_length=JOB_ID_BYTES)]
 JOBS_KEPT_MAX: Final = 10_000
 """Maximum number of finished capture jobs kept. The caller with the most jobs loses their oldest
-first.
-"""
+first."""
 SCHEMA: Final = Schema(
     "capture jobs",
     1,
@@ -141,8 +140,7 @@ class JobStore:
 
     def add(self, job: Job) -> None:
         """Durably adds a new capture job. If this raises, the job is not kept, since nothing would
-        run it.
-        """
+        run it."""
 
         def remove() -> None:
             with self._database.writing() as rows:
@@ -181,8 +179,7 @@ class JobStore:
 
     def page(self, caller: bytes, after: tuple[int, bytes] | None, count_max: int) -> list[Job]:
         """Returns a page of the caller's capture jobs, newest first. `after` is a (time, job ID)
-        cursor.
-        """
+        cursor."""
         return self._select(
             "caller = ? AND (created_ms, id) < (?, ?) ORDER BY created_ms DESC, id DESC LIMIT ?",
             self._keys.tag(_CONTEXT, caller),

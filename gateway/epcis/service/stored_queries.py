@@ -76,8 +76,7 @@ class Subscription(Redacted, frozen=True):
 
     def to_json(self) -> dict[str, Value]:
         """Returns the subscription's API representation, without the secret that signs its
-        deliveries.
-        """
+        deliveries."""
         found: dict[str, Value] = {
             "subscriptionID": self.id.hex(),
             "queryName": self.query,

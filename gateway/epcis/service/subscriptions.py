@@ -375,8 +375,7 @@ class Subscriptions:
     @asynccontextmanager
     async def _connection(self, caller: bytes) -> AsyncIterator[None]:
         """Reserves a webhook connection from the quota of `caller`, so slow receivers delay no one
-        else.
-        """
+        else."""
         path = (caller,)
         async with self._disconnected:
             await self._disconnected.wait_for(lambda: self._connections.available(path) > 0)

@@ -47,8 +47,7 @@ SECURITY_CONTEXT: Final = "X-Security-Context"
 """The header that names the patient of a raw upload, as `Patient/…` (FHIR R4 §2.16.2)."""
 COMMIT_S: Final = 60.0
 """How long a raw Binary upload may take to be committed, in seconds. This includes sending the
-attachment to a quorum.
-"""
+attachment to a quorum."""
 _MEDIA_TYPE: Final = re.compile(
     r"[\w.+-]{1,100}/[\w.+-]{1,100}(;\s?[\w-]{1,40}=[\w.:+-]{1,60}){0,4}\Z"
 )
@@ -287,8 +286,7 @@ async def _created(
 
 async def read(context: RequestContext) -> web.StreamResponse:
     """Handles read and versioned read of a Binary. Returns raw bytes unless the client asks for
-    FHIR.
-    """
+    FHIR."""
     version = version_in_path(context)
     record = await resolve_record(context, "Binary", str(context.call.arguments["id"]))
     stream = await context.gateway.reader.stream(context.requester, record, version)

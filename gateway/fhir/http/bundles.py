@@ -156,8 +156,7 @@ def _interaction(
     context: RequestContext, entry: Entry
 ) -> tuple[ReadInteraction, Mapping[str, str]]:
     """Returns the read-only FHIR interaction and path parameters for an entry's URL. Checks token
-    scopes.
-    """
+    scopes."""
     assert entry.request is not None, "a validated bundle entry must have a request"
     place, path = entry.request_expression("url"), entry.request.path
     method = "POST" if entry.request.method == "POST" else "GET"

@@ -32,8 +32,7 @@ class Inputs:
     @staticmethod
     async def of(context: RequestContext, known: Collection[str]) -> "Inputs":
         """Reads an operation's parameters from the URL and a posted Parameters resource, rejecting
-        names not in `known`.
-        """
+        names not in `known`."""
         pairs = context.query
         if context.has_body:
             sent = (await context.resource("Parameters")).get("parameter", [])

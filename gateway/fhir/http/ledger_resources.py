@@ -92,8 +92,7 @@ class LedgerFound:
 @dataclass(frozen=True, slots=True, repr=False)
 class _Candidate:
     """A Consent, AuditEvent or Provenance that a search may match. `key` starts with the patient's
-    pseudonym.
-    """
+    pseudonym."""
 
     key: bytes
     resource: Resource
@@ -323,8 +322,7 @@ async def find(context: RequestContext, query: Query, position: Position | None)
 
 def _check_simple(query: Query) -> None:
     """Raises `FhirProblem` for chained parameters and `_include` values that Consent, AuditEvent
-    and Provenance searches do not support.
-    """
+    and Provenance searches do not support."""
     text = "only _include without :iterate is supported for this type"
     if any(each.iterate for each in query.includes):
         raise _unsupported(text, "_include:iterate")

@@ -74,8 +74,7 @@ class PatientEntries:
         self._new: set[bytes] = set()
         self._numbered: dict[Hashable, dict[tuple[bytes, Demographics], None]] = {}
         """The Patients in the bundle entries processed so far, with their demographics, by patient
-        number.
-        """
+        number."""
 
     @property
     def people(self) -> Sequence[Demographics]:
@@ -96,8 +95,7 @@ class PatientEntries:
 
     def duplicate_of(self, entry: Entry) -> tuple[str, bool] | None:
         """Looks for a stored Patient that a bundle entry duplicates, in the category that the entry
-        would be stored in. Returns its id and whether the caller may update it, or None.
-        """
+        would be stored in. Returns its id and whether the caller may update it, or None."""
         person = self._people[entry.index]
         try:
             records = self._gateway.known_patients.records_of(person)
@@ -118,8 +116,7 @@ class PatientEntries:
 
     def assign(self, entry: Entry) -> bytes:
         """Returns the pseudonym for a bundle entry's Patient: an existing one if known, or a new
-        one.
-        """
+        one."""
         person = self._people[entry.index]
         numbers = self._gateway.known_patients.numbers(person)
         before = [each for number in numbers for each in self._numbered.get(number, ())]

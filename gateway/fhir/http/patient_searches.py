@@ -42,8 +42,7 @@ _NAMING: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
     {"Patient": _OF_PEOPLE, "RelatedPerson": _OF_PEOPLE}
 )
 """The search parameters that identify a person, by resource type. Other types have only
-`identifier`.
-"""
+`identifier`."""
 _NAMING_MODIFIERS: Final = frozenset({"", "exact"})
 _NUMBER: Final = parameters_of("Patient")["identifier"]
 _SELECTING: Final = ("_has:", ID.name)

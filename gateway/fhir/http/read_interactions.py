@@ -37,8 +37,7 @@ class ReadInteraction:
 
 def _search(search: ReadInteraction) -> tuple[ReadInteraction, ReadInteraction]:
     """Returns the GET variant of a FHIR search route, and the variant that posts a form to
-    `_search`.
-    """
+    `_search`."""
     path = f"{search.path.removesuffix('/*')}/_search"
     return (
         replace(search, name=f"{search.name}ByUrl", aliases=(path,)),
@@ -48,8 +47,7 @@ def _search(search: ReadInteraction) -> tuple[ReadInteraction, ReadInteraction]:
 
 def _operation(operation: ReadInteraction) -> tuple[ReadInteraction, ReadInteraction]:
     """Returns the GET variant of a FHIR operation's route, and the variant that posts
-    Parameters.
-    """
+    Parameters."""
     return operation, replace(operation, name=f"{operation.name}ByPost", method="POST")
 
 

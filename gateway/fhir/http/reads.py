@@ -121,8 +121,7 @@ async def read_version(
 
 async def resolved_id(context: RequestContext, resource_type: str, fhir_id: str) -> str:
     """Resolves a client-assigned id to its ledger id, after waiting for the record index to catch
-    up.
-    """
+    up."""
     if not is_client_id(fhir_id):
         return fhir_id
     await context.gateway.index_status.wait_until_complete()

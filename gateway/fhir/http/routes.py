@@ -114,8 +114,7 @@ def _read_route(interaction: ReadInteraction) -> Route:
 
 def _with_conditional(route: Route) -> tuple[Route, Route]:
     """Returns `route` and a variant of it that selects the resource by a search instead of an
-    id.
-    """
+    id."""
     path = route.path.removesuffix("/{id}")
     return route, replace(
         route,

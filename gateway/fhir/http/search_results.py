@@ -94,8 +94,7 @@ def _ids(criterion: Criterion) -> Iterable[tuple[str, str]]:
 
 def check_scopes(context: RequestContext, query: Query) -> None:
     """Raises `FhirProblem` (403) unless the caller's access token may search every type that
-    `query` uses.
-    """
+    `query` uses."""
     context.require("s", query.type, "http.type")
     for criterion in query.criteria:
         for resource_type, parameter in parameters(criterion, query.type):

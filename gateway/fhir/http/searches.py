@@ -219,8 +219,7 @@ def _links(
 
 def _url(context: RequestContext, query: Query, page: str | None) -> str:
     """Returns the search URL for the page token `page`, leaving out parameters that were
-    ignored.
-    """
+    ignored."""
     pairs = [*query.used] if page is None else [*query.used, (PAGE, page)]
     url = context.base if query.types else f"{context.base}/{query.type}"
     return f"{url}?{urlencode(pairs, quote_via=quote, safe=',:|/')}" if pairs else url
@@ -297,8 +296,7 @@ def _named(
     context: RequestContext, view: View, includes: Sequence[Include], resource: Resource
 ) -> Iterator[bytes]:
     """Yields the ids of the visible records that `resource` refers to through the `_include`
-    parameters.
-    """
+    parameters."""
     references = extract(resource).references
     for include in includes:
         names = references if include.parameter is None else (include.parameter.name,)

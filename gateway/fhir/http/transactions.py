@@ -62,8 +62,7 @@ class StepResult:
 @dataclass(frozen=True, slots=True, repr=False)
 class _Change:
     """A pending write of one record version. `destination`, its owner and category, is None for a
-    delete. `moves` is true for an update that changes the record's category.
-    """
+    delete. `moves` is true for an update that changes the record's category."""
 
     step: Step
     record: bytes
@@ -321,8 +320,7 @@ class TransactionWriter:
     def _existing_record(self, state: DecodedState, step: Step) -> tuple[bytes, RecordEntry]:
         """Returns the id and ledger entry of the record that the planned `step` updates or deletes.
         Raises `FhirProblem` unless it exists and this organization wrote it, and `Denied` unless
-        the caller may read it.
-        """
+        the caller may read it."""
         assert step.id is not None, "an update or delete must have a resource id"
         record = self._record_of(step)
         entry = self._entry_of(state, record)
@@ -410,8 +408,7 @@ class TransactionWriter:
 
     def _update_index(self, changes: Sequence[_Change], updated_ms: int) -> None:
         """Adds committed records to the vault and the record index. Failures are only logged,
-        because the data can be recovered from the chain.
-        """
+        because the data can be recovered from the chain."""
         gateway = self._gateway
         try:
             deleted = [each.record for each in changes if each.step.action == "delete"]
@@ -478,8 +475,7 @@ def _written_result(change: _Change, updated_ms: int) -> StepResult:
 
 def _unwritten_result(step: Step) -> StepResult:
     """Returns the result of a bundle entry that writes nothing: a conditional create that found a
-    match, a repeated delete, or a read, which is executed elsewhere.
-    """
+    match, a repeated delete, or a read, which is executed elsewhere."""
     return StepResult(step, 204 if step.action == "delete" else 200, step.id)
 
 

@@ -278,8 +278,7 @@ class Conditions:
 
     def _by_id(self, name: str) -> list[tuple[int, str]]:
         """Returns (index row id, resource type) for each resource with this FHIR id or pseudonym
-        that the reader may see.
-        """
+        that the reader may see."""
         if name not in self._named:
             sql, keys = self._sql, [self._keys.fhir_id(name)]
             if OWNER_HEX.match(name):

@@ -38,8 +38,7 @@ _SEALED: Final = b"index entry"
 
 class IndexedRecord(NamedTuple):
     """A record in the index. `type` is `""` if it is not a FHIR resource. `searchable` is false for
-    such a record, and for one that was deleted or amended since it was indexed.
-    """
+    such a record, and for one that was deleted or amended since it was indexed."""
 
     id: int
     version: int
@@ -58,8 +57,7 @@ class PastVersion(NamedTuple):
 
 class Index:
     """The FHIR search index of one organization. `keyed` replaces the function that hashes stored
-    values.
-    """
+    values."""
 
     def __init__(self, database: Database, organization: bytes, keyed: Hash | None = None) -> None:
         database.declare(SCHEMA)
@@ -89,8 +87,7 @@ class Index:
 
     def with_suffix(self, rows: Rows, suffix: bytes) -> list[bytes]:
         """Returns this organization's records, including deleted ones, whose id ends in
-        `suffix`.
-        """
+        `suffix`."""
         select = f"SELECT record FROM resource WHERE {SUFFIX} = ? AND author = ?"
         return [record for (record,) in rows.all(select, (suffix, self._organization))]
 
@@ -156,8 +153,7 @@ class Index:
 
     def _numbered(self, rows: Rows, listings: Iterable[SearchItem]) -> dict[int, SearchItem]:
         """Assigns an unused row id to each record to be indexed, and returns the records by row
-        id.
-        """
+        id."""
         numbered: dict[int, SearchItem] = {}
         wanted = [(self.keys.place(each.record, each.updated_ms), each) for each in listings]
         while wanted:

@@ -25,12 +25,10 @@ PROBED_ROWS_MAX: Final = 10_000
 """The most rows counted when estimating how many resources match a criterion."""
 SHORT_ROWS: Final = 200
 """A search starts from a criterion that has at most this many matches, and checks the others per
-row.
-"""
+row."""
 SORTED_ENTRIES_MAX: Final = 10_000
 """The most matches that a search sorts in memory. SQL cannot sort by hashed values such as
-codes.
-"""
+codes."""
 _ENTRIES_PER_STATEMENT: Final = 200
 
 
@@ -122,8 +120,7 @@ class Matches:
     @property
     def _offset(self) -> int:
         """How many matches to skip, if the previous page's last match is gone and cannot mark the
-        position.
-        """
+        position."""
         return 0 if self._position is None else self._position.offset - 1
 
     def _walk(self, count: int, after: int | None, *, descending: bool) -> list[int]:
@@ -230,8 +227,7 @@ def id_at(sql: Statements, position: Position) -> int:
 
 def _flat(criteria: Iterable[Criterion]) -> Iterator[Criterion]:
     """Yields a search's criteria, splitting composite ones into simple filters where that is
-    possible.
-    """
+    possible."""
     for each in criteria:
         if isinstance(each, Composite) and len(each.alternatives) == 1:
             yield from each.alternatives[0]

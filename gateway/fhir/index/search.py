@@ -201,8 +201,7 @@ def _included(
     revincludes: Iterable[Include],
 ) -> tuple[tuple[bytes, ...], bool]:
     """Returns the records that `_include` and `_revinclude` add to `page`, and whether the list was
-    truncated. With `:iterate`, included records can bring in further ones.
-    """
+    truncated. With `:iterate`, included records can bring in further ones."""
     steps = [
         (include, cache(partial(statement, sql, include)))
         for statement, wanted in ((_targets, includes), (_referrers, revincludes))
@@ -228,8 +227,7 @@ def _round(
     limit: int,
 ) -> list[int]:
     """Runs one round of `_include` queries for `resources`, and returns the row ids that are new.
-    They are also added to the set `seen`, up to a total of `limit`.
-    """
+    They are also added to the set `seen`, up to a total of `limit`."""
     fresh = []
     for resource in resources:
         for select in filter(None, (each(resource.type) for each in statements)):
@@ -271,8 +269,7 @@ def _referrers(sql: Statements, include: Include, resource_type: str) -> str | N
 
 def _parameters(sql: Statements, include: Include, target: str) -> dict[int, tuple[str, ...]]:
     """Returns the reference parameters that `include` follows to the type `target` (`""` for any).
-    The result maps each parameter's hash to its target types.
-    """
+    The result maps each parameter's hash to its target types."""
     named = [include.parameter] if include.parameter else parameters_of(include.source).values()
     return {
         sql.keys.parameter(include.source, each.name): (target,) if target else each.targets

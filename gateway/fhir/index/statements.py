@@ -50,8 +50,7 @@ class Statements:
 
     def all(self, statement: str, *last: int) -> list[tuple[Any, ...]]:
         """Runs the SQL `statement` and returns its rows. `last` supplies values for any trailing
-        `?` marks.
-        """
+        `?` marks."""
         values = [self._values[int(each)] for each in _BOUND.findall(statement)]
         return self._rows.all(_BOUND.sub("?", statement), [*values, *last])
 

@@ -119,8 +119,7 @@ class Keys:
 
     def place(self, record: bytes, updated_ms: int) -> int:
         """Returns the row id to try first for a record version. It may collide with another
-        record's.
-        """
+        record's."""
         return first_id(updated_ms) | self._hash("place", record) >> (63 - TIME_SHIFT)
 
     def type(self, resource_type: str) -> int:
@@ -146,8 +145,7 @@ class Keys:
 
     def literal(self, resource_type: str, name: str) -> int:
         """Returns the index hash of the reference `resource_type/name`. The type is empty for a
-        URI.
-        """
+        URI."""
         return self._hash("literal", resource_type, name)
 
     def compartment(self, owner: bytes) -> int:
@@ -160,8 +158,7 @@ class Keys:
 
     def chosen(self, resource_type: str, own_id: str, owner: bytes, author: bytes) -> int:
         """Returns the hash of a resource id that its author assigned. The type is `""` for a
-        UUID.
-        """
+        UUID."""
         return self._hash("chosen", resource_type, own_id, owner, author)
 
 
@@ -204,15 +201,13 @@ def sortable(number: Decimal) -> str:
 @lru_cache(maxsize=256)
 def places(resource_type: str) -> Mapping[str, int]:
     """Maps each search parameter of a resource type to its position, from 1, in the digit string
-    that records which parameters have a value.
-    """
+    that records which parameters have a value."""
     return {name: place for place, name in enumerate(sorted(parameters_of(resource_type)), 1)}
 
 
 def has(entry: Entry) -> str:
     """Returns a digit for each search parameter of the resource's type: `1` if it has a value, else
-    `0`.
-    """
+    `0`."""
     present = entry.present()
     return "".join(["1" if name in present else "0" for name in places(entry.type)])
 

@@ -92,8 +92,7 @@ def _agents(
     entry: AccessEntry, actor: Party, observer: Member, signer: Party | None
 ) -> tuple[Resource, ...]:
     """Returns the AuditEvent agents: the reader, their organization, and the principal who signed
-    for them.
-    """
+    for them."""
     reason: list[Value] = [concept(ACT_REASON, entry.purpose)]
     agents: list[Resource] = [
         {"who": reference_to(actor), "requestor": True, "purposeOfUse": reason}

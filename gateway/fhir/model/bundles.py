@@ -326,8 +326,7 @@ _METHODS: Final[dict[str, Method]] = {name: name for name in get_args(Method)}
 
 def _request_issue(request: Request, place: str) -> Issue | None:
     """Returns an issue if the URL or a condition of a bundle entry does not suit its HTTP method
-    (FHIR R4 §3.1.0.11).
-    """
+    (FHIR R4 §3.1.0.11)."""
     named, given = request.id is not None, request.query is not None
     plain = (
         request.type.isalpha() and not request.rest and (not named or ID.match(request.id or ""))

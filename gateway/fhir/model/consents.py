@@ -75,8 +75,7 @@ _ACCEPTED: Final = frozenset(
     }
 )
 """The elements allowed in a posted Consent. The ledger supplies its own performer, verifier and
-date.
-"""
+date."""
 _PROVISION_ACCEPTED: Final = frozenset(
     {"actor", "dataPeriod", "id", "period", "purpose", "securityLabel", "type"}
 )

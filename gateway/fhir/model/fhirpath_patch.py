@@ -89,8 +89,7 @@ class _Node:
 
     def place(self) -> "tuple[_Node, Element]":
         """Returns this value's parent object, and the definition of the element that contains
-        it.
-        """
+        it."""
         if self.parent is None or self.element is None:
             raise not_applicable("the path selects the whole resource instead of an element")
         return self.parent, self.element

@@ -173,8 +173,7 @@ class FhirProblem(Exception):  # noqa: N818 - named like the API's `Problem`
 
     def inside(self, place: str) -> "FhirProblem":
         """Returns a copy with its error locations moved under `place`. For example,
-        `Patient.gender` becomes `Bundle.entry[3].resource.gender`.
-        """
+        `Patient.gender` becomes `Bundle.entry[3].resource.gender`."""
         issues = (
             replace(each, expression=tuple(_moved(x, place) for x in each.expression) or (place,))
             for each in self.issues

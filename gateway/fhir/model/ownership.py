@@ -382,8 +382,7 @@ def _is_public(resource: Resource) -> bool:
 
 def _is_shared(entry: Entry) -> bool:
     """Returns whether a bundle entry is a PUT or conditional create of a type that an organization
-    can own, and so may match a resource that is used for several patients.
-    """
+    can own, and so may match a resource that is used for several patients."""
     request = entry.request
     assert request is not None, "a validated bundle entry must have a request"
     findable = request.if_none_exist is not None or request.method == "PUT"

@@ -25,8 +25,7 @@ LOOKUPS_MAX: Final = 3_000
 
 Action = Literal["create", "update", "delete", "keep", "read"]
 """What a FHIR transaction does with a bundle entry. `keep` means that a conditional create found a
-match.
-"""
+match."""
 
 _ORDER: Final[Mapping[str, int]] = {"DELETE": 0, "POST": 1, "PUT": 2, "GET": 3, "HEAD": 3}
 
@@ -68,8 +67,7 @@ class Step:
 @dataclass(frozen=True, slots=True)
 class Plan:
     """The plan for a FHIR transaction: its steps in processing order, and the references whose
-    targets the caller must verify.
-    """
+    targets the caller must verify."""
 
     steps: tuple[Step, ...]
     external: tuple[ExternalReference, ...]
@@ -124,8 +122,7 @@ class _Planning:
     """The `Type/id` that replaces references to each bundle entry, by the entry's fullUrl."""
     names: dict[str, int] = field(default_factory=dict)
     """Maps each name by which a bundle entry can be referenced (fullUrl, `Type/id`) to its
-    index.
-    """
+    index."""
     shared: set[str] = field(default_factory=set)
     """Each `Type/id` that several entries use, and that therefore identifies none of them."""
     by_index: dict[int, Entry] = field(default_factory=dict)
@@ -201,8 +198,7 @@ class _Planning:
 
     def check_overlaps(self) -> None:
         """Checks that no resource is changed twice in one FHIR transaction (FHIR R4
-        §3.1.0.11.2).
-        """
+        §3.1.0.11.2)."""
         seen: set[tuple[str, str]] = set()
         conditions: set[Lookup] = set()
         for entry in self.entries:
@@ -236,8 +232,7 @@ class _Planning:
 
     def publish(self, ids: Mapping[int, str]) -> None:
         """Records the final `Type/id` of each bundle entry, so that references to it can be
-        rewritten.
-        """
+        rewritten."""
         for name, index in self.names.items():
             fhir_id = ids.get(index, self.actions[index][1])
             resource = self.by_index[index].resource
@@ -259,8 +254,7 @@ class _Planning:
 
     def recognize(self, arriving: Sequence[Entry]) -> None:
         """Turns a bundle entry that creates an already stored Patient into an update of that
-        resource.
-        """
+        resource."""
         planned = set(self.actions.values())
         for entry in arriving:
             assert entry.request is not None

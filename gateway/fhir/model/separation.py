@@ -82,8 +82,7 @@ def _decide(
     names: Callable[[StoredRecord], Iterable[str | bytes]],
 ) -> None:
     """Assigns each record to one of the two people being separated, if all the identifiers that
-    `names` returns for it belong to that person.
-    """
+    `names` returns for it belong to that person."""
     for each in records:
         found = {side for name in names(each) for side in known.get(name, ())}
         if len(found) == 1:

@@ -38,8 +38,7 @@ _UNREAD: Final = frozenset(
     {"fhir.wrong_json_type", "fhir.no_type", "fhir.unknown_type", "fhir.nested_contained"}
 )
 """The errors that stop validation of a value, which may therefore be of any size. FHIR invariants
-are skipped for the objects that contain such a value.
-"""
+are skipped for the objects that contain such a value."""
 
 Resource = dict[str, Value]
 

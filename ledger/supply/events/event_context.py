@@ -38,8 +38,7 @@ EMPTY: Final = ContainerEntry(0, 0, 0, 0, (), (), 0, (), None, (), 0)
 
 class EventContext:
     """The working data of an EPCIS event being executed, such as its number and its
-    organization.
-    """
+    organization."""
 
     __slots__ = (
         "_class_holds",
@@ -76,16 +75,14 @@ class EventContext:
         """The number of the shipment that the event affects, if there is exactly one."""
         self.before: Status | None = None
         """The status that the event's items had before it marked them as dispensed, destroyed or
-        similar. It is kept so that the event can be reversed.
-        """
+        similar. It is kept so that the event can be reversed."""
         self.guard: Callable[[str], None] | None = None
         """An optional check that runs on each of the event's items before it is processed."""
         self._class_holds: dict[str, Hold | None] = {}
 
     def named(self) -> Iterator[str]:
         """Yields the identifier of the event's parent container, if any, and then those of its
-        items.
-        """
+        items."""
         if self.action.parent is not None:
             yield self.action.parent
         yield from names_in(self.action.items)
@@ -264,8 +261,7 @@ class EventContext:
     @property
     def _moves_held(self) -> bool:
         """True if this event may move unserialized goods that are on quality hold. Packing never
-        may.
-        """
+        may."""
         rule, action = self.rule, self.action
         if rule.effect == "ship":
             return action.declares_error or self.ships_held

@@ -163,8 +163,7 @@ def _has_to_wait(
     context: EventContext, item: str, entry: ItemEntry, finished: Mapping[str, None]
 ) -> bool:
     """Returns True if an item cannot be marked as destroyed or similar yet, because it is packed or
-    in transit. `finished` lists the items that this event has already marked.
-    """
+    in transit. `finished` lists the items that this event has already marked."""
     if entry.packed is None and entry.shipment is None:
         return False
     found = custody_of(context.state, item)
@@ -182,8 +181,7 @@ def reverse_finish(context: EventContext, number: int, before: Status) -> None:
 
 def restore_all(context: EventContext, status: Status, before: Status) -> Tally:
     """Changes the status of the event's goods from `status` back to the earlier one, `before`, and
-    returns their quantities.
-    """
+    returns their quantities."""
     tally = Tally()
 
     def restore(item: str) -> None:

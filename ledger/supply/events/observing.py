@@ -26,8 +26,7 @@ def observe(context: EventContext) -> None:
 
 def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally:
     """Returns the event's amounts of goods without serial numbers. Rejects any that are not in
-    stock.
-    """
+    stock."""
     amounts = context.amounts(check_held=check_held)
     for index, quantity in enumerate(context.action.quantities):
         holding = HOLDING.get(context.state, quantity.item_class, context.organization)

@@ -104,9 +104,8 @@ class Arrivals:
         context.write(item, replace(entry, custodian=context.organization, shipment=None))
 
     def take_amounts(self, receiver: str) -> None:
-        """Marks the event's unserialized goods, shipped to `receiver`, as received
-        or as returned.
-        """
+        """Marks the event's unserialized goods, shipped to `receiver`, as received or as
+        returned."""
         wanted = self._context.amounts(check_held=False)
         for index, quantity in enumerate(self._context.action.quantities):
             count = wanted.amounts.get(quantity.item_class, 0)

@@ -56,12 +56,10 @@ class Row(NamedTuple):
 _MOVED: Final[tuple[EventKind, ...]] = ("object", "aggregation", "transaction")
 _SEEN: Final[tuple[EventAction, ...]] = ("OBSERVE", "ADD")
 """The values of the EPCIS `action` field in events about existing items. EPCIS transaction events
-use `ADD`.
-"""
+use `ADD`."""
 _ENDED: Final[tuple[EventAction, ...]] = ("ADD", "OBSERVE", "DELETE")
 """The values of the EPCIS `action` field in events that dispense or destroy a pack: `DELETE` in
-object events, and `ADD` in transaction events, such as a prescription.
-"""
+object events, and `ADD` in transaction events, such as a prescription."""
 ADMINISTERING: Final = "administering"
 PARTIALLY_DISPENSED: Final = "partially_dispensed"
 """The EPCIS disposition (condition of goods) for a pack that stays in use for other patients."""

@@ -67,8 +67,7 @@ def check_capture(action: SupplyCapture, field: str) -> None:
 
 def check_totals(totals: Totals, field: str) -> None:
     """Raises `InvalidMessage` if a list of amounts has unsorted or repeated units, or if an amount
-    has trailing zeros after the decimal point.
-    """
+    has trailing zeros after the decimal point."""
     units = [each.unit for each in totals]
     if units != sorted(set(units)):
         raise InvalidMessage("action.not_in_order", field, "units are unsorted or repeated")
@@ -118,9 +117,8 @@ def _check_kind(action: SupplyCapture, field: str) -> None:
 
 
 def _check_groups(groups: ItemGroups, field: str) -> int:
-    """Checks that an event's item identifiers are valid, sorted and unique. Returns
-    their number.
-    """
+    """Checks that an event's item identifiers are valid, sorted and unique. Returns their
+    number."""
     stems = [group.stem for group in groups]
     if stems != sorted(set(stems)):
         raise InvalidMessage(

@@ -130,8 +130,7 @@ def verdict_of(event: SupplyCapture | EventEntry) -> Verdict | None:
 
 def adverse_term(event: EventEntry) -> str | None:
     """Returns the first EPCIS value in an event, such as `damaged`, that puts its goods on quality
-    hold, or None.
-    """
+    hold, or None."""
     return next((term for term, verdict in _terms(event) if verdict == "hold"), None)
 
 

@@ -96,8 +96,7 @@ def _take_effect(request: Request, action: VerificationRespond, entry: Verificat
 def _find_genuine(request: Request, entry: VerificationEntry) -> None:
     """Handles the response `genuine` to a verification request. From the manufacturer's quality
     unit, it closes the item's suspect reports. From other staff, it is rejected for a suspect item,
-    because confirming that a serial number exists does not rule out a copy.
-    """
+    because confirming that a serial number exists does not rule out a copy."""
     item = item_of(request.state, entry.item)
     if request.principal.kind in QUALITY_KINDS:
         if manufacturer_of_item(request.state, entry.item, item) == entry.manufacturer:

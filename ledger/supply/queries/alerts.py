@@ -274,5 +274,4 @@ _SOURCES: Final[tuple[Callable[[_View, bytes], _Found], ...]] = (
     _verifications,
 )
 """The functions that find each kind of alert, in page order. Page cursors store an index into this
-tuple, so only append to it.
-"""
+tuple, so only append to it."""

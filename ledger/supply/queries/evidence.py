@@ -43,8 +43,7 @@ EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType
     }
 )
 """Maps each rejection code that suggests counterfeit or misused goods to the kind of alert that it
-raises and the events that it applies to.
-"""
+raises and the events that it applies to."""
 
 _PATH: Final = re.compile(
     r"actions\[(?P<action>[0-9]{1,6})\]\."

@@ -85,8 +85,7 @@ def product(state: StateReader, gtin: str) -> ProductEntry | None:
 
 def product_shares(state: StateReader, gtin: str) -> tuple[tuple[bytes, ShareEntry], ...]:
     """Returns (owner id, sealed key) for each organization that can read a product's serial
-    numbers.
-    """
+    numbers."""
     return tuple(PRODUCT_SHARE.scan(state, gtin.encode()))
 
 

@@ -27,8 +27,7 @@ _PIECE: Final = 10**-EXPONENT_MIN
 
 class DispensingCursor(NamedTuple):
     """A position in the list of events that dispensed recalled goods: the last lot read, its index
-    in the recall, and the last event read.
-    """
+    in the recall, and the last event read."""
 
     position: int
     lot: str
@@ -50,8 +49,7 @@ class Dispensing(NamedTuple):
 
 class DispensingsPage(NamedTuple):
     """A page, possibly empty, of events that dispensed recalled goods. `next` is the cursor for the
-    following page, or None at the end.
-    """
+    following page, or None at the end."""
 
     dispensings: tuple[Dispensing, ...]
     next: DispensingCursor | None
@@ -72,8 +70,7 @@ def covered(
     state: StateReader, recall: bytes, position: int = 0
 ) -> Iterator[tuple[int, CoveredEntry]]:
     """Yields (index, entry) for each lot or product in a recall, and then for the lots made from
-    them. Starts at the index `position`.
-    """
+    them. Starts at the index `position`."""
     prefix = RECALL_COVERED.prefix_for(recall)
     after = RECALL_COVERED.key(recall, position - 1) if position else b""
     for key, raw in state.scan(prefix, after):
@@ -135,9 +132,8 @@ class _Figures:
 
     def __init__(self) -> None:
         self.held: dict[str, int] = {}
-        """The recalled goods that a member has in stock or in transit, in millionths
-        of each unit.
-        """
+        """The recalled goods that a member has in stock or in transit, in millionths of each
+        unit."""
         self.dispensed: dict[str, int] = {}
         self.dispensings = 0
 

@@ -43,8 +43,7 @@ _FOREVER: Final = 1 << 62
 
 ActionAt = Callable[[Hash, int], SupplyCapture | None]
 """A function that returns the action at an index of a committed transaction, or None if that action
-does not record an EPCIS event.
-"""
+does not record an EPCIS event."""
 
 
 class Step(Record, frozen=True):
@@ -155,8 +154,7 @@ class _Tracer:
 
     def _follow(self, subject: str, level: int, span: _Packing, steps: dict[int, Step]) -> None:
         """Adds to a trace the events of an item and its containers within the range of events
-        `span`.
-        """
+        `span`."""
         history = history_of(self.state, subject)
         if history is None:
             return

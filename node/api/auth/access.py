@@ -23,25 +23,22 @@ class Scope(Enum):
     """The scope for services and administrators: read everything that nodes store, including who is
     treated by whom. Content stays encrypted."""
     LEDGER_COMMON = "ledger.common"
-    """The token scope for reading data that concerns no patient: goods, proposals
-    and node status.
-    """
+    """The token scope for reading data that concerns no patient: goods, proposals and node
+    status."""
     LEDGER_SUBMIT = "ledger.submit"
     """The token scope for submitting transactions and attachments, and checking one's own."""
     LEDGER_AUDIT = "ledger.audit"
     """The token scope for reading an organization's emergencies, disputes and staff accesses."""
     RECORDS_READ = "records.read"
     """The token scope for reading the ledger's entries about the caller, and about patients whom
-    the caller may see (`node.api.auth.visibility`).
-    """
+    the caller may see (`node.api.auth.visibility`)."""
     EPCIS_CAPTURE = "system/epcis.capture"
     """The token scope for recording EPCIS events through the gateway, as its organization."""
     EPCIS_QUERY = "system/epcis.query"
     """The token scope for querying the EPCIS events that the gateway's organization may read."""
     NODE_OPERATE = "node.operate"
-    """The token scope for inspecting this node and its connections. Only its own
-    staff can get it.
-    """
+    """The token scope for inspecting this node and its connections. Only its own staff can get
+    it."""
 
 
 AnyScope: TypeAlias = Scope | FhirScope
@@ -78,8 +75,7 @@ def scoped(*scopes: Scope) -> Access:
 
 def fhir(permissions: str, resource_type: str | None = None) -> Access:
     """Returns an access rule that requires FHIR `permissions`, such as `rs` for read and search,
-    for the resource type in the URL or else `resource_type`. With none, any FHIR scope will do.
-    """
+    for the resource type in the URL or else `resource_type`. With none, any FHIR scope will do."""
     return Access(fhir=FhirNeed(permissions, resource_type))
 
 

@@ -57,8 +57,7 @@ FHIR_SCOPES: Final = (
     *(_scope(f"system/{ANY_TYPE}.{letters}") for letters in ("rs", "cud", LETTERS)),
 )
 """The FHIR scopes that the node advertises. It also grants scopes for a single resource type, such
-as `system/Observation.rs`.
-"""
+as `system/Observation.rs`."""
 
 
 def granted_part(text: str, allowed_scopes: Collection[FhirScope]) -> Iterator[FhirScope]:

@@ -68,9 +68,8 @@ class Tokens:
         return self.find_digest(_digest(token), now_s)
 
     def find_digest(self, digest: bytes, now_s: float) -> Grant | None:
-        """Returns what the token with this digest permits, or None if it is unknown
-        or has expired.
-        """
+        """Returns what the token with this digest permits, or None if it is unknown or has
+        expired."""
         grant = self._grants.get(digest)
         if grant is None or not hmac.compare_digest(grant.digest, digest):
             return None

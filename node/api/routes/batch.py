@@ -40,9 +40,8 @@ _ACCEPTED: Final = b'{"id":"%s","status":"accepted"}\n'
 
 
 class Frames:
-    """Splits a request body into length-prefixed frames, buffering at most one frame
-    and one chunk.
-    """
+    """Splits a request body into length-prefixed frames, buffering at most one frame and one
+    chunk."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
@@ -86,8 +85,7 @@ class Frames:
 
 class _ResponseLines:
     """The streamed response to a batch of transactions. Until its first line is sent, an error can
-    still set a 4xx status.
-    """
+    still set a 4xx status."""
 
     def __init__(self, request: web.Request) -> None:
         self._request = request

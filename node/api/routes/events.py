@@ -113,8 +113,7 @@ async def stream_events(call: Call) -> web.StreamResponse:
 @dataclass(frozen=True, slots=True)
 class _Subscription:
     """Selects the alerts for one client: those about them and the patients they are a proxy for.
-    The flags `patients` and `goods` add the alerts about all patients and about goods.
-    """
+    The flags `patients` and `goods` add the alerts about all patients and about goods."""
 
     principal: bytes
     patients: bool
@@ -192,9 +191,8 @@ async def _pump(call: Call, stream: _Stream, position: Position) -> None:
 
 
 def _events_of(store: Store, height: int, first: int, subscription: _Subscription) -> list[bytes]:
-    """Returns a client's server-sent events at `height`, starting with transaction
-    number `first`.
-    """
+    """Returns a client's server-sent events at `height`, starting with transaction number
+    `first`."""
     block, results = store.block(height), store.results(height)
     assert block is not None, "a committed block is missing from the store"
     header, lines = block.header, []

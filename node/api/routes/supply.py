@@ -78,9 +78,8 @@ ALERT_PAGES_MAX: Final = 16
 BLOCKS_MAX: Final = 1_000
 """The most blocks that one API response scans for rejected supply chain transactions."""
 ATTEMPTS_MAX: Final = 200
-"""A page of rejected supply chain transactions ends with the block that brings it to
-this length.
-"""
+"""A page of rejected supply chain transactions ends with the block that brings it to this
+length."""
 _BLOCKS_CACHED: Final = 64
 _FOREVER_MS: Final = (1 << 63) - 1
 

@@ -66,8 +66,7 @@ _NO_SEPARATOR: Final = f"a separator is missing after the {{}}: {_SCANNER}"
 @dataclass(frozen=True, slots=True)
 class Examined:
     """The problems found with a scanned label, and the goods' identifier, lot, expiry and quality
-    holds on the ledger. The latter are None or empty if the ledger does not know the goods.
-    """
+    holds on the ledger. The latter are None or empty if the ledger does not know the goods."""
 
     findings: tuple[Finding, ...]
     name: str | None = None
@@ -83,8 +82,7 @@ def year_of(at_ms: int) -> int:
 
 def not_compared(label: Scanned) -> tuple[str, ...]:
     """Returns the label fields that were not checked against the ledger because the scan lacked
-    them.
-    """
+    them."""
     found = {"lot": label.lot, "expiry": label.expires_ms}
     if label.identifier.is_class:
         del found["lot"]  # The lot is the subject of the query.
@@ -135,8 +133,7 @@ class Examiner:
 
     def _ledger_name(self, label: Scanned) -> str | None:
         """Returns the pack's identifier on the ledger, or None if this node lacks the key that
-        hides its serial number.
-        """
+        hides its serial number."""
         gtin = label.identifier.gtin
         product = items.product(self.state, gtin) if label.shows_serial else None
         if product is None or product.seals is None:

@@ -28,8 +28,7 @@ _PROXY_V1: Final = re.compile(rb"PROXY (?:TCP[46] ([0-9A-Fa-f.:]{2,45}) |UNKNOWN
 _PROXY_V2: Final = re.compile(rb"\r\n\r\n\x00\r\nQUIT\n([\x20\x21].)(..)", re.DOTALL)
 _ADDRESS_BYTES: Final = {b"\x21\x11": 4, b"\x21\x21": 16}
 """The IP address length in bytes, by the two bytes of a PROXY protocol version 2 header that say
-whether the connection uses IPv4 or IPv6.
-"""
+whether the connection uses IPv4 or IPv6."""
 
 
 def party_of(text: str) -> str:

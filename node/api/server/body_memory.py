@@ -30,8 +30,7 @@ class BodyMemory:
 
     def change(self, client: Party, more: int) -> None:
         """Reserves `more` bytes for request bodies, or frees them if negative. Raises `Busy` if
-        full.
-        """
+        full."""
         path = (client,)
         if more > 0 and more > self.budget.available(path):
             raise Busy(

@@ -105,8 +105,7 @@ class Cosignings:
 
     def _drop_expired(self, now_ms: int) -> None:
         """Drops expired co-signing sessions. All have the same lifetime, so the oldest expire
-        first.
-        """
+        first."""
         while self._parties and self.find(oldest := next(iter(self._parties)), now_ms) is None:
             self.remove(oldest)
 

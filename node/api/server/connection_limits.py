@@ -85,8 +85,7 @@ class Slot:
         self.party = party
         self.paced_s = 0.0
         """The earliest time at which this connection may get its next response without having a
-        token.
-        """
+        token."""
         self.caller: Party | None = None
         self.task: asyncio.Task[None] | None = None
         self._limiter = limiter
@@ -103,9 +102,8 @@ class Slot:
 
 
 class LimitedConnection(Protocol):
-    """The interface that an HTTP connection must provide so that open connections
-    can be limited.
-    """
+    """The interface that an HTTP connection must provide so that open connections can be
+    limited."""
 
     slot: Slot
 
@@ -140,9 +138,8 @@ class ConnectionLimiter:
         self._recent = RecentConnections(ANONYMOUS_WINDOW_S, ANONYMOUS_PARTIES_MAX)
         self._history = RecentConnections(ANONYMOUS_HISTORY_S, ANONYMOUS_PARTIES_MAX)
         self._handshakes: dict[asyncio.Future[None], tuple[int, int]] = {}
-        """The pending TLS handshakes, each with a priority that favors clients that
-        connect rarely.
-        """
+        """The pending TLS handshakes, each with a priority that favors clients that connect
+        rarely."""
         self._waiting: OrderedDict[Slot, asyncio.Future[None]] = OrderedDict()
         """The connections whose responses are being delayed, in order."""
         self._has_timer = False
@@ -239,9 +236,8 @@ class ConnectionLimiter:
                 self._queued.pop()[1].close()
 
     def _admit(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
-        """Starts serving a few queued connections. Returns the tasks of those closed
-        to make room.
-        """
+        """Starts serving a few queued connections. Returns the tasks of those closed to make
+        room."""
         self._queued.sort(key=lambda each: self._rank(each[0]))
         count = min(_ADMITTED_AT_ONCE, max(1, self._anonymous_max // 16))
         first, self._queued = self._queued[:count], self._queued[count:]
@@ -323,8 +319,7 @@ class ConnectionLimiter:
 
     def _busiest(self) -> Slot:
         """Returns, among the oldest anonymous connections, the one whose client connects most
-        often.
-        """
+        often."""
         oldest = islice(self._anonymous, _COMPARED)
         return max(oldest, key=lambda slot: self._recent.of(slot.party))
 

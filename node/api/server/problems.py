@@ -40,9 +40,8 @@ _OWN_FAULT_FIX: Final = (
 )
 _UNAVAILABLE: Final = frozenset({503, 504})
 _JUDGED: Final = frozenset({400, 401, 403, 404, 409, 422})
-"""The HTTP statuses of errors that may be caused by this node being behind or having
-a wrong clock.
-"""
+"""The HTTP statuses of errors that may be caused by this node being behind or having a wrong
+clock."""
 _MISJUDGING: Final = CUT_OFF | {"clock.differs"}
 """The reasons for not being ready that can make a node reject a correct request."""
 
@@ -170,8 +169,7 @@ def of(error: Exception) -> Problem:
 
 Explain = Callable[[int, str, str, str], tuple[str, str]]
 """A function that takes an API error's status, code, detail and fix, and returns the detail and fix
-to send.
-"""
+to send."""
 Respond = Callable[[Exception, Explain], web.StreamResponse]
 
 

@@ -31,8 +31,7 @@ class Path(Struct, frozen=True, omit_defaults=True):
 
 class Pair(Struct, frozen=True, omit_defaults=True):
     """The two search parameters that make up a composite one, in query order. Both must match in
-    the same repetition of the element `within`, where `""` is the resource itself.
-    """
+    the same repetition of the element `within`, where `""` is the resource itself."""
 
     names: tuple[str, str]
     within: str = ""
@@ -60,8 +59,7 @@ class Parameter(Struct, frozen=True, omit_defaults=True):
 class ResourceType(Struct, frozen=True):
     """The definition of a resource type. `mandatory` and `summary` list its required and summary
     fields. `choices` maps a field such as `valueString` to its base name, `value`. `compartment`
-    lists the search parameters that put a resource in a patient's compartment.
-    """
+    lists the search parameters that put a resource in a patient's compartment."""
 
     mandatory: frozenset[str]
     summary: frozenset[str]

@@ -13,8 +13,7 @@ Modifier: TypeAlias = Literal["", "exact", "contains", "not", "text", "identifie
 
 class TokenOperand(NamedTuple):
     """A FHIR search token, which is a code with its code system. None matches any `system` or
-    `code`; `""` means no system.
-    """
+    `code`; `""` means no system."""
 
     system: str | None
     code: str | None
@@ -56,8 +55,7 @@ Operand: TypeAlias = TokenOperand | TextOperand | DateOperand | NumberOperand | 
 @dataclass(frozen=True, slots=True)
 class Filter:
     """A search criterion that matches if one of the parameter's values matches a value in the
-    query.
-    """
+    query."""
 
     parameter: Parameter
     modifier: Modifier
@@ -109,8 +107,7 @@ class SortKey(NamedTuple):
 
 class Include(NamedTuple):
     """An `_include` or `_revinclude`. `parameter` is the reference (None for all) that leads from
-    resources of type `source` to those of type `target` (`""` for any).
-    """
+    resources of type `source` to those of type `target` (`""` for any)."""
 
     source: str
     parameter: Parameter | None

@@ -14,8 +14,7 @@ ENTRY_BYTES_MAX: Final = 65_536
 
 Token: TypeAlias = tuple[str, str]
 """An indexed code or identifier: (system, case-folded code). The system is `""` if there is
-none.
-"""
+none."""
 Reference: TypeAlias = tuple[str, str]
 """(type, id) for a relative reference, or (`""`, text) for a URN, absolute URL or canonical."""
 Quantity: TypeAlias = tuple[str, str, str, str, str]
@@ -45,8 +44,7 @@ class Entry(Record, frozen=True, gc=False):
 
     def present(self) -> set[str]:
         """Returns the search parameters for which the resource has an element
-        (`:missing=false`).
-        """
+        (`:missing=false`)."""
         values = (self.tokens, self.dates, self.strings, self.references, self.quantities)
         return set(self.bare).union(self.identifiers, *values)
 

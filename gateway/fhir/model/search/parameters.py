@@ -17,8 +17,7 @@ from gateway.fhir.model.r4 import Parameter as Parameter  # noqa: PLC0414 - expo
 
 _EXTRACTION: Final = 3
 """The version of the rules that extract search values from resources. Increment it whenever they
-change.
-"""
+change."""
 TABLE_EDITION: Final = crc32(TEXT, _EXTRACTION)
 """A checksum of the indexing rules. Index entries with a different one are rebuilt."""
 
@@ -65,13 +64,11 @@ def qualified(parameter: Parameter, system: str | None, code: str) -> Parameter:
 
 def unqualified(name: str) -> str:
     """Returns a search parameter's name without the code that the index appends for composite and
-    `:of-type` searches.
-    """
+    `:of-type` searches."""
     return name.partition("$")[0]
 
 
 def code_first(parameter: Parameter) -> bool:
     """Returns a sort key that puts the code part of a composite search parameter before its value
-    part.
-    """
+    part."""
     return parameter.kind != "token"

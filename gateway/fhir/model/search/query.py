@@ -51,8 +51,7 @@ QUERY_CHARACTERS_MAX: Final = 32_768
 PARAMETERS_MAX: Final = 64
 FILTERS_MAX: Final = 256
 """The most comparisons in one query. A chained search counts once per target type, and a composite
-parameter once per part of each value.
-"""
+parameter once per part of each value."""
 CHAIN_DEPTH_MAX: Final = 2
 SORT_KEYS_MAX: Final = 4
 INCLUDES_MAX: Final = 16
@@ -464,8 +463,7 @@ def composite(
     resource_type: str, parameter: Parameter, name: str, text: str, operands: OperandReader
 ) -> Composite:
     """Parses a composite search value (`code$value`) into a filter per part (FHIR R4
-    §3.1.1.4.17).
-    """
+    §3.1.1.4.17)."""
     table = parameters_of(resource_type)
     wrong = SearchProblem("search.wrong_composite", name, "expected a code and a value joined by $")
 

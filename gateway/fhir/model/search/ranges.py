@@ -123,8 +123,7 @@ def _offset_ms(zone: str) -> int | None:
 
 def approximate(wanted: DateRange, now_ms: int) -> DateRange:
     """Widens the date range `wanted` on both sides by 10% of its distance from now (§3.1.1.4.5,
-    ap).
-    """
+    ap)."""
     margin = max(abs(now_ms - wanted.low), abs(now_ms - wanted.high)) // 10
     return DateRange(wanted.low - margin, wanted.high + margin)
 
