@@ -18,7 +18,7 @@ NEW_NETWORK: Final = Parameters(
     actions_max=2_048,
     attachments_max=2_048,
     transaction_bytes_max=512 << 10,
-    transaction_weight_max=4_096,
+    transaction_weight_max=4_608,
     block_weight_max=6_144,
 )
 """The default parameters of a new network. They fit a FHIR transaction that registers 1,000

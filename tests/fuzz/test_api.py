@@ -29,6 +29,7 @@ from schemathesis.specs.openapi.checks import (
 )
 
 from chain.keys import Suite
+from client import endpoints
 from client.builder import Provision, TransactionBuilder
 from client.crypto.category import Recipient
 from client.transport import make_assertion
@@ -53,7 +54,7 @@ pytestmark = [pytest.mark.network, pytest.mark.long]
 AT: Final = "hospital-a"
 STAFF: Final = ("clinician", "auditor", "device")
 ROLES: Final = ("anonymous", "administrator", "service", "patient", "foreign-administrator", *STAFF)
-WORKING_ROLES: Final = ("service", "auditor")
+WORKING_ROLES: Final = ("service", "auditor", "clinician")
 """The roles that together may use every operation except those in `ELSEWHERE`."""
 CHECKS: Final = (
     not_a_server_error,
@@ -168,14 +169,15 @@ def populate(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list
     hospital = organization_owner("hospital-b")
     consent = permitting.grant_consent(patient.principal, hospital, Provision())
 
-    async def submit() -> None:
+    async def submit() -> bytes:
         async with network.api(AT) as api:
             await api.submit(enrolling.sign(in_half_an_hour_ms()).raw)
             await api.submit(put.raw, put.attachments)
             await api.submit(proposed.raw, proposed.attachments)
             await api.submit(permitting.sign(in_half_an_hour_ms()).raw)
+            return (await anext(api.items(endpoints.IDENTITY_CHANGES, patient.principal))).id
 
-    asyncio.run(submit())
+    change = asyncio.run(submit())
     known = {
         "id": [
             put.id.hex(),
@@ -184,6 +186,7 @@ def populate(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list
             plan.hex(),
             binary.hex(),
             consent.hex(),
+            change.hex(),
         ],
         "type": ["Patient"],
         "compartment": ["Patient"],

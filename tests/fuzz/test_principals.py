@@ -82,9 +82,7 @@ class Principals(RuleBasedStateMachine):
     def register(self, sender: str, name: str, proven: bool) -> None:
         if (acting := self.model.get(sender)) is None:
             return
-        allowed = (
-            sender == "gateway-a" and name not in self.model and proven
-        )
+        allowed = sender == "gateway-a" and name not in self.model and proven
         keys = first_keys(
             name, sender if acting.kind != "service" else f"doctor-{acting.organization[-1]}"
         )

@@ -63,12 +63,12 @@ def metered(monkeypatch: pytest.MonkeyPatch) -> None:
 
         def counted(self: object, *arguments: Any, **named: Any) -> Any:
             Processor.meter.work += count(*arguments)
-            Processor.meter.is_block = owner is Executor or "block_ms" in named
+            Processor.meter.is_block = owner is Executor or arguments[-1] is not None
             return original(self, *arguments, **named)
 
         monkeypatch.setattr(owner, name, counted)
 
-    counting(Admission, "admit", lambda offered, *_: len(offered))
+    counting(Admission, "_admit", lambda offered, *_: len(offered))
     counting(Executor, "build", lambda tip, validators, entries, *_: len(entries))
     counting(Executor, "validate", lambda tip, validators, block, *_: len(block.transactions))
     counting(Executor, "replay", lambda tip, validators, block, *_: len(block.transactions))
