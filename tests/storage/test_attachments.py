@@ -73,7 +73,11 @@ class Harness:
         return max((self.directory / "packs").iterdir())
 
     def everything_on_disk(self) -> bytes:
-        return b"".join(p.read_bytes() for p in sorted(self.directory.rglob("*")) if p.is_file())
+        while True:
+            # LevelDB may replace a table in the background, so start over if a file disappears.
+            with suppress(FileNotFoundError):
+                paths = [each for each in sorted(self.directory.rglob("*")) if not each.is_dir()]
+                return b"".join(map(Path.read_bytes, paths))
 
 
 @pytest.fixture(params=["leveldb", "memory"])
