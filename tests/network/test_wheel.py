@@ -159,7 +159,9 @@ def test_the_wheel_contains_every_data_file(wheel: Path) -> None:
         f"medlock/{path.relative_to(ROOT)}"
         for package in packages - {"web"}
         for path in (ROOT / package).rglob("*")
-        if path.is_file() and path.suffix not in {".py", ".pyc"}
+        if path.is_file()
+        and path.suffix not in {".py", ".pyc"}
+        and not path.is_relative_to(ROOT / "chain" / "native")  # optional, and built separately
     }
     assert data_files
     assert data_files - names == set()

@@ -282,6 +282,7 @@ async def submit_all(network: Testnet, tried: list[Trial]) -> list[str]:
         first = [each.case for each in tried if each.case not in last]
         runs = (runner.run_case(case, str(run)) for run, case in enumerate(first, start=1))
         codes = dict(zip(first, await asyncio.gather(*runs), strict=True))
+        await check_all_nodes(network)
         for case, member in zip(last, NODES[: len(last)], strict=True):
             codes[case] = await runner.replace_key(case, member)
         return [codes[each.case] for each in tried]
@@ -318,6 +319,8 @@ async def check_all_nodes(network: Testnet) -> None:
         return all(
             height >= max(heights)
             for document in documents
+            # A gateway that lacks its organization's key waits, and says so.
+            if all(each["code"] != "gateway.foreign_key" for each in document["reasons"])
             for height in document["gateway"]["consumers"].values()
         )
 
