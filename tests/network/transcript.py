@@ -37,6 +37,12 @@ def console_blocks(text: str) -> list[list[Command]]:
     return [list(_commands(match[1].splitlines())) for match in _BLOCK.finditer(text)]
 
 
+def runbook(title: str) -> list[list[Command]]:
+    """Returns the console blocks, indented or not, of a runbook in the operator's guide."""
+    text = (ROOT / "docs" / "operating.md").read_text("utf-8").split(f"\n### {title}\n")[1]
+    return console_blocks(re.sub(r"(?m)^    ", "", re.split(r"\n##+ ", text)[0]))
+
+
 def _commands(lines: list[str]) -> list[Command]:
     found: list[Command] = []
     for line in lines:

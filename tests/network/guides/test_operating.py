@@ -1,4 +1,4 @@
-"""Runs every console block of the operator's guide on a machine without Medlock.
+"""Runs the operator's guide, up to its runbooks, on a machine without Medlock.
 
 Requires access to the package indexes.
 """
@@ -25,7 +25,7 @@ from tests.network.transcript import ROOT, Shell, console_blocks
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
-GUIDE = (ROOT / "docs" / "operating.md").read_text("utf-8")
+GUIDE = (ROOT / "docs" / "operating.md").read_text("utf-8").partition("\n## Runbooks\n")[0]
 ADDRESS = re.compile(r"127\.0\.0\.1:\d+")
 NOT_IN_A_CLONE = (".*", "__pycache__", "*.egg-info", "build", "dist", "node_modules", "vendor")
 
