@@ -18,6 +18,7 @@ from gateway.database.cursors import Cursors
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.engines import open_database
 from gateway.database.retry import run_with_retries, watch
+from gateway.database.sqlite import DATABASE_FILE
 from gateway.epcis.service.supply import DEFAULTS, EpcisSettings, Supply
 from gateway.failures import Failures
 from gateway.fair_executor import FairExecutor
@@ -50,6 +51,7 @@ from node.backend import Backend, Busy
 from node.clock import Clock
 from node.operator.database_url import DatabaseUrl
 from node.operator.keys import SERVICE_WALLET, load_service_wallet
+from node.warnings import NodeWarning
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 ERASING_FOLDER: Final = "erasing"
@@ -98,6 +100,7 @@ class Gateway:
         self.database = vault.database
         self.local_log = local_log
         self.wallets = wallets
+        self._folder = folder
         self.keyring = Keyring(submitter, vault)
         self.reader = AuditedReader(submitter, self.keyring, local_log)
         self.key_rotator = KeyRotator(submitter, vault, self.keyring)
@@ -291,6 +294,36 @@ class Gateway:
             "local_log": None if problem is None else str(problem),
             "patient_webhook": None if self._webhook is None else self._webhook.problem,
         }
+
+    def warnings(self) -> Iterator[NodeWarning]:
+        """Yields a warning for each problem in `document` that leaves the node ready."""
+        if len(self.failures):
+            cause = "the gateway has failed to process some actions on the chain and keeps retrying"
+            yield NodeWarning("gateway.failures", cause, "see gateway.failures in medlock status")
+        if problem := self.local_log.problem or self.deferred.document()["problem"]:
+            fix = 'see "Repair the local log" in docs/gateway.md'
+            yield NodeWarning("gateway.local_log", str(problem), fix)
+        # Until the node has caught up, the ledger may not know a key that is newer than its tip.
+        if (
+            self._followers
+            and self.submitter.backend.can_commit()
+            and not self.service_keys.document().has_service_key
+        ):
+            cause = "the ledger rejects the gateway's service key"
+            fix = "run medlock principal rotate-key --gateway"
+            yield NodeWarning("gateway.service_key", cause, fix)
+        if self._webhook is not None and self._webhook.problem is not None:
+            cause = f"patients are not notified: {self._webhook.problem}"
+            fix = "check the service at gateway.patient_webhook"
+            yield NodeWarning("gateway.webhook", cause, fix)
+        if self.supply.subscriptions.failing():
+            cause = "events cannot be delivered to some EPCIS subscriptions"
+            fix = "check the services that these subscriptions send events to"
+            yield NodeWarning("gateway.subscriptions", cause, fix)
+        if self.database.engine != "sqlite" and any(self._folder.glob(f"{DATABASE_FILE}*")):
+            cause = "the gateway's former SQLite database has patient data that no erasure reaches"
+            fix = f"destroy it with shred -u DIR/{GATEWAY_FOLDER}/{DATABASE_FILE}*"
+            yield NodeWarning("gateway.old_database", cause, fix)
 
     def close(self) -> None:
         """Closes the gateway's files and threads. Call it after `run` has returned."""

@@ -104,6 +104,7 @@ def open_plugin(
         )
     if gateway is not None:
         backend.health.gateway = gateway
+        backend.health.warning_sources.append(gateway.warnings)
         return GatewayPlugin(gateway, config.workers)
     why = "keys/ has no service wallet" if config.gateway_enabled else "gateway.enabled is false"
     _LOG.warning(

@@ -10,7 +10,7 @@ import logging
 import os
 import shutil
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, get_args
@@ -37,6 +37,7 @@ from node.node_backend import NodeBackend
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import DiskFull
+from node.warnings import NodeWarning
 from p2p.wire import DAYS_LEFT_MAX, DiskLevel, DiskReport
 
 _LOG: Final = logging.getLogger("medlock.disk")
@@ -118,7 +119,7 @@ class DiskSpace:
         days_left = self._growth.days_for(free - LOW_PERCENT * total // 100)
         # Some network file systems report over 100% free, which peers would reject.
         percent = min(100 * free // total, 100)
-        self._update(DiskReport(self._level_for(total, free, days_left), percent, days_left))
+        self.report = DiskReport(self._level_for(total, free, days_left), percent, days_left)
         if self.level == "full":
             raise DiskFull(
                 f"{self._path} is on a disk with {free >> 20} MiB free",
@@ -136,6 +137,15 @@ class DiskSpace:
             await asyncio.sleep(CHECK_S)
             await asyncio.to_thread(self.check)
 
+    def warnings(self) -> Iterator[NodeWarning]:
+        """Yields a warning if the disk is filling up or nearly full."""
+        fix = "enlarge the disk or free up space on it"
+        if self.level == "scarce":
+            yield NodeWarning("disk.scarce", "the disk is filling up", fix)
+        elif self.level != "enough":
+            cause = "the disk is nearly full, so the node rejects writes from clients"
+            yield NodeWarning("disk.low", cause, fix)
+
     def check_writable(self) -> None:
         """Raises `Busy` if there is too little space for client writes."""
         if self.level in {"low", "full"}:
@@ -152,24 +162,6 @@ class DiskSpace:
         ends_soon = days_left is not None and days_left < WARN_DAYS
         return "scarce" if ends_soon or 100 * free < WARN_PERCENT * total else "enough"
 
-    def _update(self, report: DiskReport) -> None:
-        before, level = self.level, report.level
-        self.report = report
-        if level == before:
-            return
-        message = {
-            "enough": "the disk has enough free space again",
-            "scarce": "the disk is filling up",
-            "low": "the disk is nearly full, so the node rejects writes from clients",
-            "full": "the disk is full: stopping the node",
-        }[level]
-        log_level = logging.INFO if level == "enough" else logging.WARNING
-        _LOG.log(
-            log_level,
-            message,
-            extra={"free_percent": report.free_percent, "days_left": report.days_left},
-        )
-
 
 class DiskAwareBackend(NodeBackend):
     """A wrapper around a node that, while the disk is nearly full, accepts only transactions for
@@ -178,6 +170,7 @@ class DiskAwareBackend(NodeBackend):
     def __init__(self, node: MemberNode, space: DiskSpace) -> None:
         super().__init__(node)
         self._space = space
+        self.health.warning_sources.append(space.warnings)
 
     async def submit_many(
         self, submissions: Sequence[tuple[bytes, Sequence[bytes]]]

@@ -8,7 +8,7 @@ each author, since one is already proof.
 import asyncio
 import logging
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -20,6 +20,7 @@ from limits.usage import Producer, Usage
 from node.blocks.authentication import check_signature
 from node.metrics import Metrics
 from node.validator_sets import validators_at
+from node.warnings import NodeWarning
 from p2p.mesh import Channel, Mesh
 from p2p.wire import EVIDENCE_ITEMS_MAX, EvidenceShare, encode
 from storage.protocols import Store
@@ -64,6 +65,15 @@ class EvidencePool:
     def authors(self) -> tuple[str, ...]:
         """The members against which there is evidence."""
         return tuple(sorted(self._known))
+
+    def warnings(self) -> Iterator[NodeWarning]:
+        """Yields a warning for each member against which there is evidence."""
+        for member in self.authors:
+            yield NodeWarning(
+                "validator.equivocated",
+                f"{member} has signed conflicting votes",
+                "run medlock node evidence, and ask the member if its key was stolen or copied",
+            )
 
     def __len__(self) -> int:
         return sum(map(len, self._known.values()))

@@ -1,7 +1,7 @@
 """Gathers the facts from which `node.condition` decides whether a node is ready."""
 
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Final, Protocol
 
@@ -29,7 +29,8 @@ from node.condition import (
 )
 from node.metrics import Metrics
 from node.observations import Observations
-from node.software import LARGE_STATE, WARNING_CODES, NodeWarning, warnings_of
+from node.software import LARGE_STATE, warnings_of
+from node.warnings import WARNING_CODES, NodeWarning
 from p2p.mesh import Channel, Mesh
 from storage.attachments import AttachmentStore
 from storage.protocols import Store
@@ -93,6 +94,8 @@ class Health:
         self._active = active
         self._genesis_hash = genesis_hash
         self.gateway: GatewayReport | None = None
+        self.warning_sources: list[Callable[[], Iterable[NodeWarning]]] = [self._chain_warnings]
+        """Functions that yield the current warnings. They run every second on the event loop."""
         self._warned: tuple[NodeWarning, ...] = ()
         self._observed = Observations(clock.monotonic_s())
 
@@ -124,13 +127,16 @@ class Health:
 
     def warnings(self) -> tuple[NodeWarning, ...]:
         """Returns the problems that need an operator's attention even if the node is ready."""
+        return tuple(each for source in self.warning_sources for each in source())
+
+    def _chain_warnings(self) -> Iterator[NodeWarning]:
         active, peers = self._active(), self._mesh.peers()
-        found = tuple(warnings_of(active.software, self._genesis_hash, active.activation, peers))
-        entries_max = 2 * BUCKET_ENTRIES * active.parameters.state_buckets
-        return (*found, LARGE_STATE) if self._store.state_entries() > entries_max else found
+        yield from warnings_of(active.software, self._genesis_hash, active.activation, peers)
+        if self._store.state_entries() > 2 * BUCKET_ENTRIES * active.parameters.state_buckets:
+            yield LARGE_STATE
 
     def measure(self) -> None:
-        """Updates the metrics and logs any new warnings."""
+        """Updates the metrics and logs the warnings that have begun or ended."""
         found, warnings = self.reasons(), self.warnings()
         for code in CODES:
             self._metrics.not_ready.labels(code).set(is_any(found, (code,)))
@@ -140,6 +146,9 @@ class Health:
         for each in warnings:
             if each not in self._warned:
                 _LOG.warning("%s; %s", each.cause, each.fix, extra={"code": each.code})
+        for each in self._warned:
+            if each not in warnings:
+                _LOG.info("resolved: %s", each.cause, extra={"code": each.code})
         self._warned = warnings
 
     @contextmanager

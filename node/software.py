@@ -3,31 +3,17 @@
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from importlib.metadata import version
-from typing import Final, Literal, get_args
+from typing import Final
 
-from chain.codec import Value
 from chain.text import fingerprint
 from ledger.schema.consortium import ActivationEntry
 from ledger.versions import RULE_SETS
 from node.operator.errors import UpgradeRequired
+from node.warnings import NodeWarning
 from p2p.mesh import PeerView
 from p2p.versions import WIRE_VERSIONS, SoftwareVersion, common_version
 
 VERSION: Final = version("medlock")
-WarningCode = Literal[
-    "software.too_old", "peer.other_genesis", "peer.other_version", "state.too_large"
-]
-WARNING_CODES: Final[tuple[WarningCode, ...]] = get_args(WarningCode)
-
-
-class NodeWarning(Value, frozen=True):
-    """A problem that needs an operator's attention, although the node may still be working."""
-
-    code: WarningCode
-    cause: str
-    fix: str
-
-
 LARGE_STATE: Final = NodeWarning(
     "state.too_large",
     "the state has outgrown its tree, so each change takes longer as the state grows further",

@@ -149,6 +149,7 @@ async def test_unusable_key_affects_only_its_owner(
         await async_until(lambda: (epoch(anna.principal), epoch(bert.principal)) == (1, 1))
         await async_until(lambda: len(gateway.failures) > 0)
         shown = gateway.document()["failures"]["first"][0]
+        assert [each.code for each in gateway.warnings()] == ["gateway.failures"]
         assert (shown["consumer"], shown["error"]) == (
             "rotation",
             "InvalidMessage key.invalid_point",

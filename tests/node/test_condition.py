@@ -23,6 +23,7 @@ from node.condition import (
     reasons,
 )
 from node.observations import ATTACHMENT_GRACE_S, Observations
+from node.warnings import WARNING_CODES, NodeWarning
 from tests.node import cluster as clusters
 from tests.node.cluster import NAMES, Cluster, cluster
 from tests.support.waiting import async_until
@@ -107,7 +108,7 @@ def test_every_code_is_in_the_table() -> None:
 
 def test_every_code_is_explained_to_operators() -> None:
     page = (Path(__file__).parents[2] / "docs" / "reliability.md").read_text()
-    assert [code for code in CODES if f"| `{code}` | " not in page] == []
+    assert [code for code in (*CODES, *WARNING_CODES) if f"| `{code}` | " not in page] == []
 
 
 @pytest.mark.parametrize("name", HARMLESS)
@@ -260,3 +261,27 @@ async def test_only_the_node_with_the_skewed_clock_reports_it(
         await commit(four, "hospital-b")
         assert "clock.differs" in codes(four, "hospital-a")
         assert all("clock.differs" not in codes(four, name) for name in NAMES[1:])
+
+
+async def test_every_reason_and_warning_is_a_metric_label(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with cluster(tmp_path) as four:
+        backend = four.nodes["hospital-a"].backend
+        health, current = backend.health, list[Any]()
+
+        def raised(metric: str, label: str, known: Collection[str]) -> set[str]:
+            health.measure()
+            values = {it: backend.registry.get_sample_value(metric, {label: it}) for it in known}
+            assert None not in values.values(), "a label must exist before its problem does"
+            return {code for code, value in values.items() if value}
+
+        health.warning_sources.append(lambda: current)
+        for warned in WARNING_CODES:
+            current[:] = [NodeWarning(warned, "cause", "fix")]
+            assert raised("medlock_warnings", "code", WARNING_CODES) == {warned}
+            assert [each["code"] for each in backend.status()["warnings"]] == [warned]
+        for facts, code, _ in TABLE.values():
+            with monkeypatch.context() as patch:
+                patch.setattr(health, "_facts", lambda facts=facts: facts)
+                assert raised("medlock_not_ready", "reason", CODES) == {code}

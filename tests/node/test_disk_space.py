@@ -41,13 +41,13 @@ def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Disk:
     return made
 
 
-def test_warns_thirty_days_before_it_would_reject_writes(
-    disk: Disk, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_warns_thirty_days_before_it_would_reject_writes(disk: Disk) -> None:
     assert disk.after(15 * 24, 1) == DiskReport("enough", 35, 30)
-    assert caplog.messages == []
+    assert list(disk.space.warnings()) == []
     assert disk.after(24, 1) == DiskReport("scarce", 34, 29)
-    assert caplog.messages == ["the disk is filling up"]
+    assert [each.code for each in disk.space.warnings()] == ["disk.scarce"]
+    assert disk.after(30 * 24, 1) == DiskReport("low", 4, 0)
+    assert [each.code for each in disk.space.warnings()] == ["disk.low"]
 
 
 def test_busy_hour_is_not_mistaken_for_a_trend(disk: Disk) -> None:

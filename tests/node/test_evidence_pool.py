@@ -55,6 +55,8 @@ async def test_equivocation_is_shared_with_all_nodes_and_persisted(tmp_path: Pat
             await four.stop(name)
         four.start("hospital-a")
         assert accused(four, "hospital-a") == [BYZANTINE], "the evidence must survive a restart"
+        (warning,) = four.nodes["hospital-a"].backend.status()["warnings"]
+        assert (warning["code"], BYZANTINE in warning["cause"]) == ("validator.equivocated", True)
         four.start("hospital-b")
         await async_until(lambda: accused(four, "hospital-b") == [BYZANTINE])
         (verified,) = four.nodes["hospital-b"].backend.list_evidence()

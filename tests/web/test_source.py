@@ -17,7 +17,7 @@ from ledger.supply.queries.evidence import EVIDENCE
 from node.api.routes.verdict import STEPS
 from node.blocks.stall import SENTENCES
 from node.condition import CODES, Facts, Refused, StuckConsumer, Unaccepted, reasons
-from node.software import WARNING_CODES
+from node.warnings import WARNING_CODES
 from web.libraries import STATIC, VENDOR, npm
 
 SOURCE = "\n".join(

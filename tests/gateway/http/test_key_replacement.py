@@ -134,6 +134,7 @@ async def test_running_gateway_gets_new_keys_even_if_a_thief_rotated_first(
     builder.rotate_keys(stolen.principal, thief.signing_key, None, 0)
     await harness.finish(builder)
     assert not harness.b.gateway.document()["keys"]["has_service_key"]
+    assert "gateway.service_key" in [each.code for each in harness.b.gateway.warnings()]
     await desk.ok("principal rotate-key --gateway --as administrator")
     assert is_current(harness, harness.b.gateway.submitter.wallet)
     await harness.b.gateway.writer.put(stolen.author, b"{}")

@@ -81,7 +81,7 @@ async def test_members_can_vote_with_full_disks_and_resume_when_space_is_freed(
 
     for each in directories:
         (each.path / "ballast").unlink()
-    wait_for_log(directories, "the disk has enough free space again")
+    wait_for_log(directories, "resolved: the disk is nearly full")
     wait_for_disk_level(directories[0], "enough")
     await network.wait_for_agreement(await network.commit(AT))
 

@@ -83,19 +83,17 @@ const someOf = (names) =>
 
 /** @param {Session} session @param {{equivocators: string[], validator_removal: any, gateway: any, warnings: {code: string}[], rules: any}} status @returns {Alert[]} */
 function nodeAlerts(session, { equivocators, validator_removal, gateway, warnings, rules }) {
-  const texts = equivocators.map((each) =>
-    t("network.alerts.equivocation", { who: session.nameOf(each) }),
-  );
-  if (validator_removal) texts.push(t("network.alerts.validator_removal"));
+  const texts = validator_removal ? [t("network.alerts.validator_removal")] : [];
   const { activation } = rules;
   for (const code of new Set(warnings.map((each) => each.code)))
     texts.push(
       t(`network.warnings.${code}`, {
         ...activation,
         when: activation && dateTime(activation.at_ms),
+        who: equivocators.map((each) => session.nameOf(each)).join(", "),
+        count: gateway?.failures.count,
       }),
     );
-  if (gateway?.failures.count) texts.push(t("network.alerts.failures", gateway.failures));
   return texts.map((text) => ({ text }));
 }
 

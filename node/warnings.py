@@ -1,0 +1,36 @@
+"""Declares the problems that need an operator's attention although the node may still be ready.
+
+`status`, the log and the `medlock_warnings` metric all show this one list. To add a warning, add
+its code here, to `docs/reliability.md` and to the web app's `network.warnings` texts, and append a
+function that yields it to `Health.warning_sources`.
+"""
+
+from typing import Final, Literal, get_args
+
+from chain.codec import Value
+
+WarningCode = Literal[
+    "software.too_old",
+    "peer.other_genesis",
+    "peer.other_version",
+    "validator.equivocated",
+    "state.too_large",
+    "disk.scarce",
+    "disk.low",
+    "gateway.failures",
+    "gateway.local_log",
+    "gateway.service_key",
+    "gateway.webhook",
+    "gateway.subscriptions",
+    "gateway.old_database",
+]
+WARNING_CODES: Final[tuple[WarningCode, ...]] = get_args(WarningCode)
+
+
+class NodeWarning(Value, frozen=True):
+    """A problem that needs an operator's attention. It is logged again whenever its text changes,
+    so `cause` must not contain a running count or age."""
+
+    code: WarningCode
+    cause: str
+    fix: str
