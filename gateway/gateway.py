@@ -14,9 +14,7 @@ from typing import Any, Final
 from chain.document import to_document
 from client.crypto.sealing import Random
 from client.wallets.wallet import Wallet, update_wallet
-from gateway.database.cursors import Cursors
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.database.engines import open_database
 from gateway.database.retry import run_with_retries, watch
 from gateway.database.sqlite import DATABASE_FILE
 from gateway.epcis.service.supply import DEFAULTS, EpcisSettings, Supply
@@ -54,7 +52,6 @@ from node.operator.keys import SERVICE_WALLET, load_service_wallet
 from node.warnings import NodeWarning
 
 _LOG: Final = logging.getLogger("medlock.gateway")
-ERASING_FOLDER: Final = "erasing"
 LOCAL_LOG_KEY: Final = b"local log"
 STAFF_IDS_KEY: Final = b"staff ids"
 
@@ -113,9 +110,7 @@ class Gateway:
         self.known_patients = KnownPatients(submitter.backend, vault, settings.patient_systems)
         self.repairs = PatientRepairs(submitter, vault, self.reader, self.writer)
         self.identity_feeds = settings.identity_feeds
-        self.eraser = Eraser(
-            submitter.backend, submitter, [self.record_index.forget], self.database
-        )
+        self.eraser = Eraser(submitter, self.database, [self.record_index.forget])
         self.eraser.add_forget_hook(self.key_rotator.expiry.forget)
         signed_in = EncryptedMap(self.database, STAFF_NAMESPACE)
         self.staff_names = StaffNames(folder.parent / STAFF_FILE, signed_in)
@@ -364,38 +359,3 @@ def _forget_in_wallet(
             "cannot write the service wallet in DIR/keys; check its permissions and the free space"
         )
         raise Busy("wallet.not_writable", cause) from None
-
-
-class ErasureService:
-    """Deletes erased data on a node without a gateway. It cannot confirm this on the chain."""
-
-    def __init__(self, directory: Path, backend: Backend) -> None:
-        self._backend = backend
-        # An all-zero key is enough, because this database stores only heights and error names.
-        self.database = open_database(directory / ERASING_FOLDER, bytes(32))
-        self._failures = Failures(self.database, backend)
-        backend.registry.register(self._failures)
-        self._follower = Follower(
-            backend, Cursors(self.database), [Eraser(backend)], self._failures
-        )
-
-    async def run(self) -> None:
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(watch(self._backend, self.database))
-            tasks.create_task(self._follower.run())
-
-    def has_organization_key(self) -> bool:
-        return True  # This service seals nothing.
-
-    def heights(self) -> dict[str, int]:
-        return self._follower.heights()
-
-    def document(self) -> dict[str, Any]:
-        return {
-            "consumers": self.heights(),
-            "database": self.database.status(),
-            "failures": self._failures.document(),
-        }
-
-    def close(self) -> None:
-        self.database.close()

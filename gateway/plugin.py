@@ -1,4 +1,4 @@
-"""The node plugin that runs the gateway or, on a node without one, only deletes erased data."""
+"""The node plugin that runs the gateway."""
 
 import logging
 import os
@@ -13,7 +13,7 @@ import tzlocal
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.fhir.model.categories import CategoryRules
 from gateway.fhir.model.supported import SUPPORTED
-from gateway.gateway import ErasureService, Gateway, GatewaySettings
+from gateway.gateway import Gateway, GatewaySettings
 from gateway.http.extension import extension_of
 from gateway.oidc.provider import OidcSettings
 from node.api.server.routing import Extension
@@ -38,12 +38,12 @@ class GatewayPlugin:
     peers. Requests use a separate pool, so that searches never delay key grants.
     """
 
-    def __init__(self, service: Gateway | ErasureService, threads: int) -> None:
+    def __init__(self, service: Gateway | None, threads: int) -> None:
         self.service = service
         self._requests, self._background = ThreadWorkers(threads), ThreadWorkers(threads + 1)
         self._has_started = False
         self.extension: Extension | None = None
-        if isinstance(service, Gateway):
+        if service is not None:
             own = extension_of(service)
             routes = [replace(each, respond=self._serving(each.respond)) for each in own.routes]
             self.extension = replace(own, routes=routes, reindex=self._serving(own.reindex))
@@ -63,21 +63,23 @@ class GatewayPlugin:
 
     async def run(self) -> None:
         self._has_started = True
-        with using(self._background):
-            await self.service.run()
+        if self.service is not None:
+            with using(self._background):
+                await self.service.run()
 
     def close(self) -> None:
         """Waits for the plugin's threads to finish and closes its files."""
         self._requests.close()
         self._background.close()
-        self.service.close()
+        if self.service is not None:
+            self.service.close()
 
 
 def open_plugin(
     directory: Directory, passphrase: bytes, config: NodeConfig, backend: NodeBackend, clock: Clock
 ) -> GatewayPlugin:
     """Opens the gateway plugin. If the gateway is disabled or the node has no service wallet, the
-    plugin only deletes erased data."""
+    plugin does nothing."""
     gateway = None
     if config.gateway_enabled:
         gateway = Gateway.open(
@@ -111,9 +113,7 @@ def open_plugin(
         "running without a gateway (%s): erased data is deleted, but deletions are not attested",
         why,
     )
-    erasing = ErasureService(directory.path, backend)
-    backend.health.gateway = erasing
-    return GatewayPlugin(erasing, config.workers)
+    return GatewayPlugin(None, config.workers)
 
 
 def time_zone_of(config: NodeConfig) -> tzinfo:

@@ -32,7 +32,7 @@ from storage.packs import (
     PackFiles,
 )
 from storage.pending import NOBODY, PendingAttachment, PendingAttachments
-from storage.protocols import Disk, DiskFile, KeyValues
+from storage.protocols import Disk, DiskFile, KeyValues, Position
 
 PENDING_BYTES_MAX_DEFAULT: Final = 4 << 30
 """The default quota for uncommitted attachments. One member's share fits the largest one."""
@@ -41,6 +41,8 @@ UNSYNCED_BYTES_MAX: Final = 64 << 20
 INDEX_CACHE_BYTES: Final = 8 << 20
 INDEX_BUFFER_BYTES: Final = 8 << 20
 """The size of the attachment index's write buffer. It is small, as the entries are tiny."""
+ERASED_BATCH_MAX: Final = 128
+"""How many attachments are erased at a time, because the store is locked for part of that."""
 _ERASED: Final = b""
 """The index value that marks an attachment as permanently erased."""
 
@@ -90,8 +92,11 @@ class AttachmentStore:
         self._incoming = 0
         self._packs: dict[int, _Pack] = {}
         self._failed = False
+        raw = pairs.get(keyspace.POSITION) or b""
+        self.position = Position(int.from_bytes(raw[:8], "big"), raw[8:])
+        """The last block whose attachments are marked as committed or erased."""
         self._read_index()
-        self._overwrite([Location.decode(key) for key, _ in self._scan(keyspace.DOOMED)])
+        self.finish_erasures()
         self._recover()
 
     @staticmethod
@@ -286,9 +291,9 @@ class AttachmentStore:
         """Returns whether storing `size` more bytes can cause a sync."""
         return self._unsynced_bytes + size > UNSYNCED_BYTES_MAX or self._files.end >= PACK_BYTES_MAX
 
-    def mark_committed(self, hashes: Iterable[bytes], height: int = 0) -> list[bytes]:
-        """Marks attachments as committed, so that they never expire. If they belong to the block at
-        `height`, this is not synced: after a crash, the caller continues from `marked_height`.
+    def mark_committed(self, hashes: Iterable[bytes], block: Position | None = None) -> list[bytes]:
+        """Marks attachments as committed, so that they never expire. If they belong to `block`,
+        this is not synced: after a crash, the caller continues from `position`.
 
         Returns the hashes of those not stored here. They can be stored later without using quota.
         """
@@ -300,16 +305,20 @@ class AttachmentStore:
             changes = self._pending.departures(settled)
             if len(settled) < len(named):
                 changes += self._await_missing(named)
-            if height:
-                changes.append((keyspace.MARKED, height.to_bytes(8, "big")))
+            if block is not None and block.height > self.position.height:
+                self.position = block
+                raw = block.height.to_bytes(8, "big") + block.block_hash
+                changes.append((keyspace.POSITION, raw))
             if changes:
-                self._index.write_batch(changes, sync=not height)
+                self._index.write_batch(changes, sync=block is None)
             return self.awaited_among(named)
 
-    @property
-    def marked_height(self) -> int:
-        """The height of the latest block whose attachments are marked as committed."""
-        return int.from_bytes(self._index.get(keyspace.MARKED) or b"", "big")
+    def reset_position(self) -> None:
+        """Durably moves `position` before the first block, so that the node goes through all blocks
+        at its next start and fetches the attachments that it lacks."""
+        with self.lock:
+            self._index.write_batch([(keyspace.POSITION, None)])
+            self.position = Position()
 
     def claim(self, hashes: Iterable[bytes]) -> None:
         """Exempts a proposal's attachments from expiry and the quota until `release_claims`,
@@ -367,15 +376,30 @@ class AttachmentStore:
             self._overwrite(self._unlist(pending, marker=None))
 
     def erase(self, hashes: Iterable[bytes]) -> None:
-        """Durably overwrites attachments and prevents them from ever being stored, even if they are
-        not here yet. If a crash interrupts this, `open` finishes it."""
+        """Marks attachments as erased and overwrites them."""
+        self.mark_erased(hashes)
+        self.finish_erasures()
+
+    def mark_erased(self, hashes: Iterable[bytes]) -> None:
+        """Durably prevents attachments from ever being read or stored, even if they are not here
+        yet. `finish_erasures`, or else the next `open`, overwrites them."""
+        with self.lock:
+            self._check_usable()
+            fresh = [each for each in dict.fromkeys(hashes) if not self.erased(each)]
+            self._unlist(fresh, marker=_ERASED)
+
+    def finish_erasures(self) -> None:
+        """Returns once the store holds no content that is marked as erased."""
         with self._erasing:
-            with self.lock:
-                self._check_usable()  # A failed erasure has marked content that is still there.
-                fresh = [each for each in dict.fromkeys(hashes) if not self.erased(each)]
-                locations = self._unlist(fresh, marker=_ERASED)
-            # This can take seconds. It needs no lock, because nothing can store them again.
-            self._overwrite(locations)
+            while True:
+                with self.lock:
+                    self._check_usable()
+                    doomed = islice(self._scan(keyspace.DOOMED), ERASED_BATCH_MAX)
+                    locations = [Location.decode(key) for key, _ in doomed]
+                if not locations:
+                    return
+                # This can take seconds. It needs no lock, because nothing can store them again.
+                self._overwrite(locations)
 
     def close(self) -> None:
         """Syncs, closes the files and releases the lock."""

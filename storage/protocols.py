@@ -21,6 +21,17 @@ class StoredTip(NamedTuple):
     certificate: Certificate | None
 
 
+class Position(NamedTuple):
+    """The last block that derived data has followed. The default is before the first block."""
+
+    height: int = 0
+    block_hash: bytes = b""
+
+    def contradicts(self, header: Header) -> bool:
+        """Returns whether this is another block at the height of `header`."""
+        return 0 < self.height == header.height and self.block_hash != header.hash
+
+
 class Proven(NamedTuple):
     """A key's `value` (None if absent) with its proof against `header.state_root`."""
 

@@ -84,7 +84,7 @@ class _Received(NamedTuple):
 class Replication:
     """Fetches and serves attachments. Runs in the event loop; workers do disk I/O and hashing."""
 
-    def __init__(  # noqa: PLR0913 - dependencies are injected by keyword
+    def __init__(
         self,
         *,
         mesh: Mesh,
@@ -94,11 +94,10 @@ class Replication:
         serving: Workers,
         arrived: Callable[[Sequence[bytes]], None],
         bytes_max: Callable[[], int],
-        is_erased: Callable[[bytes], bool],
     ) -> None:
         """`workers` fetch for votes and blocks; the separate `serving` pool handles peers' requests
         and offers. `arrived` is called when another node stores attachments. `bytes_max` returns
-        the attachment size limit, and `is_erased` whether a hash has a tombstone."""
+        the attachment size limit."""
         self._mesh = mesh
         self._attachments = attachments
         self._requests = requests
@@ -106,7 +105,6 @@ class Replication:
         self._serving = serving
         self._arrived = arrived
         self._bytes_max = bytes_max
-        self._is_erased = is_erased
         self._wanted = Wanted(WANTED_OWNER_MAX)
         self._votes: dict[bytes, asyncio.Event] = {}
         """The attachments that this node needs before it can vote on a proposal."""
@@ -384,10 +382,6 @@ class Replication:
         self, asked: Mapping[bytes, _Reason]
     ) -> tuple[dict[bytes, _Reason], list[bytes]]:
         """Splits `asked` into attachments still to fetch and those now stored or erased."""
-        if erased := [each for each in asked if self._is_erased(each)]:
-            # A node that is catching up sees an attachment's commit before its erasure. Without
-            # this, the store would list it as missing forever.
-            self._attachments.erase(erased)
         open_, closed = {}, []
         for digest, reason in asked.items():
             if self._attachments.has(digest) or self._attachments.erased(digest):
@@ -508,6 +502,8 @@ class Replication:
                 content = b"" if response is None else response.parts[0].content
         except AttachmentMismatch:
             self._penalize(member, peer, "attachment.mismatch")
+        except AttachmentErased:
+            return False  # A block erased it during the download.
         finally:
             await workers.run(writer.close)
         return False

@@ -426,6 +426,16 @@ class InvalidArgument(OperatorError):
     fix = "medlock COMMAND --help"
 
 
+class AttachmentsOfOtherHistory(OperatorError):
+    code, exit_code = "E072", Exit.INTEGRITY
+    cause = "attachments/ belongs to another history than data/"
+    why = (
+        "it comes from another network, or from before the members returned to older copies, so "
+        "it may hold content that no erasure would reach"
+    )
+    fix = "move DIR/attachments out of DIR and start the node; it fetches the attachments again"
+
+
 class InvalidSimulation(OperatorError):
     code, exit_code = (
         "E080",
@@ -451,9 +461,7 @@ _RESYNC: Final = "the node then resyncs from its peers"
 _REPAIRS: Final = {
     "store": f"rm -r {{dir}}/data ({_RESYNC})",
     "mark": f"rm -r {{dir}}/data ({_RESYNC})",
-    "attachments.missing": f"rm -r {{dir}}/data ({_RESYNC}, including all attachments)",
-    # Attachments are fetched only while their blocks are being synced, so data/ must go too.
-    "attachments": f"rm -r {{dir}}/attachments {{dir}}/data ({_RESYNC})",
+    "attachments": "rm -r {dir}/attachments (the node then fetches them from its peers)",
 }
 """The repair command for each kind of damage, by code or code prefix. Restoring a backup of the
 whole directory is never advised: with an old vote record, the node could vote twice."""

@@ -41,7 +41,7 @@ from simulator.runtime.processor import Processor
 from storage import keyspace
 from storage.attachments import AttachmentStore
 from storage.blocks import BlockReader
-from storage.errors import StoreMissing, StoreProblem
+from storage.errors import StoreProblem
 from storage.integrity import create_over, mark_path, open_over
 from storage.keyspace import at_height
 from storage.marks import HighWaterMark
@@ -340,9 +340,6 @@ class Machine:
     def _open_attachments(self, power: Power, disk: MachineDisk) -> AttachmentStore:
         pairs = MachineKeyValues(self.index, power)
         if not disk.names(ATTACHMENTS):
-            if self.tip[0] > 0:
-                # The daemon refuses too, because it would never refetch committed attachments.
-                raise StoreMissing("attachments.missing", "the attachments are missing")
             AttachmentStore.create(ATTACHMENTS, self.clock.wall_ms, disk=disk, pairs=pairs).close()
         return AttachmentStore.open(ATTACHMENTS, self.clock.wall_ms, disk=disk, pairs=pairs)
 

@@ -52,7 +52,7 @@ class Consumers:
         self.failures = failures_of(self.hospital)
         self.key_granter = KeyGranter(submitter, keyring)
         self.key_rotator = KeyRotator(submitter, vault, keyring)
-        self.eraser = Eraser(self.harness.solo, submitter, [vault.forget], vault.database)
+        self.eraser = Eraser(submitter, vault.database, [vault.forget])
         wallets = DemoWallets(
             self.hospital.directory.parent / "patients", b"secret", submitter.random
         )

@@ -8,7 +8,6 @@ import pytest
 
 from node.daemon import _open_attachments
 from node.operator.config import NodeConfig
-from node.operator.errors import OperatorError
 
 
 @pytest.mark.parametrize(("setting", "passed"), [("none", None), ("snappy", "snappy")])
@@ -25,13 +24,5 @@ def test_attachment_index_uses_the_configured_compression(
 
     monkeypatch.setattr("storage.leveldb.plyvel.DB", watched)
     for _ in range(2):
-        _open_attachments(
-            tmp_path / "attachments", NodeConfig(leveldb_compression=setting), 0
-        ).close()
+        _open_attachments(tmp_path / "attachments", NodeConfig(leveldb_compression=setting)).close()
     assert seen == [passed] * 3, "created once and opened twice"
-
-
-def test_missing_attachment_store_is_not_recreated_for_a_non_empty_chain(tmp_path: Path) -> None:
-    with pytest.raises(OperatorError, match="is missing"):
-        _open_attachments(tmp_path / "attachments", NodeConfig(), 7)
-    assert not (tmp_path / "attachments").exists()

@@ -1,14 +1,10 @@
 """Tests that erased data is deleted from disk before the node attests the erasure."""
 
-import asyncio
-
 import pytest
 
 from client.wallets.wallet import recipient
 from gateway.fhir.model.demographics import Demographics
 from gateway.follower import Follower
-from gateway.gateway import ErasureService
-from gateway.records import erasure as module
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.schema.care import ErasureApprove
@@ -114,15 +110,18 @@ async def test_erasing_one_record_keeps_the_others(consumers: Consumers) -> None
     assert opened.content == b"stays"
 
 
-async def test_nothing_is_deleted_until_the_erasure_is_complete(consumers: Consumers) -> None:
+async def test_nothing_is_attested_until_the_erasure_is_complete(consumers: Consumers) -> None:
     harness = consumers.harness
     records = await harness.register(*(b"%d" % each for each in range(80)))
+    contents = ciphertexts(harness, *records)
     async with consumers.following():
         erasure = await request_erasure(harness)
         administrator = harness.hospitals.staff["hospital-a"]["administrator"]
         assert (await harness.submit(administrator, ErasureApprove(erasure))).ok
         await consumers.settled()
-        assert len(ciphertexts(harness, *records)) == 80
+        buried = [patient_queries.is_erased(harness.solo.store.state, each) for each in contents]
+        assert set(buried) == {True, False}
+        assert [not harness.solo.attachments.has(each) for each in contents] == buried
         assert not attested(harness, erasure)
         await approve(harness, erasure)
         await async_until(lambda: attested(harness, erasure))
@@ -139,19 +138,18 @@ async def test_crash_at_any_step_is_recovered_on_restart(consumers: Consumers, l
         raise Crashed
 
     if line == "erase":
-        whole = harness.solo.attachments.erase
-        harness.solo.attachments.erase = lambda part: (whole(part), crash())[0]  # type: ignore[method-assign]
+        harness.solo.attachments.finish_erasures = crash  # type: ignore[method-assign]
     elif line == "forget":
         consumers.eraser._forget.insert(0, crash)
     else:
-        consumers.eraser._submitter.commit = crash  # type: ignore[union-attr,method-assign,assignment]
+        consumers.eraser._submitter.commit = crash  # type: ignore[method-assign,assignment]
     await approve(harness, erasure)
     with pytest.raises(BaseExceptionGroup):
         await Follower(harness.solo, harness.a.vault, [consumers.eraser], consumers.failures).run()
     if line == "erase":
-        harness.solo.attachments.erase = whole  # type: ignore[method-assign]
+        del harness.solo.attachments.finish_erasures
     if line == "commit":
-        del consumers.eraser._submitter.commit  # type: ignore[union-attr]
+        del consumers.eraser._submitter.commit
     assert not attested(harness, erasure)
     again = Consumers(harness, harness.a)
     async with again.following():
@@ -162,8 +160,7 @@ async def test_crash_at_any_step_is_recovered_on_restart(consumers: Consumers, l
 async def test_deletes_in_batches_and_waits_for_a_busy_node(
     consumers: Consumers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(module, "HASHES_MAX", 3)
-    monkeypatch.setattr(module, "CHUNK_HASHES_MAX", 2)
+    monkeypatch.setattr("storage.attachments.ERASED_BATCH_MAX", 2)
     harness = consumers.harness
     records = await harness.register(*(b"%d" % each for each in range(10)))
     contents = ciphertexts(harness, *records)
@@ -172,26 +169,7 @@ async def test_deletes_in_batches_and_waits_for_a_busy_node(
         administrator = harness.hospitals.staff["hospital-a"]["administrator"]
         assert (await harness.submit(administrator, ErasureApprove(erasure))).ok
         harness.solo.busy = Busy("node.busy", "full")
-        await async_until(lambda: all(harness.solo.attachments.erased(each) for each in contents))
+        await async_until(lambda: all(is_gone(harness, raw) for raw in contents.values()))
         assert not attested(harness, erasure)
         harness.solo.busy = None
         await async_until(lambda: attested(harness, erasure))
-
-
-async def test_node_without_a_gateway_deletes_but_does_not_attest(harness: Harness) -> None:
-    (record,) = await harness.register(TEXT)
-    (digest,) = ciphertexts(harness, record)
-    erasure = await request_erasure(harness)
-    await approve(harness, erasure)
-    folder = harness.path / "node"
-    folder.mkdir()
-    before = harness.height()
-    for _ in range(2):
-        erasing = ErasureService(folder, harness.solo)
-        task = asyncio.create_task(erasing.run())
-        await async_until(lambda: harness.solo.attachments.erased(digest))
-        task.cancel()
-        await asyncio.gather(task, return_exceptions=True)
-        erasing.close()
-    assert harness.height() == before
-    assert not attested(harness, erasure)

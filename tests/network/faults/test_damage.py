@@ -62,17 +62,16 @@ async def test_a_node_reports_a_damaged_store_and_does_not_start(
     assert inspected["votes"]["intact"]
 
 
-async def test_a_wiped_store_is_resynced_but_wiped_attachments_alone_are_an_error(
+async def test_wiped_attachments_and_a_wiped_store_are_resynced(
     faulty_network: Testnet,
 ) -> None:
     height = await faulty_network.commit("hospital-a")
     directory = faulty_network.path / DAMAGED
     faulty_network.testnet("kill", DAMAGED)
     shutil.rmtree(directory / "attachments")
-    output = medlock("run", "--dir", directory, exit_code=7)
-    assert "error[E051]" in output.err
-    assert "attachments is missing" in output.err
-    assert not (directory / "attachments").exists()
+    faulty_network.testnet("restart", DAMAGED)
+    await faulty_network.wait_for_agreement(height)
+    faulty_network.testnet("kill", DAMAGED)
     shutil.rmtree(directory / "data")
     faulty_network.testnet("restart", DAMAGED)
     await faulty_network.wait_for_agreement(height)

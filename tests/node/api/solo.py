@@ -34,6 +34,7 @@ from node.blocks.admission import Admission, Admitted, Offered, OnChain
 from node.blocks.execution import Executor
 from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
+from node.blocks.references import follow_block, tombstones
 from node.blocks.waiting import Waiting
 from node.condition import Reason
 from node.metrics import Metrics
@@ -204,6 +205,7 @@ class Solo:
             ME,
         )
         assert not stale
+        self.attachments.mark_erased(tombstones(executed.writes))
         self.store.commit(
             executed.block,
             self._certificate(tip.height + 1, executed.block_hash),
@@ -212,12 +214,8 @@ class Solo:
             executed.staged,
             executed.validators.encode() if VALIDATOR_SET.key() in executed.writes else None,
         )
-        self.attachments.mark_committed(
-            ref.hash
-            for each, result in zip(executed.prepared, executed.results, strict=True)
-            if result.ok
-            for ref in each.transaction.attachments
-        )
+        transactions = [each.transaction for each in executed.prepared]
+        follow_block(self.attachments, executed.block.header, transactions, executed.results)
         self._pool.clear()
         height, time_ms = tip.height + 1, executed.block.header.timestamp_ms
         self._waiting.committed(FreshBlock(height, time_ms, executed.prepared, executed.results))

@@ -221,8 +221,8 @@ async def test_erased_attachments_are_not_fetched_again(tmp_path: Path) -> None:
             store(four, "hospital-a").put(digest, raw)
         node = four.nodes["wholesaler"].node
         node.parts.attachments.erase(digests[:1])
-        node.replication._is_erased = lambda digest: digest == digests[1]
         node.replication.want_committed(node.parts.attachments.mark_committed(digests))
+        node.parts.attachments.mark_erased(digests[1:])
         await async_until(lambda: node.replication.missing == 0)
         assert not any(map(node.parts.attachments.has, digests))
 

@@ -61,7 +61,7 @@ def _votes_unsynced(patch: pytest.MonkeyPatch) -> None:
 
 
 def _marks_not_restored(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr("node.member._mark_attachments", lambda *_: None)
+    patch.setattr("node.member.catch_up_attachments", lambda *_: None)
 
 
 def _tip_unsynced(patch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,79 @@
+"""Keeps the attachment store in step with the chain.
+
+The store has a position of its own, so it may be older or newer than the chain beside it. Up to
+that position, each attachment of a block is stored or awaited, and each one with a tombstone is
+marked as erased. Readers therefore never have to look for a tombstone themselves.
+"""
+
+import logging
+from collections.abc import Iterable, Sequence
+from itertools import islice
+from typing import Final
+
+from chain.block import Header, Result
+from chain.transaction import BODY, SIGNED, AttachmentRef, Transaction
+from ledger.schema.care import TOMBSTONE
+from node.operator.errors import AttachmentsOfOtherHistory, store_error
+from storage.attachments import ERASED_BATCH_MAX, AttachmentStore
+from storage.errors import StoreDamaged
+from storage.protocols import Position, Store
+
+_LOG: Final = logging.getLogger("medlock.node")
+
+
+def tombstones(keys: Iterable[bytes]) -> list[bytes]:
+    """Returns the hashes of the attachments that have a tombstone among the state's `keys`."""
+    prefix = TOMBSTONE.prefix
+    return [key.removeprefix(prefix) for key in keys if key.startswith(prefix)]
+
+
+def follow_block(
+    attachments: AttachmentStore,
+    header: Header,
+    transactions: Iterable[Transaction],
+    results: Sequence[Result],
+) -> tuple[list[bytes], list[bytes]]:
+    """Marks the attachments of a durable block as committed, and drops those that only rejected
+    transactions use. Returns the block's attachments, and those that must still be fetched.
+
+    Raises `OperatorError` (E072) if the store has followed another block at this height.
+    """
+    kept: list[AttachmentRef] = []
+    rejected: list[AttachmentRef] = []
+    for transaction, result in zip(transactions, results, strict=True):
+        (kept if result.ok else rejected).extend(transaction.attachments)
+    hashes = {ref.hash: None for ref in kept}
+    _check_history(attachments.position, header)
+    missing = attachments.mark_committed(hashes, Position(header.height, header.hash))
+    attachments.drop(ref.hash for ref in rejected if ref.hash not in hashes)
+    return list(hashes), missing
+
+
+def catch_up_attachments(store: Store, attachments: AttachmentStore, tip: Header) -> None:
+    """Brings the attachment store from its position to `tip`, before the node serves anything.
+    Raises `OperatorError`."""
+    position = attachments.position
+    if position.block_hash == tip.hash:
+        return
+    if (reached := store.header(position.height)) is not None:
+        _check_history(position, reached)
+    # Blocks do not list their tombstones, so these come from the state.
+    keys = (key for key, _ in store.state.scan(TOMBSTONE.prefix))
+    while batch := tombstones(islice(keys, ERASED_BATCH_MAX)):
+        attachments.erase(batch)
+    if position.height < tip.height:
+        _LOG.info("updating the attachments from block %d to %d", position.height, tip.height)
+    for height in range(position.height + 1, tip.height + 1):
+        block, results = store.block(height), store.results(height)
+        if block is None or results is None:
+            lost = StoreDamaged("store.block_lost", f"part of block {height} is missing")
+            raise store_error(lost)
+        transactions = [BODY.decode(SIGNED.decode(raw).body) for raw in block.transactions]
+        follow_block(attachments, block.header, transactions, results)
+
+
+def _check_history(position: Position, header: Header) -> None:
+    if position.contradicts(header):
+        raise AttachmentsOfOtherHistory(
+            f"attachments/ has followed another block {header.height} than the one in data/"
+        )
