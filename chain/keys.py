@@ -44,6 +44,7 @@ class Domain(Enum):
     STATUS = b"status"
     READINESS = b"readiness"
     CARD = b"card"
+    TRANSPORT_OWNER = b"transport-owner"
 
 
 class Suite(Enum):

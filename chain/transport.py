@@ -9,8 +9,10 @@ expires; it stops being trusted when the member's entry changes.
 import re
 from typing import Final
 
+from msgspec import msgpack
+
 from chain.errors import InvalidMessage
-from chain.keys import SigningKey, check_public_key, verify
+from chain.keys import Domain, SigningKey, check_public_key, payload, verify
 
 _KEY_BYTES: Final = 32
 _SIGNATURE_BYTES: Final = 64
@@ -45,6 +47,19 @@ def check_transport_certificate(certificate: bytes, field: str) -> None:
         raise InvalidMessage(
             "certificate.not_self_signed", field, "the certificate is not signed with its own key"
         )
+
+
+def sign_transport_owner(key: SigningKey, genesis_hash: bytes, member: str) -> bytes:
+    """Returns the signature that proves that the transport key `key` belongs to `member`."""
+    return key.sign(genesis_hash, Domain.TRANSPORT_OWNER, msgpack.encode((member,)))
+
+
+def is_transport_owner(
+    certificate: bytes, signature: bytes, genesis_hash: bytes, member: str
+) -> bool:
+    """Returns whether the certificate's key made `signature` with `sign_transport_owner`."""
+    message = payload(genesis_hash, Domain.TRANSPORT_OWNER, msgpack.encode((member,)))
+    return verify(transport_key(certificate), signature, message)
 
 
 def check_address(address: str, field: str) -> None:

@@ -77,7 +77,9 @@ class HeightState:
         self.source: str | None = None
         self.finalizing = False
         self.is_awaited = False
-        """Whether an abstaining validator needs this height to be decided (rule 18)."""
+        """Whether another validator needs this height to be decided (rule 18)."""
+        self.needs_block = False
+        """Whether this node has postponed work until this height is decided."""
         self._term_blocks = term_blocks
         self._primaries = tuple(
             tip.validators.primary(self.height, view, tip.header.proposer, term_blocks)

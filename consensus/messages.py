@@ -84,7 +84,8 @@ class Status(Record, frozen=True, tag="status"):
     """A replica's heartbeat. `height` is the height being decided; `tip` certifies its parent.
 
     `heard` lists the members that the sender is directly connected to (rule 12). `sequence` always
-    increases, so a replayed Status can be recognized.
+    increases, so a replayed Status can be recognized. `needs_block` asks the others to decide
+    `height` even without a transaction (rule 18).
     """
 
     height: Height
@@ -93,6 +94,7 @@ class Status(Record, frozen=True, tag="status"):
     tip: Certificate | None
     heard: Annotated[tuple[MemberId, ...], Meta(max_length=VALIDATORS_MAX)]
     sequence: Unsigned
+    needs_block: bool = False
 
 
 Message = PrePrepare | Prepare | Commit | ViewChange | NewView | Status

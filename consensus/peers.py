@@ -13,9 +13,9 @@ from consensus.timing import Backoff, Timing
 
 RESPONSES_PER_PEER_MAX: Final = 16
 RECENT_HEIGHTS_MAX: Final = 1_000
-ABSTENTION_BLOCKS_MAX: Final = 4
-ABSTENTION_PERIOD_S: Final = 600.0
-"""An abstaining peer can cause up to `ABSTENTION_BLOCKS_MAX` empty blocks in this period. It needs
+REQUESTED_BLOCKS_MAX: Final = 4
+REQUEST_PERIOD_S: Final = 600.0
+"""A peer can cause up to `REQUESTED_BLOCKS_MAX` empty blocks in this period. Abstaining takes
 two, and more if the first ones are decided before it has heard from enough validators."""
 T = TypeVar("T")
 
@@ -31,8 +31,8 @@ class Peers:
         self._status: dict[str, Status] = {}
         self._responded: dict[str, dict[int, float]] = {}
         self._pushes: dict[str, Backoff] = {}
-        self._abstentions: dict[str, tuple[float, int]] = {}
-        """The time and height at which each abstaining peer's current period began."""
+        self._block_requests: dict[str, tuple[float, int]] = {}
+        """The time and height at which each waiting peer's current period began."""
         self._decided_at: OrderedDict[int, float] = OrderedDict()
         self._asked_at: float | None = None
 
@@ -77,13 +77,13 @@ class Peers:
     def status(self, member: str) -> Status | None:
         return self._status.get(member)
 
-    def needs_block(self, member: str, height: int, now: float) -> bool:
-        """Returns whether to decide `height` without a transaction because `member` is abstaining
-        there (rule 18). The limit keeps a Byzantine node from replacing primaries at will."""
-        period = self._abstentions.get(member)
-        if period is None or now - period[0] >= ABSTENTION_PERIOD_S:
-            period = self._abstentions[member] = (now, height)
-        return height < period[1] + ABSTENTION_BLOCKS_MAX
+    def may_request_block(self, member: str, height: int, now: float) -> bool:
+        """Returns whether to decide `height` without a transaction because `member` is waiting
+        for it (rule 18). The limit keeps a Byzantine node from replacing primaries at will."""
+        period = self._block_requests.get(member)
+        if period is None or now - period[0] >= REQUEST_PERIOD_S:
+            period = self._block_requests[member] = (now, height)
+        return height < period[1] + REQUESTED_BLOCKS_MAX
 
     def count_not_ahead(self, validators: ValidatorSet, height: int) -> int:
         """Counts the connected validators that report being at or below `height`."""
@@ -152,7 +152,7 @@ class Peers:
         self._status = _filtered(known, self._status)
         self._responded = _filtered(known, self._responded)
         self._pushes = _filtered(known, self._pushes)
-        self._abstentions = _filtered(known, self._abstentions)
+        self._block_requests = _filtered(known, self._block_requests)
 
 
 def _filtered(known: Container[str], table: dict[str, T]) -> dict[str, T]:

@@ -309,6 +309,11 @@ class Replica:
         self._work_pending = pending
         return self._apply_rules(now)
 
+    def request_block(self) -> None:
+        """Asks the other validators, in the next heartbeat, to decide this height even if there is
+        no transaction (rule 18)."""
+        self._state.needs_block = True
+
     def connected(self, member: str, now: float) -> list[Effect]:
         """Sends this replica's messages for the current view to a newly connected `member`."""
         self._peers.connect(member)
@@ -411,7 +416,8 @@ class Replica:
         if status.height == state.height:
             state.ballots.observe_view(sender, status.view)
             self._resend_missing(sender, status, now)
-            if status.phase == "abstaining" and self._peers.needs_block(sender, self.height, now):
+            is_waiting = status.needs_block or status.phase == "abstaining"
+            if is_waiting and self._peers.may_request_block(sender, self.height, now):
                 state.is_awaited = True
         elif status.tip is not None:
             self._on_certificate(sender, status.tip)

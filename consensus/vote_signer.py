@@ -45,7 +45,6 @@ class VoteSigner:
         """Returns this member's next signed heartbeat, with a new sequence number."""
         self._sequence += 1
         heard = tuple(name for name in connected if name in state.tip.validators)
-        status = Status(
-            state.height, state.view, phase, state.tip.certificate, heard, self._sequence
-        )
+        tip, needs_block = state.tip.certificate, state.needs_block
+        status = Status(state.height, state.view, phase, tip, heard, self._sequence, needs_block)
         return Packet(self.sign(status), None)

@@ -634,6 +634,10 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The node's transport certificate does not match the template that all nodes use.",
             "Announce the node with medlock node announce, which creates a valid certificate.",
         ),
+        "certificate.not_owned": Explanation(
+            "A node's announcement is not signed for this member with the certificate's key.",
+            "Announce the node's own certificate with medlock node announce.",
+        ),
         "certificate.not_self_signed": Explanation(
             "The node's transport certificate is not signed by its own key.",
             "Announce the node with medlock node announce, which creates a valid certificate.",

@@ -7,10 +7,12 @@ from typing import Final
 
 from chain.genesis import Genesis, GenesisPrincipal, Member, NodeEntry, Parameters
 from chain.keys import EncryptionKey, SigningKey
+from chain.readiness import SignedReadiness
 from chain.transaction import SIGNED, AttachmentRef, Transaction, sign_transaction
-from chain.transport import transport_certificate
+from chain.transport import sign_transport_owner, transport_certificate
 from ledger.actions import ACTION, Action
 from ledger.ids import organization_owner
+from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.record import CategoryOpen
 from simulator.runtime.clocks import EPOCH_MS
@@ -114,8 +116,18 @@ class Consortium:
 
 def node_entry(member: str, consensus_key: bytes) -> NodeEntry:
     """Returns the ledger entry for a node of `member` that votes with `consensus_key`."""
-    transport_key = SigningKey(member.encode().ljust(32, b"t"))
-    return NodeEntry(consensus_key, transport_certificate(transport_key), ADDRESSES)
+    return NodeEntry(consensus_key, transport_certificate(_transport_key(member)), ADDRESSES)
+
+
+def announce_action(ready: SignedReadiness, genesis_hash: bytes) -> NodeAnnounce:
+    """Returns the action that announces the node which signed `ready`."""
+    member = ready.readiness.member
+    signature = sign_transport_owner(_transport_key(member), genesis_hash, member)
+    return NodeAnnounce(node_entry(member, ready.readiness.consensus_key), ready, signature)
+
+
+def _transport_key(member: str) -> SigningKey:
+    return SigningKey(member.encode().ljust(32, b"t"))
 
 
 def _principal(name: str) -> bytes:

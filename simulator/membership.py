@@ -10,10 +10,10 @@ from typing import Final, Literal
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.validators import faults_max
 from ledger.governance.rates import KEY_CHANGES
-from ledger.schema.consortium import NodeAnnounce, ValidatorAdmit, ValidatorRemove
+from ledger.schema.consortium import ValidatorAdmit, ValidatorRemove
 from simulator.administrators import Administrators, Attempts
 from simulator.cluster import Cluster
-from simulator.consortium import node_entry
+from simulator.consortium import announce_action
 
 ChangeKind = Literal["announce", "rotate", "admit", "remove"]
 PENDING_MAX: Final = 3
@@ -159,8 +159,8 @@ class Membership:
         else:
             ready = self._proof_of_possession(change)
         if ready:
-            node = node_entry(member, change.key)
-            self._administrators.act(member, NodeAnnounce(node, ready[0]), change.attempts)
+            action = announce_action(ready[0], self._cluster.genesis.hash)
+            self._administrators.act(member, action, change.attempts)
 
     def _decide(self, change: Change) -> None:
         subject = (

@@ -336,15 +336,15 @@ class AttachmentStore:
         """Deletes uncommitted attachments that arrived before `before_ms`, except those whose hash
         is in `named` or was passed to `claim`."""
         with self.lock:
-            self.drop(
-                [
-                    each.hash
-                    for each in self._pending
-                    if each.arrived_ms < before_ms
-                    and each.hash not in self._claimed
-                    and each.hash not in named
-                ]
-            )
+            old = self.expired(before_ms, named)
+            self.drop([each for each in old if each not in self._claimed])
+
+    def expired(self, before_ms: int, named: Container[bytes]) -> list[bytes]:
+        """Returns the hashes of the uncommitted attachments that arrived before `before_ms` and are
+        not in `named`."""
+        with self.lock:
+            old = (each.hash for each in self._pending if each.arrived_ms < before_ms)
+            return [each for each in old if each not in named]
 
     def awaited(self, after: bytes = b"", count_max: int | None = None) -> list[bytes]:
         """Returns up to `count_max` hashes of attachments that are committed but not stored here,

@@ -13,6 +13,7 @@ from chain.document import to_document
 from chain.genesis import NodeEntry
 from chain.keys import SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
+from chain.transport import sign_transport_owner
 from cli.arguments import EXISTING_FILE, check_peer_address, node_directory, passphrase_option
 from cli.connection import (
     ConnectionOptions,
@@ -24,10 +25,9 @@ from cli.connection import (
     timeout_option,
     unlock_wallet,
 )
-from cli.error_mapping import rejection_error
 from cli.node.process import reload
 from cli.node.status import evidence
-from cli.output import format_time, json_option, print_document
+from cli.output import json_option, print_document
 from cli.records.bundle_submission import ledger_ms
 from cli.session import Session
 from client import endpoints
@@ -36,10 +36,8 @@ from client.builder import Network
 from client.errors import ApiError
 from client.files import write_atomically
 from client.genesis_file import MemberList, write_document
-from ledger.codes import REJECTIONS
-from ledger.governance.rates import KEY_CHANGES
 from ledger.queries import organization, validators
-from ledger.schema.consortium import RECENT_ACTIONS, NodeAnnounce
+from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.identity import OrganizationEntry
 from ledger.versions import RULE_SETS
 from node.operator.config import NodeConfig
@@ -278,9 +276,9 @@ class _Announcer:
                 return {**made, "announced": False}
             same_key = member.node is not None and member.node.consensus_key == entry.consensus_key
             rotates = made["validator"] and not same_key
-            if rotates:
-                await _check_key_change(api, keys.member)
-            action = NodeAnnounce(entry, await self._readiness(session, keys, rotates=rotates))
+            readiness = await self._readiness(session, keys, rotates=rotates)
+            signature = sign_transport_owner(keys.transport.key, genesis.hash, keys.member)
+            action = NodeAnnounce(entry, readiness, signature)
             return await session.submit(action, **made, announced=True)
 
     def _entry(self, keys: NodeKeys, member: OrganizationEntry) -> NodeEntry:
@@ -321,16 +319,6 @@ class _Announcer:
             if each.readiness.consensus_key == key.public:
                 return each
         raise ConsensusKeyNotLoaded(f"the running node has not loaded the key {key.public.hex()}")
-
-
-async def _check_key_change(api: Client, member: str) -> None:
-    """Raises if the validator has changed its key too often. Unlike the ledger's result, the error
-    can say when the next change is possible."""
-    recent = await api.value(RECENT_ACTIONS.key(KEY_CHANGES.name, member), RECENT_ACTIONS)
-    if (allowed_ms := KEY_CHANGES.allowed_from_ms(recent)) > await ledger_ms(api):
-        code = "node.too_many_key_changes"
-        when = f"The next change is possible at {format_time(allowed_ms)}."
-        raise rejection_error(code, "", f"{REJECTIONS[code].rule} {when}")
 
 
 def _not_connected() -> OperatorError:

@@ -11,10 +11,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from chain.genesis import Member, NodeEntry
+from chain.genesis import NodeEntry
 from chain.lineage import LINEAGE_MAX
 from chain.readiness import Readiness, SignedReadiness
-from chain.transport import transport_key
 from chain.validators import VALIDATORS_MAX, Validator, Validators, ValidatorSet, quorum
 from ledger.authority import is_organization_suspended, organization_of
 from ledger.governance.rates import KEY_CHANGES
@@ -29,8 +28,8 @@ from ledger.schema.consortium import (
     ValidatorChangesEntry,
     ValidatorRemove,
 )
-from ledger.schema.identity import ORGANIZATION, RESERVED_CERTIFICATE, VALIDATOR_SET, OwnerEntry
-from ledger.state import EntryReader, EntryScanner, Overlay
+from ledger.schema.identity import ORGANIZATION, VALIDATOR_SET
+from ledger.state import EntryReader, EntryScanner
 
 READY_HEIGHTS_MAX: Final = 1_000
 """The maximum number of blocks that a node may lag behind and still count as ready to vote."""
@@ -59,27 +58,15 @@ def announce(request: Request, action: NodeAnnounce) -> None:
     if rotates and not _is_caught_up(statement, request.block):
         raise Rejected("readiness.stale", "readiness.readiness.height")
     check_node_unique(request.state, member, node, "node")
-    reserved = RESERVED_CERTIFICATE.get(request.state, transport_key(node.transport_certificate))
-    if reserved not in {None, OwnerEntry(member)}:
-        raise Rejected("node.certificate_taken", "node.transport_certificate")
     entry = replace(organization_of(request.state, member), node=node)
     ORGANIZATION.put(request.state, member, entry=entry)
     if rotates:
         if _count_changes(request.state) >= LINEAGE_MAX - CHANGES_RESERVED:
             raise Rejected("node.changes_reserved", "node.consensus_key")
-        if not KEY_CHANGES.try_count(request):
-            raise Rejected("node.too_many_key_changes", "node.consensus_key")
+        KEY_CHANGES.count(request, "node.consensus_key")
         _set_validators(
             request, _without(validators, member), Validator(member, node.consensus_key)
         )
-
-
-def reserve_certificate(state: Overlay, card: Member) -> None:
-    """Keeps other members from blocking a proposal by announcing its card's certificate. The
-    consensus key needs no reservation, because an announcement must be signed with it."""
-    if card.node is not None:
-        key = transport_key(card.node.transport_certificate)
-        RESERVED_CERTIFICATE.put(state, key, entry=OwnerEntry(card.id))
 
 
 def check_admissible(request: Request, member: str, field: str) -> None:

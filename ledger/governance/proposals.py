@@ -58,12 +58,9 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
     rules, now_ms = voting_rules(request.state), request.block.timestamp_ms
     if count_votes(request.state, action.proposal, action.subject).status == "declined":
         raise Rejected("proposal.too_few_voters", "subject")
-    if not PROPOSALS.try_count(request):
-        raise Rejected("proposal.too_many", "proposal")
+    PROPOSALS.count(request, "proposal")
     if isinstance(action.subject, OrganizationAdmit):
         organizations.reserve_ids(request.state, action.subject.card)
-    if isinstance(action.subject, OrganizationAdmit | OrganizationRestore):
-        membership.reserve_certificate(request.state, action.subject.card)
     entry = ProposalEntry(
         action.subject,
         member,

@@ -5,6 +5,7 @@ docs/ledger.md gives each action's limit, or the reason why it needs none.
 
 from typing import Final, NamedTuple
 
+from chain.errors import Rejected
 from ledger.request import Request
 from ledger.schema.consortium import RECENT_ACTIONS, RecentActionsEntry
 
@@ -12,10 +13,12 @@ WINDOW_MS: Final = 30 * 86_400_000
 
 
 class Rate(NamedTuple):
-    """A rate limit: each member can take the action at `most` this many times per `WINDOW_MS`."""
+    """A rate limit: each member can take the action at `most` this many times per `WINDOW_MS`.
+    Further attempts are rejected with `code`."""
 
     name: str
     most: int
+    code: str
 
     def allowed_from_ms(self, recent: RecentActionsEntry | None) -> int:
         """Returns the block time from which a member may repeat a rate-limited action, given the
@@ -23,20 +26,19 @@ class Rate(NamedTuple):
         times_ms = () if recent is None else recent.times_ms
         return times_ms[-self.most] + WINDOW_MS if len(times_ms) >= self.most else 0
 
-    def try_count(self, request: Request) -> bool:
-        """Counts one action of the sender's organization. Returns False if it is over the limit."""
+    def count(self, request: Request, field: str) -> None:
+        """Counts one action of the sender's organization, or rejects it if it is over the limit."""
         member, now_ms = request.principal.organization, request.block.timestamp_ms
         recent = RECENT_ACTIONS.get(request.state, self.name, member) or RecentActionsEntry(())
         if now_ms < self.allowed_from_ms(recent):
-            return False
+            raise Rejected(self.code, field)
         entry = RecentActionsEntry((*recent.times_ms, now_ms)[-self.most :])
         RECENT_ACTIONS.put(request.state, self.name, member, entry=entry)
-        return True
 
 
-KEY_CHANGES: Final = Rate("consensus-key", 4)
+KEY_CHANGES: Final = Rate("consensus-key", 4, "node.too_many_key_changes")
 """The rate limit on validator key changes, each of which makes every later receipt larger."""
-PROPOSALS: Final = Rate("proposal", 100)
+PROPOSALS: Final = Rate("proposal", 100, "proposal.too_many")
 """The rate limit on new proposals, each of which needs the attention of all administrators."""
 RATES: Final = (KEY_CHANGES, PROPOSALS)
 """All rate limits. Restoring a member resets its counts, since a thief may have used them up."""

@@ -19,6 +19,7 @@ from chain.types import (
     Milliseconds,
     PrincipalId,
     RulesVersion,
+    Signature,
     Unsigned,
     VersionName,
 )
@@ -206,13 +207,16 @@ class NodeAnnounce(Record, frozen=True, tag="node.announce"):
     """Registers or replaces an organization's node. For a validator, this rotates its consensus
     key.
 
-    `readiness` is signed with `node.consensus_key`, which proves possession of that key.
+    `readiness` is signed with `node.consensus_key`, and `transport_signature` with the
+    certificate's key. Both prove possession, so a member cannot block another's card by announcing
+    its keys first.
 
     Sender: an administrator.
     """
 
     node: NodeEntry
     readiness: SignedReadiness
+    transport_signature: Signature
 
 
 ConsortiumAction: TypeAlias = ProposalOpen | ProposalVote | ProposalRecount | NodeAnnounce

@@ -246,8 +246,6 @@ ORGANIZATION: Final = Table("organization/", OrganizationEntry, text("member"))
 """Current and former members."""
 RESERVED_ID: Final = Table("reserved-id/", OwnerEntry, binary("id"))
 """The ids of proposed members and their principals, which no one else may register."""
-RESERVED_CERTIFICATE: Final = Table("reserved-certificate/", OwnerEntry, binary("transport key"))
-"""The certificates on proposed cards, which no other member may announce."""
 OWNER: Final = Table("organization-owner/", OwnerEntry, binary("organization"))
 """Maps each organization's owner id (its 16-byte id in state keys) to its member id."""
 ORGANIZATION_KEY: Final = Table(

@@ -63,7 +63,7 @@ HARMLESS: Final = frozenset(
     }
 )
 """The admission errors for which a peer is not penalized, since it may be at another height."""
-FORGED: Final = frozenset({"card.altered", "readiness.wrong_signature"})
+FORGED: Final = frozenset({"card.altered", "certificate.not_owned", "readiness.wrong_signature"})
 """Error codes for forged signatures inside actions. A peer that relays these is penalized."""
 FAULT_POINTS: Final = 10
 

@@ -7,7 +7,7 @@ from chain.card import Card, sign_card
 from chain.genesis import Member, NodeEntry
 from chain.keys import EncryptionKey, SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
-from chain.transport import transport_certificate
+from chain.transport import sign_transport_owner, transport_certificate
 from chain.types import Role
 from ledger import queries
 from ledger.authority import is_organization_suspended
@@ -162,7 +162,14 @@ def ready(
 
 
 def announcement(harness: Harness, member: str, number: int = 0) -> NodeAnnounce:
-    return NodeAnnounce(node_of(member, number), ready(harness, member, number))
+    return announcing(node_of(member, number), ready(harness, member, number))
+
+
+def announcing(node: NodeEntry, statement: SignedReadiness) -> NodeAnnounce:
+    """Returns an announcement that is signed with the transport key of the statement's member."""
+    member = statement.readiness.member
+    signature = sign_transport_owner(key(f"{member} connects"), genesis().hash, member)
+    return NodeAnnounce(node, statement, signature)
 
 
 def decide(

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from ledger.codes import INVALID, REJECTIONS
+from ledger.governance.rates import RATES
 
 ROOT = Path(__file__).parents[2]
 LEDGER = sorted((ROOT / "ledger").rglob("*.py"))
@@ -32,7 +33,7 @@ def raised(paths: list[Path], blame: str) -> set[str]:
 
 
 def test_explanations_match_the_rejection_codes() -> None:
-    assert set(REJECTIONS) == raised(LEDGER, "Rejected")
+    assert set(REJECTIONS) == raised(LEDGER, "Rejected") | {rate.code for rate in RATES}
 
 
 def test_explanations_match_the_invalid_input_codes() -> None:

@@ -8,7 +8,7 @@ import pytest
 from chain.genesis import NodeEntry
 from chain.keys import SigningKey
 from chain.readiness import SignedReadiness, check_readiness
-from chain.transport import transport_certificate
+from chain.transport import sign_transport_owner, transport_certificate
 from consensus.messages import DOMAINS, MESSAGE, PACKET, Packet, Prepare, Signed
 from ledger.queries import validators
 from ledger.schema.consortium import NodeAnnounce
@@ -43,7 +43,8 @@ async def rotate(four: Cluster, name: str) -> int:
     """Announces the node's next key and returns the height of that block."""
     (*_, word) = await readiness(four, name)
     entry = NodeEntry(NEXT.public, transport_certificate(NEXT), ("127.0.0.1:1",))
-    return await commit(four, name, four.transaction(name, NodeAnnounce(entry, word)))
+    signature = sign_transport_owner(NEXT, four.genesis.hash, name)
+    return await commit(four, name, four.transaction(name, NodeAnnounce(entry, word, signature)))
 
 
 class TestReadiness:

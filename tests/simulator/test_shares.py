@@ -3,6 +3,7 @@
 These tests use per-byte costs. `FLOODERS` needs an adversary for every table that members can fill.
 """
 
+import hashlib
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from functools import lru_cache
@@ -361,3 +362,23 @@ def test_entries_left_by_a_member_expire(table: str, monkeypatch: pytest.MonkeyP
         simulation.advance(15)
         deciding_s(simulation)  # Votes and transactions expire by chain height and time.
         simulation.until(lambda: fullness(simulation, table) == 0, 1_200)
+
+
+def test_uploads_expire_on_a_node_that_left_view_0_of_an_idle_chain(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("node.member.PENDING_ATTACHMENT_MS_MAX", 20_000)
+    with Simulation(seed=1) as simulation:
+        simulation.start()
+        simulation.advance(2)
+        process = simulation.machines["d"].process
+        assert process is not None
+        node = process.node
+        simulation.isolate("d")
+        simulation.until(lambda: node.engine.replica.view > 0, 120)
+        simulation.heal()
+        node.parts.attachments.put(hashlib.sha256(b"unused").digest(), b"unused")
+        assert node.parts.attachments.pending()
+        simulation.until(lambda: not node.parts.attachments.pending(), 200)
+        simulation.advance(60)
+        assert simulation.height("a") == 1, "one empty block is enough"

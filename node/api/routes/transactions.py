@@ -1,5 +1,6 @@
 """Routes that submit transactions and return their status and receipts."""
 
+import datetime as dt
 from typing import Any, Final
 
 from aiohttp import web
@@ -18,9 +19,11 @@ from client.models.patients import ExplainedExemption
 from client.wire import Submission
 from ledger.access.emergencies import overdue_review
 from ledger.actions import decode_action
+from ledger.governance.rates import RATES
 from ledger.ids import organization_owner
 from ledger.schema.consent import CONSENT, ConsentGrant
-from ledger.state import ScannedState, decoded
+from ledger.schema.consortium import RECENT_ACTIONS
+from ledger.state import DecodedState, ScannedState, decoded
 from node.api.auth.access import SUBMITTERS, Scope, scoped
 from node.api.routes.consents import exemptions_of
 from node.api.server import problems
@@ -119,11 +122,20 @@ async def _exemptions(call: Call, raw: bytes) -> tuple[ExplainedExemption, ...]:
 
 
 async def _explained(call: Call, error: Rejected) -> Problem:
-    """Converts a rejection to a `Problem`, naming the break-glass access if its review is
-    overdue."""
-    problem = problems.of(error)
+    """Converts a rejection to a `Problem`, and adds what the code alone cannot say: which
+    break-glass access is overdue for review, or when a rate-limited action is possible again."""
+    problem, member = problems.of(error), call.authenticated.member
+    if rate := next((each for each in RATES if each.code == error.code), None):
+        recent = await read_state(
+            call, lambda state: RECENT_ACTIONS.get(DecodedState(state), rate.name, member)
+        )
+        # The time is 0 if the earlier actions are still pending or in the same transaction.
+        if allowed_ms := rate.allowed_from_ms(recent):
+            when = dt.datetime.fromtimestamp(allowed_ms // 1_000 + 1, dt.UTC)
+            problem.detail += f" The action is possible again at {when.isoformat()}."
+            problem.extra["allowed_from_ms"] = allowed_ms
     if error.code == "emergency.review_overdue":
-        owner = organization_owner(call.authenticated.member)
+        owner = organization_owner(member)
         overdue = await read_state(
             call,
             lambda state: overdue_review(ScannedState(state), owner, call.next_block_ms(state)),

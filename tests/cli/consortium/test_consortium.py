@@ -4,11 +4,10 @@ import asyncio
 import json
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 from aiohttp import web
@@ -21,12 +20,13 @@ from chain.document import to_document
 from chain.genesis import Genesis, NodeEntry
 from chain.keys import SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
-from chain.transport import transport_certificate
-from cli.node.node import _Announcer
+from chain.transport import sign_transport_owner, transport_certificate
+from cli.error_mapping import explain
 from cli.output import format_time
 from cli.records.bundle_submission import VALIDITY_MS, now_ms
 from client.api import connect
 from client.builder import TransactionBuilder
+from client.errors import ClientError
 from client.genesis_file import save_card, save_genesis
 from client.wire import DISCOVERY_PATH, TOKEN_PATH
 from ledger.actions import Action
@@ -34,7 +34,6 @@ from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.identity import OrganizationRekey
 from ledger.schema.policies import DAY_MS
 from node.operator.directory import read_card
-from node.operator.errors import ConsensusKeyNotLoaded, TransactionRejected
 from tests.cli.member_commands import (
     STAFF,
     MemberCommands,
@@ -85,7 +84,8 @@ class GovernanceCommands(MemberCommands):
     def announce(self) -> None:
         """Announces hospital B's node, as `medlock node announce` would."""
         node = NodeEntry(B_KEY.public, transport_certificate(B_KEY), ("127.0.0.1:2",))
-        self.submit("hospital-b-administrator", NodeAnnounce(node, self.readiness()))
+        signature = sign_transport_owner(B_KEY, self.staffed_consortium.genesis.hash, "hospital-b")
+        self.submit("hospital-b-administrator", NodeAnnounce(node, self.readiness(), signature))
 
     def submit(self, sender: str, action: Action) -> None:
         wallet = self.staffed_consortium.wallets[sender]
@@ -411,25 +411,26 @@ def test_proposing_rules_requires_software_that_supports_them(cli: GovernanceCom
     assert "rules.not_ready" in cli.rejected_vote(made["proposal"], "hospital-a")
 
 
-async def test_announce_says_when_the_next_key_change_is_possible(cli: GovernanceCommands) -> None:
+async def test_rejection_says_when_a_key_change_is_possible(cli: GovernanceCommands) -> None:
     staffed = cli.staffed_consortium
-    wallet = staffed.wallets["hospital-a-administrator"]
-    builder = TransactionBuilder(staffed.network, wallet, random_bytes)
-    for key in (OTHER_KEY, staffed.validator) * 2:
-        node = NodeEntry(key.public, transport_certificate(key), ("127.0.0.1:1",))
-        statement = Readiness("hospital-a", key.public, 0, now_ms(), 1)
-        builder.add(NodeAnnounce(node, sign_readiness(statement, key, staffed.genesis.hash)))
-    keys = Mock(member="hospital-a", consensus=[B_KEY])
-    directory = Mock(genesis=lambda: staffed.genesis, load_keys=lambda _: keys)
+    wallet, genesis_hash = staffed.wallets["hospital-a-administrator"], staffed.genesis.hash
+
+    def announcing(*keys: SigningKey) -> TransactionBuilder:
+        builder = TransactionBuilder(staffed.network, wallet, random_bytes)
+        for key in keys:
+            node = NodeEntry(key.public, transport_certificate(key), ("127.0.0.1:1",))
+            statement = Readiness("hospital-a", key.public, 0, now_ms(), 1)
+            ready = sign_readiness(statement, key, genesis_hash)
+            signature = sign_transport_owner(key, genesis_hash, "hospital-a")
+            builder.add(NodeAnnounce(node, ready, signature))
+        return builder
+
     async with connect(cli.address, (wallet.principal, wallet.signing_key)) as api:
-        node_api = Mock(connect=lambda: nullcontext((api, None)))
-        announcer = _Announcer(directory, Mock(), node_api, ("127.0.0.1:1",))
-        with pytest.raises(ConsensusKeyNotLoaded):  # The command checks this after the limit.
-            await announcer.announce(node_api)
-        await api.commit(builder)
-        with pytest.raises(TransactionRejected, match="too_many_key_changes") as caught:
-            await announcer.announce(node_api)
-        assert format_time(await api.time_ms() + 30 * 86_400_000) in caught.value.why
+        await api.commit(announcing(*(OTHER_KEY, staffed.validator) * 2))
+        with pytest.raises(ClientError, match="too_many_key_changes") as caught:
+            await api.commit(announcing(B_KEY))
+        allowed = format_time(await api.time_ms() + 30 * 86_400_000 + 1_000)
+        assert f"possible again at {allowed}" in explain(caught.value).why
 
 
 def test_restore_needs_a_card_for_that_member_and_network(cli: GovernanceCommands) -> None:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from chain.card import sign_card
 from chain.keys import EncryptionKey
 from chain.readiness import SignedReadiness, sign_readiness
-from chain.transport import transport_certificate
+from chain.transport import sign_transport_owner, transport_certificate
 from ledger.ids import (
     access_id,
     emergency_summary,
@@ -161,7 +161,7 @@ def founding(harness: EdgeCaseHarness) -> Scenario:
     for gtin, range_mc in ((GTIN, None), (COLD, (2_000, 8_000))):
         product = ProductRegister(gtin, range_mc, 0, None, False, 10**12, digest("seals"))
         yield by("manufacturer-service", product)
-    yield by(f"{OBSERVER}-admin", NodeAnnounce(node_of(OBSERVER), readiness(harness)))
+    yield by(f"{OBSERVER}-admin", _announcement(harness, f"{OBSERVER} connects"))
     proposal = suspension("out", SUSPENDED)
     yield by("hospital-a-admin", proposal)
     for name in ("hospital-a", "hospital-b", "manufacturer", OBSERVER):
@@ -762,9 +762,14 @@ def propose_cancellation(harness: EdgeCaseHarness, run: str) -> Scenario:
 
 
 def announce_node(harness: EdgeCaseHarness, run: str) -> Scenario:
-    certificate = transport_certificate(key(f"{OBSERVER} connects {run}"))
-    node = replace(node_of(OBSERVER), transport_certificate=certificate)
-    yield example(f"{OBSERVER}-admin", NodeAnnounce(node, readiness(harness)))
+    yield example(f"{OBSERVER}-admin", _announcement(harness, f"{OBSERVER} connects {run}"))
+
+
+def _announcement(harness: EdgeCaseHarness, key_name: str) -> NodeAnnounce:
+    transport = key(key_name)
+    node = replace(node_of(OBSERVER), transport_certificate=transport_certificate(transport))
+    signature = sign_transport_owner(transport, harness.genesis_hash, OBSERVER)
+    return NodeAnnounce(node, readiness(harness), signature)
 
 
 # Goods.

@@ -125,7 +125,7 @@ class Membership(RuleBasedStateMachine):
         of = MEMBERS[MEMBERS.index(by) - 1] if acts_for == "another member" else by
         under = KEYS[KEYS.index(name) - 1] if acts_for == "another key" else name
         word = self.statement(of, under, behind=behind, late_ms=late_ms)
-        code = self.submit(by, NodeAnnounce(node(by, name), word))
+        code = self.submit(by, NodeAnnounce(node(by, name), word, bytes(64)))
         assert (code == "ok") == allowed, code
         if allowed:
             self.nodes[by] = name

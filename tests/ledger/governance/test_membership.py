@@ -13,12 +13,12 @@ from ledger import queries
 from ledger.governance import queries as governance_queries
 from ledger.governance.membership import READY_HEIGHTS_MAX, READY_MS_MAX
 from ledger.prepare import check_embedded_signatures, prepare
-from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.identity import ORGANIZATION, VALIDATOR_SET
 from tests.ledger.governance_harness import (
     ADMINISTRATORS,
     admission,
     announcement,
+    announcing,
     decide,
     node_of,
     ready,
@@ -82,7 +82,7 @@ def test_new_node_need_not_have_caught_up(
     grow(harness, 5 * READY_HEIGHTS_MAX)
     at_its_start = ready(harness, "regulator", behind=harness.height)
     assert at_its_start.readiness.height == 0
-    assert harness.submit("admin-r", NodeAnnounce(node_of("regulator"), at_its_start)) == OK
+    assert harness.submit("admin-r", announcing(node_of("regulator"), at_its_start)) == OK
 
 
 @pytest.mark.parametrize("sender", ["auditor-r", "doctor-a", "sensor-a", "gateway-a"])
@@ -94,11 +94,11 @@ def test_only_administrators_announce_nodes(harness: Harness, sender: str) -> No
 
 
 def test_rejects_readiness_of_another_member_or_key(harness: Harness) -> None:
-    theirs = NodeAnnounce(node_of("regulator"), ready(harness, "hospital-b"))
+    theirs = announcing(node_of("regulator"), ready(harness, "hospital-b"))
     assert harness.submit("admin-r", theirs) == Result(
         "readiness.other_member", "actions[0].readiness.readiness.member"
     )
-    another = NodeAnnounce(node_of("regulator", 1), ready(harness, "regulator", 2))
+    another = announcing(node_of("regulator", 1), ready(harness, "regulator", 2))
     assert harness.submit("admin-r", another) == Result(
         "readiness.other_key", "actions[0].readiness.readiness.consensus_key"
     )
@@ -111,13 +111,13 @@ def test_key_and_certificate_belong_to_one_member(harness: Harness) -> None:
     word = ready(harness, "regulator").readiness
     stolen = SignedReadiness(replace(word, consensus_key=taken.public), bytes(64))
     entry = replace(node_of("regulator"), consensus_key=taken.public)
-    assert harness.submit("admin-r", NodeAnnounce(entry, stolen)) == Result(
+    assert harness.submit("admin-r", announcing(entry, stolen)) == Result(
         "node.key_taken", "actions[0].node.consensus_key"
     )
     posing = replace(
         node_of("regulator"), transport_certificate=node_of("hospital-b").transport_certificate
     )
-    assert harness.submit("admin-r", NodeAnnounce(posing, ready(harness, "regulator"))) == Result(
+    assert harness.submit("admin-r", announcing(posing, ready(harness, "regulator"))) == Result(
         "node.certificate_taken", "actions[0].node.transport_certificate"
     )
 
@@ -125,12 +125,12 @@ def test_key_and_certificate_belong_to_one_member(harness: Harness) -> None:
 def test_rejects_stale_or_future_readiness(harness: Harness) -> None:
     harness.pass_time(READY_MS_MAX * 2)
     for late_ms in (-READY_MS_MAX - 1, READY_MS_MAX + 1):
-        stale = NodeAnnounce(node_of("regulator"), ready(harness, "regulator", late_ms=late_ms))
+        stale = announcing(node_of("regulator"), ready(harness, "regulator", late_ms=late_ms))
         assert harness.submit("admin-r", stale) == Result(
             "readiness.stale", "actions[0].readiness.readiness.at_ms"
         )
     for late_ms in (-READY_MS_MAX, READY_MS_MAX):
-        fresh = NodeAnnounce(node_of("regulator"), ready(harness, "regulator", late_ms=late_ms))
+        fresh = announcing(node_of("regulator"), ready(harness, "regulator", late_ms=late_ms))
         assert harness.submit("admin-r", fresh) == OK
 
 
@@ -159,25 +159,25 @@ def test_applies_two_changes_in_one_block(harness: Harness) -> None:
 def test_key_rotation_requires_a_caught_up_node(harness: Harness) -> None:
     grow(harness, READY_HEIGHTS_MAX + 9)
     behind = ready(harness, "hospital-b", 1, behind=READY_HEIGHTS_MAX)
-    assert harness.submit("admin-b", NodeAnnounce(node_of("hospital-b", 1), behind)) == Result(
+    assert harness.submit("admin-b", announcing(node_of("hospital-b", 1), behind)) == Result(
         "readiness.stale", "actions[0].readiness.readiness.height"
     )
     ahead = ready(harness, "hospital-b", 1, behind=-2)
-    assert harness.submit("admin-b", NodeAnnounce(node_of("hospital-b", 1), ahead)) == Result(
+    assert harness.submit("admin-b", announcing(node_of("hospital-b", 1), ahead)) == Result(
         "readiness.stale", "actions[0].readiness.readiness.height"
     )
     assert queries.validators(harness.state) == genesis().validators
     just = ready(harness, "hospital-b", 1, behind=READY_HEIGHTS_MAX - 1)
-    assert harness.submit("admin-b", NodeAnnounce(node_of("hospital-b", 1), just)) == OK
+    assert harness.submit("admin-b", announcing(node_of("hospital-b", 1), just)) == OK
     foremost = ready(harness, "hospital-b", 2, behind=-1)
-    assert harness.submit("admin-b", NodeAnnounce(node_of("hospital-b", 2), foremost)) == OK
+    assert harness.submit("admin-b", announcing(node_of("hospital-b", 2), foremost)) == OK
 
 
 def test_disconnected_validator_can_announce_a_new_address(harness: Harness) -> None:
     """It lost its certificate, so it cannot catch up. Its consensus key stays the same."""
     grow(harness, 5 * READY_HEIGHTS_MAX)
     alone = ready(harness, "hospital-b", behind=harness.height)
-    assert harness.submit("admin-b", NodeAnnounce(node_of("hospital-b"), alone)) == OK
+    assert harness.submit("admin-b", announcing(node_of("hospital-b"), alone)) == OK
     assert node(harness, "hospital-b") == node_of("hospital-b")
     assert queries.validators(harness.state) == genesis().validators
 
@@ -191,7 +191,7 @@ def test_suspended_member_cannot_announce(harness: Harness) -> None:
 
 @pytest.mark.parametrize("public", [bytes(32), b"\x01" + bytes(31), b"\xff" * 32])
 def test_rejects_weak_consensus_keys(harness: Harness, public: bytes) -> None:
-    wrong = NodeAnnounce(
+    wrong = announcing(
         replace(node_of("regulator"), consensus_key=public), ready(harness, "regulator")
     )
     with pytest.raises(InvalidMessage) as refused:
@@ -429,7 +429,7 @@ def test_rejects_unsigned_readiness(harness: Harness) -> None:
     statement = ready(harness, "regulator")
     forged = SignedReadiness(replace(statement.readiness, height=9), statement.signature)
     for actions, field in (
-        ([NodeAnnounce(node_of("regulator"), forged)], "actions[0].readiness.signature"),
+        ([announcing(node_of("regulator"), forged)], "actions[0].readiness.signature"),
         (
             [admission("in", "regulator"), vote("in", "for", statement, forged)],
             "actions[1].readiness[1].signature",
@@ -439,7 +439,7 @@ def test_rejects_unsigned_readiness(harness: Harness) -> None:
         with pytest.raises(InvalidMessage) as refused:
             check_embedded_signatures(prepared, hash_)
         assert (refused.value.code, refused.value.field) == ("readiness.wrong_signature", field)
-    true = NodeAnnounce(node_of("regulator"), statement)
+    true = announcing(node_of("regulator"), statement)
     check_embedded_signatures(
         harness.prepared("admin-r", true, vote("in", "for", statement)), hash_
     )

@@ -20,13 +20,14 @@ from ledger.schema.consortium import (
     RECENT_ACTIONS,
     VALIDATOR_CHANGES,
     VOTE,
-    NodeAnnounce,
 )
-from ledger.schema.identity import RESERVED_CERTIFICATE, RESERVED_ID, VALIDATOR_SET, PrincipalEnroll
+from ledger.schema.identity import RESERVED_ID, VALIDATOR_SET, PrincipalEnroll
 from ledger.schema.succession import ADMISSION
 from tests.ledger.edge_cases.values import edge_values, fields_of, locations_of, replaced
 from tests.ledger.governance_harness import (
     admission,
+    announcement,
+    announcing,
     card_of,
     decide,
     joining,
@@ -101,17 +102,18 @@ def test_no_one_can_block_an_admission_by_taking_its_ids(harness: Harness) -> No
 def test_no_one_can_block_an_admission_by_announcing_its_node(harness: Harness) -> None:
     node = LABORATORY.node
     assert node is not None
-    assert harness.submit("admin-a", joining("in", LABORATORY)) == OK
     own, statement = node_of("wholesaler"), ready(harness, "wholesaler")
-    for taken, code in (
-        (replace(own, transport_certificate=node.transport_certificate), "node.certificate_taken"),
-        (replace(own, consensus_key=node.consensus_key), "readiness.other_key"),
-    ):
-        assert harness.submit("admin-w", NodeAnnounce(taken, statement)).code == code
+    taken = announcing(replace(own, consensus_key=node.consensus_key), statement)
+    assert harness.submit("admin-w", taken).code == "readiness.other_key"
+    taken = announcing(replace(own, transport_certificate=node.transport_certificate), statement)
+    replayed = announcement(harness, "laboratory").transport_signature
+    for each in (taken, replace(taken, transport_signature=replayed)):
+        with pytest.raises(InvalidMessage, match="not_owned"):
+            check_embedded_signatures(harness.prepared("admin-w", each), genesis().hash)
+    assert harness.submit("admin-a", joining("in", LABORATORY)) == OK
     assert [harness.submit(each, vote("in")) for each in THREE] == [OK] * 3
     moved = replace(node, addresses=("moved:7000",))
-    announcement = NodeAnnounce(moved, ready(harness, "laboratory"))
-    assert harness.submit("laboratory admin", announcement) == OK
+    assert harness.submit("laboratory admin", announcing(moved, ready(harness, "laboratory"))) == OK
 
 
 def test_rejects_a_new_member_whose_owner_id_belongs_to_a_principal(harness: Harness) -> None:
@@ -139,7 +141,7 @@ def test_admitted_members_match_a_genesis_with_all_of_them() -> None:
     entries = {
         name: value
         for name, value in harness.state.entries.items()
-        if not name.startswith(tuple(each.prefix for each in (*history, RESERVED_CERTIFICATE)))
+        if not name.startswith(tuple(each.prefix for each in history))
     }
     assert entries == genesis_writes(everybody)
     assert entries[VALIDATOR_SET.key()] != genesis_writes(founded)[VALIDATOR_SET.key()]

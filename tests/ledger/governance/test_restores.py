@@ -13,7 +13,6 @@ from ledger.governance import rates
 from ledger.prepare import check_embedded_signatures
 from ledger.rules import weight_of
 from ledger.schema.consent import ProxyAppoint, ProxyKeys
-from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.identity import (
     KeyLease,
     KeyRotate,
@@ -29,6 +28,7 @@ from ledger.schema.identity_change import (
 from tests.ledger.consent_harness import HOSPITAL_B, access, consent_of, grant, logged, release
 from tests.ledger.governance_harness import (
     agree,
+    announcing,
     card_of,
     change,
     decide,
@@ -199,21 +199,12 @@ def test_no_one_can_take_the_ids_on_a_restore_card(harness: Harness) -> None:
     restore(harness)
 
 
-def test_no_one_can_take_the_certificate_of_a_proposed_restore(harness: Harness) -> None:
-    assert CARD.node is not None
-    suspend(harness)
-    assert harness.submit("admin-b", restoration("p", A, CARD)) == OK
-    node = replace(node_of("wholesaler"), transport_certificate=CARD.node.transport_certificate)
-    result = harness.submit("admin-w", NodeAnnounce(node, ready(harness, "wholesaler")))
-    assert result.code == "node.certificate_taken"
-
-
 def test_card_without_a_node_passes_if_an_accomplice_takes_the_certificate(
     harness: Harness,
 ) -> None:
     assert CARD.node is not None
     node = replace(node_of("wholesaler"), transport_certificate=CARD.node.transport_certificate)
-    assert harness.submit("admin-w", NodeAnnounce(node, ready(harness, "wholesaler"))) == OK
+    assert harness.submit("admin-w", announcing(node, ready(harness, "wholesaler"))) == OK
     suspend(harness)
     assert harness.submit("admin-b", restoration("p", A, CARD)).code == "node.certificate_taken"
     assert decide(harness, restoration("q", A, replace(CARD, node=None)), OTHERS) == OK

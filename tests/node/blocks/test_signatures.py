@@ -25,6 +25,7 @@ from chain.transaction import (
     Transaction,
     sign_transaction,
 )
+from chain.transport import sign_transport_owner
 from consensus.evidence import EVIDENCE, Evidence, SignedVote
 from consensus.messages import (
     DOMAINS,
@@ -222,6 +223,7 @@ class Peers:
         consensus_key = self.key("a")
         readiness = Readiness("a", consensus_key.public, 0, self.one.now_ms, 1)
         ready = [sign_readiness(readiness, consensus_key, self.genesis_hash) for _ in range(3)]
+        node, transport = node_entry("a", consensus_key.public), self.key("a", b"t")
         founder = self.key("e", b"a")
         staff = (GenesisPrincipal(bytes(16), "administrator", founder.public, ENCRYPTION),)
         card = sign_card(Member("e", "E", "clinic", ENCRYPTION, staff, None), [founder])
@@ -232,7 +234,7 @@ class Peers:
             ProposalOpen(bytes(16), OrganizationAdmit(card)),
             ProposalOpen(bytes(16), OrganizationRestore("e", new_card)),
             ProposalRecount(bytes(16), (ready[2],)),
-            NodeAnnounce(node_entry("a", consensus_key.public), ready[0]),
+            NodeAnnounce(node, ready[0], sign_transport_owner(transport, self.genesis_hash, "a")),
             ProposalVote(bytes(16), "for", (ready[1],)),
         )
         sender, nonce, encoded = b"a".ljust(16, b"."), bytes(16), tuple(map(ACTION.encode, actions))

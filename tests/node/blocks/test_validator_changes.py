@@ -11,7 +11,6 @@ from chain.readiness import SignedReadiness
 from chain.receipt import RECEIPT, verify_receipt
 from chain.validators import ValidatorSet
 from ledger.prepare import prepare
-from ledger.schema.consortium import NodeAnnounce
 from node.api.routes.blocks import _block
 from node.blocks.admission import Admitted
 from node.blocks.execution import InvalidBlock
@@ -21,6 +20,7 @@ from node.operator.errors import OperatorError
 from tests.ledger.governance_harness import (
     admission,
     announcement,
+    announcing,
     node_of,
     ready,
     removal,
@@ -159,7 +159,7 @@ def test_export_certified_by_the_old_validators_does_not_verify(chain: Chain) ->
 def forged(chain: Chain) -> bytes:
     """Returns a validly signed transaction that contains a forged readiness statement."""
     said = SignedReadiness(ready(chain, "regulator").readiness, bytes(64))
-    return chain.signed("admin-r", NodeAnnounce(node_of("regulator"), said))
+    return chain.signed("admin-r", announcing(node_of("regulator"), said))
 
 
 def test_export_with_a_forged_readiness_statement_does_not_verify(
