@@ -21,7 +21,6 @@ from chain.genesis import Genesis, NodeEntry
 from chain.keys import SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import sign_transport_owner, transport_certificate
-from cli.error_mapping import explain
 from cli.output import format_time
 from cli.records.bundle_submission import VALIDITY_MS, now_ms
 from client.api import connect
@@ -430,7 +429,7 @@ async def test_rejection_says_when_a_key_change_is_possible(cli: GovernanceComma
         with pytest.raises(ClientError, match="too_many_key_changes") as caught:
             await api.commit(announcing(B_KEY))
         allowed = format_time(await api.time_ms() + 30 * 86_400_000 + 1_000)
-        assert f"possible again at {allowed}" in explain(caught.value).why
+        assert f"possible again at {allowed}" in str(caught.value)
 
 
 def test_restore_needs_a_card_for_that_member_and_network(cli: GovernanceCommands) -> None:
