@@ -355,6 +355,10 @@ class AttachmentStore:
             hashes = (key[len(keyspace.AWAITED) :] for key, _ in pairs)
             return list(islice((each for each in hashes if each not in self._arrived), count_max))
 
+    def stored(self) -> Iterator[bytes]:
+        """Yields the hashes of the synced attachments, in sorted order."""
+        return (digest for digest, raw in self._scan(keyspace.ATTACHMENT) if raw != _ERASED)
+
     def pending(self) -> list[PendingAttachment]:
         """Returns the attachments that are not committed yet, oldest first."""
         with self.lock:

@@ -77,3 +77,22 @@ class RealDisk:
             os.fsync(descriptor)
         finally:
             os.close(descriptor)
+
+
+def _ignore(*_: object, **__: object) -> None:
+    pass
+
+
+class _UnchangedFile(RealFile):
+    write_at = truncate = sync = _ignore
+
+
+class UnchangedDisk(RealDisk):
+    """Reads the real file system and discards every change, so that a check can open a store in
+    place although opening it makes repairs."""
+
+    make_directory = replace = remove = sync_directory = _ignore
+
+    def open(self, path: Path, *, create: bool = False) -> RealFile:
+        source = os.devnull if create and not path.exists() else path
+        return _UnchangedFile(os.open(source, os.O_RDONLY | os.O_CLOEXEC))

@@ -8,9 +8,11 @@ tables. So both checks are enabled, and only `create` creates a database.
 import errno
 import fcntl
 import os
+import shutil
 import struct
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from itertools import takewhile
 from pathlib import Path
 from threading import Lock
 from typing import Any, BinaryIO, Final, Literal
@@ -85,6 +87,23 @@ class LevelKeyValues:
             raise StoreDamaged("store.current_lost", f"{path}/CURRENT is missing")
         database = _open(path, compression, cache_bytes, write_buffer_bytes, create=False)
         return LevelKeyValues(path, database)
+
+    @staticmethod
+    def open_unchanged(path: Path, scratch: Path) -> "LevelKeyValues":
+        """Opens the database in `path` through links in the empty directory `scratch`, which
+        receives everything that LevelDB writes. Raises as `open` does."""
+        if not (path / "CURRENT").exists():
+            return LevelKeyValues.open(path)  # Raises the right error before it opens anything.
+        listings = [path / "CURRENT", *path.glob("MANIFEST-*")]
+        listed_ns = max(each.stat().st_mtime_ns for each in listings)
+        tables = sorted(path.glob("*.ldb"), key=lambda each: (len(each.name), each), reverse=True)
+        # LevelDB reuses the names of tables that it had not listed yet when it stopped.
+        unlisted = list(takewhile(lambda each: each.stat().st_mtime_ns >= listed_ns, tables))
+        for each in (*listings, *unlisted):
+            shutil.copyfile(each, scratch / each.name)
+        for each in (*tables[len(unlisted) :], *path.glob("*.log")):
+            (scratch / each.name).symlink_to(each.absolute())
+        return LevelKeyValues.open(scratch)
 
     def write_batch(
         self, changes: Iterable[tuple[bytes, bytes | None]], *, sync: bool = True

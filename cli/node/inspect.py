@@ -8,23 +8,22 @@ from cli.arguments import node_directory
 from cli.output import Bar, json_option, lines, print_document
 from node.operator.directory import Directory
 from node.operator.errors import DirectoryInUse, Exit, NotANodeDirectory
-from node.operator.inspection import inspect_directory
-
-PARTS: int = 3
+from node.operator.inspection import STEPS, inspect_directory
 
 
 @click.command()
 @node_directory
+@click.option("--deep", is_flag=True, help="Also read and hash every attachment.")
 @json_option
-def inspect(path: Path) -> int:
+def inspect(path: Path, *, deep: bool) -> int:
     """The check exits with code 7 if the chain, vote record or attachments are damaged."""
     directory = Directory(path)
     if (running := directory.running()) is not None:
         raise DirectoryInUse(f"data directory is in use by process {running.pid}")
     if not directory.config_path.is_file():
         raise NotANodeDirectory(f"{path} is not a node directory: node.toml is missing")
-    with Bar("Inspecting", PARTS) as bar:
-        parts = inspect_directory(directory, bar.to)
+    with Bar("Inspecting", STEPS) as bar:
+        parts = inspect_directory(directory, bar.to, deep=deep)
     document = {
         part.name: {"intact": part.problem is None, "problem": part.problem, **part.found}
         for part in parts

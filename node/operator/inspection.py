@@ -1,13 +1,15 @@
 """Checks a stopped node's directory for damage, without changing it.
 
-LevelDB repairs a database when it opens it, so only copies are opened. Table files are immutable,
-so they are hard-linked instead of copied where the file system allows.
+Everything is read in place. Opening a store makes repairs: LevelDB's go to a scratch directory, and
+all others are discarded.
 """
 
 import os
 import shutil
 import tempfile
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -18,11 +20,18 @@ from consensus.votes import VOTE_RECORD
 from node.operator.directory import Directory
 from node.operator.errors import store_error
 from storage.attachments import AttachmentStore
-from storage.errors import StoreProblem
-from storage.integrity import mark_path, open_store
+from storage.disk import UnchangedDisk
+from storage.errors import AttachmentDamaged, StoreDamaged, StoreProblem
+from storage.integrity import open_over
+from storage.leveldb import LevelKeyValues
 from storage.votes import VoteStore
 
-TABLE_SUFFIXES: Final = (".ldb", ".sst")
+STEPS: Final = 256
+"""The progress at which an inspection is complete."""
+SCRATCH_BYTES_MIN: Final = 256 << 20
+"""The free space that the node's directory needs to hold the scratch directory."""
+LISTED_MAX: Final = 10
+"""How many damaged attachments are named."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,55 +45,56 @@ class Part:
     fix: str = ""
 
 
-def inspect_directory(directory: Directory, progress: Callable[[int], None]) -> list[Part]:
-    """Checks the chain, vote record and attachments. `progress` gets the number of checks done."""
-    genesis = directory.genesis()
-    checks: tuple[Callable[[Directory, Genesis, Path], Part], ...] = (_chain, _votes, _attachments)
-    parts = []
-    for index, check in enumerate(checks):
-        with tempfile.TemporaryDirectory(prefix="medlock-inspect-") as scratch:
-            parts.append(check(directory, genesis, Path(scratch)))
-        progress(index + 1)
-    return parts
+def inspect_directory(
+    directory: Directory, progress: Callable[[int], None], *, deep: bool = False
+) -> list[Part]:
+    """Checks the chain, vote record and attachments. Only with `deep` does it read the contents of
+    the attachments, while `progress` rises to `STEPS`."""
+    chain = _chain(directory, directory.genesis())
+    return [chain, _votes(directory), _attachments(directory, progress, deep=deep)]
 
 
-def _chain(directory: Directory, genesis: Genesis, scratch: Path) -> Part:
-    if not directory.data_path.exists():
+@contextmanager
+def _database(directory: Directory, path: Path) -> Iterator[LevelKeyValues]:
+    # LevelDB may start a compaction, which can be too large for a temporary directory in memory.
+    has_room = shutil.disk_usage(directory.path).free >= SCRATCH_BYTES_MIN
+    parent = directory.path if has_room and os.access(directory.path, os.W_OK) else None
+    with (
+        tempfile.TemporaryDirectory(prefix="medlock-inspect-", dir=parent) as scratch,
+        closing(LevelKeyValues.open_unchanged(path, Path(scratch))) as pairs,
+    ):
+        yield pairs
+
+
+def _chain(directory: Directory, genesis: Genesis) -> Part:
+    path = directory.data_path
+    if not path.exists():
         return Part("chain", {}, None, "the node has not run yet")
-    copy = scratch / directory.data_path.name
-    _mirror(directory.data_path, copy)
-    if (mark := mark_path(directory.data_path)).exists():
-        shutil.copyfile(mark, mark_path(copy))
     try:
-        store = open_store(copy, genesis.hash, use_digests=False)
+        with (
+            _database(directory, path) as pairs,
+            closing(open_over(pairs, path, genesis.hash, UnchangedDisk())) as store,
+        ):
+            tip = store.tip()
+            assert tip is not None, "the store has no genesis block"
+            changes = store.lineage(tip.header.height + 1)
     except StoreProblem as problem:
         return _damaged("chain", {}, problem, directory)
-    try:
-        tip = store.tip()
-        assert tip is not None, "the store has no genesis block"
-        found = {
-            "chain_id": tip.header.chain_id,
-            "height": tip.header.height,
-            "block_hash": tip.header.hash.hex(),
-            "state_root": tip.header.state_root.hex(),
-            "timestamp_ms": tip.header.timestamp_ms,
-            "proposer": tip.header.proposer,
-            "validator_changes": store.lineage(tip.header.height + 1),
-        }
-        return Part("chain", found, None)
-    finally:
-        store.close()
+    found = {
+        "chain_id": tip.header.chain_id,
+        "height": tip.header.height,
+        "block_hash": tip.header.hash.hex(),
+        "state_root": tip.header.state_root.hex(),
+        "timestamp_ms": tip.header.timestamp_ms,
+        "proposer": tip.header.proposer,
+        "validator_changes": changes,
+    }
+    return Part("chain", found, None)
 
 
-def _votes(directory: Directory, _: Genesis, scratch: Path) -> Part:
-    copy = scratch / "votes"
-    if directory.votes_path.exists():
-        _mirror(directory.votes_path, copy)
-    votes = VoteStore(copy)
-    try:
+def _votes(directory: Directory) -> Part:
+    with closing(VoteStore(directory.votes_path, UnchangedDisk())) as votes:
         stored = votes.load()
-    finally:
-        votes.close()
     if stored.condition != "ok":
         return Part(
             "votes",
@@ -108,20 +118,28 @@ def _damaged(name: str, found: dict[str, Any], problem: StoreProblem, directory:
     return Part(name, found, explained.cause, explained.fix)
 
 
-def _attachments(directory: Directory, _: Genesis, scratch: Path) -> Part:
+def _attachments(directory: Directory, progress: Callable[[int], None], *, deep: bool) -> Part:
     source = directory.attachments_path
     sizes = [each.stat().st_size for each in source.rglob("*") if each.is_file()]
     found: dict[str, Any] = {"files": len(sizes), "bytes": sum(sizes)}
     if not sizes:
         return Part("attachments", found, None, "the node has not run yet")
-    copy = scratch / "attachments"
-    _mirror(source, copy)
     try:
-        attachments = AttachmentStore.open(copy, lambda: 0)
+        with (
+            _database(directory, source / "index") as pairs,
+            closing(
+                AttachmentStore.open(source, lambda: 0, disk=UnchangedDisk(), pairs=pairs)
+            ) as attachments,
+        ):
+            found["height"] = attachments.position.height
+            missing = found["missing"] = attachments.missing
+            found["contents"] = "hashed" if deep else "not read; use --deep to hash them"
+            if deep and (damaged := _damaged_contents(attachments, progress)):
+                found["damaged"] = damaged[:LISTED_MAX]
+                what = f"{len(damaged)} attachments do not match their hashes"
+                raise StoreDamaged("attachments.damaged", what)
     except StoreProblem as problem:
         return _damaged("attachments", found, problem, directory)
-    missing = found["missing"] = attachments.missing
-    attachments.close()
     if missing:
         problem_text = f"{missing} attachments referenced by blocks are missing"
         return Part(
@@ -130,17 +148,13 @@ def _attachments(directory: Directory, _: Genesis, scratch: Path) -> Part:
     return Part("attachments", found, None)
 
 
-def _mirror(source: Path, copy: Path) -> None:
-    """Makes a working copy of `source`, hard-linking the immutable files."""
-    shutil.copytree(source, copy, copy_function=_link_or_copy)
-
-
-def _link_or_copy(source: str, target: str) -> str:
-    if source.endswith(TABLE_SUFFIXES):
+def _damaged_contents(attachments: AttachmentStore, progress: Callable[[int], None]) -> list[str]:
+    """Reads every attachment, and returns the hashes that their contents do not match."""
+    damaged = []
+    for digest in attachments.stored():
+        progress(digest[0])
         try:
-            os.link(source, target)
-        except OSError:
-            pass
-        else:
-            return target
-    return shutil.copy2(source, target)
+            deque(attachments.stream(digest), maxlen=0)
+        except AttachmentDamaged:
+            damaged.append(digest.hex())
+    return damaged

@@ -8,7 +8,11 @@ import shutil
 import socket
 import subprocess
 import sys
+import tempfile
+from contextlib import closing
+from hashlib import sha256
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -221,6 +225,49 @@ def test_inspect_counts_missing_attachments(medlock: Terminal, tmp_path: Path) -
     shown = medlock.run("inspect", "--dir", a, "--json")
     assert (shown.code, shown.document["attachments"]["missing"]) == (7, 3)
     assert not shown.document["attachments"]["intact"]
+
+
+def test_inspect_reads_in_place_and_hashes_contents_only_if_deep(
+    medlock: Terminal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    a = member(medlock, tmp_path / "a", "hospital-a")
+    medlock.run("genesis", "create", a / "card.json", "-o", a / "genesis.json")
+    genesis = Directory(a).genesis()
+    with closing(create_store(a / "data", genesis.parameters.state_buckets)) as store:
+        begin_chain(store, genesis)
+    small, large, erased = b"small" * 99, b"large" * 200_000, b"erased"
+    with closing(AttachmentStore.create(a / "attachments", lambda: 0)) as attachments:
+        attachments.put_many((sha256(each).digest(), each) for each in (small, large, erased))
+        attachments.mark_erased([sha256(erased).digest()])
+    pack = a / "attachments" / "packs" / "00000001.pack"
+    pack.write_bytes(pack.read_bytes() + b"a torn write")
+    for table in range(4, 9):
+        (a / "data" / f"{table:06}.ldb").write_bytes(b"an interrupted compaction")
+    scratch_bytes = []
+    remove = tempfile.TemporaryDirectory.cleanup
+
+    def measure(scratch: tempfile.TemporaryDirectory[str]) -> None:
+        scratch_bytes.append(sum(each.lstat().st_size for each in Path(scratch.name).rglob("*")))
+        remove(scratch)
+
+    def inspect(*options: str) -> tuple[int, dict[str, Any]]:
+        before = {each: each.is_file() and each.read_bytes() for each in a.rglob("*")}
+        shown = medlock.run("inspect", "--dir", a, "--json", *options)
+        assert {each: each.is_file() and each.read_bytes() for each in a.rglob("*")} == before
+        assert shown.document["chain"]["intact"]
+        return shown.code, shown.document["attachments"]
+
+    monkeypatch.setattr(tempfile.TemporaryDirectory, "cleanup", measure)
+    assert inspect()[0] == 0
+    assert 0 < max(scratch_bytes) < len(large) // 10
+    code, found = inspect("--deep")
+    assert (code, found["contents"]) == (0, "hashed")
+    pack.write_bytes(pack.read_bytes().replace(b"small", b"smalm", 1))
+    (a / "attachments" / "large" / sha256(large).hexdigest()).unlink()
+    assert "contents  not read" in medlock.run("inspect", "--dir", a).out
+    code, found = inspect("--deep")
+    assert code == 7
+    assert found["damaged"] == sorted(sha256(each).hexdigest() for each in (small, large))
 
 
 def accept_loss(path: Path, *options: str) -> tuple[str, ...]:
