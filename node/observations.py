@@ -11,8 +11,9 @@ from node.condition import Refused, StuckConsumer, Unaccepted
 
 ATTACHMENT_GRACE_S: Final = 10.0
 """How long a committed attachment may be missing before it is reported; it may be in transit."""
-RECENT_ATTACHMENTS_MAX: Final = 256
-"""The most newly committed attachments whose absence is not reported right away."""
+RECENT_ATTACHMENTS_MAX: Final = 16_384
+"""The most newly committed attachments whose absence is not reported right away. An observer lacks
+all attachments of a block at first."""
 
 
 class Observations:
@@ -94,6 +95,7 @@ class Observations:
     def late(self, missing: int, is_awaited: Callable[[bytes], bool], now_s: float) -> int:
         """Returns how many of the `missing` attachments have been missing long enough to be
         reported."""
-        while self._recent and self._recent[0][0] < now_s - ATTACHMENT_GRACE_S:
-            self._recent.popleft()
-        return missing - sum(is_awaited(each) for _, each in self._recent) if missing else 0
+        since_s = now_s - ATTACHMENT_GRACE_S
+        in_transit = [it for it in self._recent if it[0] >= since_s and is_awaited(it[1])]
+        self._recent = deque(in_transit, maxlen=RECENT_ATTACHMENTS_MAX)
+        return max(missing - len(in_transit), 0)

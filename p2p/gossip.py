@@ -1,9 +1,10 @@
 """The gossip protocol: decides which transactions are sent to which peer, in which batches.
 
-In a mesh of at most `full_push_members_max` nodes, the node that receives a transaction from a
-client pushes it to all others. In a larger mesh it announces the ID, and nodes that lack the
-transaction request it from one announcer at a time. A node forwards a transaction only to peers
-that are not connected to its source, so it crosses each connection once.
+Gossip goes to validators, and observers receive transactions in proposals. With at most
+`full_push_validators_max` validators, the node that receives a transaction from a client pushes it
+to them. With more, it announces the ID, and those that lack the transaction request it from one
+announcer at a time. A node forwards a transaction only to peers that are not connected to its
+source, so it crosses each connection once.
 
 Any of these messages can be dropped, so transactions that remain pending are offered again
 (`Reminders`). Repeated offers carry only IDs, because resending everything would keep an overloaded
@@ -24,7 +25,7 @@ from p2p.wire import Announce, Request, TransactionBatch, TransactionItem
 class GossipLimits:
     """Limits for gossip. Unless the name says otherwise, they apply to each peer."""
 
-    full_push_members_max: int = 8
+    full_push_validators_max: int = 8
     batch_bytes_max: int = 1 << 20
     """The size limit of a batch. A single transaction may exceed it."""
     batch_items_max: int = 1_024
@@ -76,18 +77,19 @@ class Gossip:
         self._peers: dict[str, _Peer] = {}
         # OrderedDict, because finding the first entry of a plain dict scans past deleted ones.
         self._wanted: OrderedDict[bytes, _Wanted] = OrderedDict()
-        self._members_count = 1
+        self.validators: Collection[str] = ()
+        """The current validators, including this node if it is one."""
 
-    def set_members_count(self, count: int) -> None:
-        """Sets the node count, which decides whether to send full transactions or only IDs."""
-        self._members_count = count
+    @property
+    def pushes(self) -> bool:
+        """Whether there are few enough validators to send them transactions instead of IDs."""
+        return len(self.validators) <= self._limits.full_push_validators_max
 
-    def connected(self, member: str, held_ids: Iterable[bytes] = ()) -> None:
-        """Adds a peer, and queues an announcement of the pending transactions `held_ids` for it."""
+    def connected(self, member: str, held_ids: Collection[bytes] = ()) -> None:
+        """Adds a peer, and offers it the pending transactions `held_ids`."""
         self.disconnected(member)
         self._peers[member] = _Peer()
-        for identifier in held_ids:
-            self._enqueue(self._peers[member].announced, identifier)
+        self.offer(held_ids, to=(member,))
 
     def disconnected(self, member: str) -> None:
         """Removes a peer. Transactions requested from it are requested from other peers instead."""
@@ -98,21 +100,29 @@ class Gossip:
                 self._ask_next(identifier, wanted, wanted.due_s)
 
     def add(
-        self, identifier: bytes, *, source: str | None = None, direct: Collection[str] = ()
+        self,
+        identifier: bytes,
+        *,
+        source: str | None = None,
+        direct: Collection[str] = (),
+        to_observers: bool = False,
     ) -> None:
         """Queues a new transaction for gossip. `source` is the peer that sent it (None for a
         client). Peers in `direct` are skipped, because the source is connected to them."""
         if self._wanted:
             self._settle(identifier)
-        for member in self._peers:
-            if member != source and (source is None or member not in direct):
-                self._queue_for(member, identifier)
+        for member, peer in self._peers.items():
+            is_informed = member == source or (source is not None and member in direct)
+            if not is_informed and (to_observers or member in self.validators):
+                self._enqueue(peer.full if self.pushes else peer.announced, identifier)
 
-    def offer(self, ids: Collection[bytes]) -> None:
-        """Queues an announcement of these transaction IDs, without content, for every peer."""
-        for peer in self._peers.values():
-            for identifier in ids:
-                self._enqueue(peer.announced, identifier)
+    def offer(self, ids: Collection[bytes], to: Container[str] | None = None) -> None:
+        """Queues an announcement of these transaction IDs, without content, for every validator, or
+        only for those in `to`."""
+        for member, peer in self._peers.items():
+            if member in self.validators and (to is None or member in to):
+                for identifier in ids:
+                    self._enqueue(peer.announced, identifier)
 
     def announced(self, member: str, ids: Iterable[bytes], now_s: float) -> None:
         """Requests transactions that `member` announced, unless another peer was already asked."""
@@ -156,11 +166,6 @@ class Gossip:
     def wanted_ids(self) -> int:
         """The number of transactions that were requested from peers and have not arrived."""
         return len(self._wanted)
-
-    def _queue_for(self, member: str, identifier: bytes) -> None:
-        peer = self._peers[member]
-        whole = self._members_count <= self._limits.full_push_members_max
-        self._enqueue(peer.full if whole else peer.announced, identifier)
 
     def _enqueue(self, row: OrderedDict[bytes, None], identifier: bytes) -> None:
         if identifier not in row and len(row) == self._limits.waiting_ids_max:

@@ -18,8 +18,8 @@ from ledger.schema.record import CategoryOpen
 from simulator.runtime.clocks import EPOCH_MS
 from simulator.runtime.machine import Keyring
 
-MEMBERS_MAX: Final = 13
-NAMES: Final = tuple("abcdefghijklm")
+NAMES: Final = (*"abcdefghijklm", *(f"o{each}" for each in "abcdefghijklmnopqrstu"))
+MEMBERS_MAX: Final = len(NAMES)
 PARAMETERS: Final = Parameters(
     state_buckets=16, timeout_base_ms=1_000, timeout_ms_max=8_000, idle_timeout_ms=5_000
 )

@@ -6,7 +6,7 @@ own transactions.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -151,9 +151,13 @@ class Gossip:
     # Sending.
 
     def spread(self, ids: Sequence[bytes]) -> None:
-        """Sends these mempool entries to all peers in the next iteration of the event loop."""
-        for transaction_id in ids:
-            self._protocol.add(transaction_id)
+        """Sends these mempool entries to the validators in the next iteration of the event loop.
+
+        Observers also get those that may end a permission, so that they stop repeating reads
+        before the block reaches them.
+        """
+        for each in ids:
+            self._protocol.add(each, to_observers=each in self._mempool.restricting)
         self._own.add(ids, self._clock.monotonic_s())
         self._to_send.set()
 
@@ -179,10 +183,14 @@ class Gossip:
             self._protocol.offer(ids)
             self._to_send.set()
 
+    def set_validators(self, validators: Collection[str], new: Collection[str]) -> None:
+        """Directs gossip to `validators`, and offers the pending transactions to `new` ones."""
+        self._protocol.validators = validators
+        self._protocol.offer([entry.id for entry in self._mempool], to=new)
+        self._to_send.set()
+
     def on_connect(self, member: str) -> None:
-        """Offers the mempool's transactions to a member that has just connected."""
-        # Update the mesh size here: nothing is sent before a peer connects, even by a relay.
-        self._protocol.set_members_count(len(self._mesh.peers()) + 1)
+        """Offers the mempool's transactions to a validator that has just connected."""
         self._protocol.connected(member, [entry.id for entry in self._mempool])
         self._to_send.set()
 
@@ -304,14 +312,13 @@ class Gossip:
         parameters = self._parameters()
         outcomes = await self._admission.run(self._workers, offered, parameters, strict=False)
         arrived: list[bytes] = []
-        informed = self._peers_of_the_source()
         now_s = self._clock.monotonic_s()
         for (member, item, _), outcome in zip(batch, outcomes, strict=True):
             match outcome:
                 case Admitted():
                     if self._add_to_mempool(item, outcome, now_s):
                         arrived.append(outcome.prepared.id)
-                        self._protocol.add(outcome.prepared.id, source=member, direct=informed)
+                        self._forward(outcome.prepared.id, member)
                 case OnChain():
                     self._protocol.forget(outcome.transaction_id)
                 case InvalidMessage() | Rejected():
@@ -346,10 +353,14 @@ class Gossip:
         self._resolved(admitted.kept)
         return True
 
-    def _peers_of_the_source(self) -> frozenset[str]:
-        """Returns the peers that get a new transaction straight from the node that received it."""
-        peers = frozenset(self._mesh.members())
-        return peers if len(peers) < LIMITS.full_push_members_max else frozenset()
+    def _forward(self, transaction_id: bytes, source: str) -> None:
+        """Tells the validators that may lack it about a transaction from the peer `source`."""
+        protocol = self._protocol
+        informed = protocol.validators if protocol.pushes else ()
+        protocol.add(transaction_id, source=source, direct=informed)
+        if source not in protocol.validators:
+            # An observer may have reached only this validator.
+            protocol.offer([transaction_id])
 
 
 def _id_of(item: TransactionItem) -> bytes:

@@ -1,8 +1,8 @@
 """Replicates attachments: fetches missing ones, serves stored ones and tracks who has which.
 
 Small attachments are sent with their transaction. A large one is uploaded to one node, which offers
-it to its peers immediately. They fetch it, verify its hash and announce it once it is on disk, so
-that the primary knows when a quorum has it.
+it to the validators immediately. They fetch it, verify its hash and announce it once it is on disk,
+so that the primary knows when a quorum has it. Observers fetch it once the block is decided.
 
 Requests are batched and go to all peers in parallel. Each peer has three independent streams:
 attachments that a vote is waiting for; attachments named by blocks and transactions
@@ -21,6 +21,7 @@ from functools import partial
 from hashlib import sha256
 from itertools import islice
 from typing import Final, NamedTuple
+from zlib import crc32
 
 from limits.usage import Producer, Usage
 from node.blocks.admission import account_of
@@ -84,9 +85,10 @@ class _Received(NamedTuple):
 class Replication:
     """Fetches and serves attachments. Runs in the event loop; workers do disk I/O and hashing."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - dependencies are injected by keyword
         self,
         *,
+        me: str,
         mesh: Mesh,
         attachments: AttachmentStore,
         requests: Requests,
@@ -98,6 +100,7 @@ class Replication:
         """`workers` fetch for votes and blocks; the separate `serving` pool handles peers' requests
         and offers. `arrived` is called when another node stores attachments. `bytes_max` returns
         the attachment size limit."""
+        self._me = me
         self._mesh = mesh
         self._attachments = attachments
         self._requests = requests
@@ -109,6 +112,9 @@ class Replication:
         self._votes: dict[bytes, asyncio.Event] = {}
         """The attachments that this node needs before it can vote on a proposal."""
         self._peers: dict[str, Source] = {}
+        self._is_validator = False
+        self._validators: Sequence[str] = ()
+        """The validators, in the order in which this node asks them for attachments."""
         self._downloads: Counter[str] = Counter()
         self._woken = asyncio.Event()
         self._read_up_to = b""
@@ -136,6 +142,13 @@ class Replication:
             Usage(name, Producer.MEMBERS, held, share, share * owners)
             for name, held, share, owners in rows
         )
+
+    def set_validators(self, validators: Sequence[str]) -> None:
+        """Sets the nodes that hear of new attachments, and that are asked for them first."""
+        self._is_validator = self._me in validators
+        # Observers start with different validators, so that no single one serves them all.
+        first = 0 if self._is_validator else crc32(self._me.encode()) % len(validators)
+        self._validators = (*validators[first:], *validators[:first])
 
     # Wanted attachments.
 
@@ -237,18 +250,26 @@ class Replication:
     # Messages to peers.
 
     def announce(self, hashes: Sequence[bytes]) -> None:
-        """Announces to all peers that these attachments are on this node's disk."""
+        """Announces to the validators that these attachments are on this node's disk."""
         if hashes:
-            self._mesh.broadcast(Channel.BULK, *encode(AttachmentHave(tuple(hashes))))
+            self._tell_validators(AttachmentHave(tuple(hashes)))
 
     def uploaded(self, attachment: bytes, size: int) -> None:
-        """Tells all peers that a client has uploaded an attachment, so that they can copy it."""
-        self._mesh.broadcast(Channel.BULK, *encode(AttachmentOffer(attachment, size)))
+        """Tells the validators that a client has uploaded an attachment, so that they copy it."""
+        self._tell_validators(AttachmentOffer(attachment, size))
         self._arrived([attachment])
 
+    def _tell_validators(self, message: AttachmentHave | AttachmentOffer) -> None:
+        kind, payload = encode(message)
+        for member in self._mesh.connected(Channel.BULK):
+            if member in self._validators:
+                self._mesh.send(member, Channel.BULK, kind, payload)
+
     async def on_connect(self, member: str) -> None:
-        """Announces the pending attachments to a peer that has just connected."""
+        """Announces the pending attachments to a validator that is new or has just connected."""
         self._woken.set()
+        if member not in self._validators:
+            return
         pending = await self._serving.run(self._attachments.pending)
         hashes = [each.hash for each in pending[-INITIAL_HASHES_MAX:]]
         for start in range(0, len(hashes), ANNOUNCED_IDS_MAX):
@@ -319,7 +340,10 @@ class Replication:
             self._peers[member].offers.clear()
         ready = [each for each in connected if now_s >= self._peer(each).paused_until_s]
         self._wanted.peers = ready
-        for member in ready:
+        validators = [each for each in self._validators if each in ready]
+        # No vote waits for an observer, so it can try one peer after another.
+        self._wanted.in_flight_max = len(validators) // 3 + 1 if self._is_validator else 1
+        for member in (*validators, *(each for each in ready if each not in validators)):
             peer = self._peers[member]
             for subject in Subject:
                 if subject not in peer.busy and (asked := self._choose(member, subject, now_s)):
@@ -349,6 +373,7 @@ class Replication:
         peer = self._peers[member]
         workers = self._serving if subject is Subject.OFFERS else self._workers
         for_vote = subject is Subject.VOTES
+        begun: set[tuple[bytes, bool]] = set()
         try:
             open_, closed = await workers.run(lambda: self._partition(asked))
             self.resolved(closed)
@@ -358,16 +383,16 @@ class Replication:
                 for key, reason in open_.items()
                 if (key, for_vote) not in peer.downloads
             }
+            begun = {(key, for_vote) for key in open_}
+            peer.downloads |= begun
             received = await self._ask(member, peer, open_, workers) if open_ else _Received()
             self._keep(received.kept, asked)
             dealt_with = {*received.kept, *received.unanswered}
             if received.cut is not None:
                 digest, first = received.cut
                 owner, download = asked[digest].owner, (digest, for_vote)
-                if download in peer.downloads:
-                    dealt_with.add(digest)
-                elif self._downloads[owner] < DOWNLOADS_OWNER_MAX:
-                    peer.downloads.add(download)
+                if self._downloads[owner] < DOWNLOADS_OWNER_MAX:
+                    begun.remove(download)
                     self._downloads[owner] += 1
                     dealt_with.add(digest)
                     rest = tasks.create_task(self._read_rest(member, digest, asked, first, workers))
@@ -375,6 +400,7 @@ class Replication:
             self._wanted.missed([each for each in open_ if each not in dealt_with], self._now_s())
             self._wanted.unanswered(member, received.unanswered)
         finally:
+            peer.downloads -= begun
             peer.busy.discard(subject)
             self._woken.set()
 
@@ -509,12 +535,13 @@ class Replication:
         return False
 
     def _keep(self, kept: Sequence[bytes], asked: Mapping[bytes, _Reason]) -> None:
-        """Stops fetching newly stored attachments, and announces the uncommitted ones to peers."""
+        """Stops fetching newly stored attachments. A validator announces the uncommitted ones."""
         if not kept:
             return
         self._round_s, self._next_round_s = ROUND_S_MIN, 0.0
         self.resolved(kept)
-        self.announce([each for each in kept if asked[each].owner != COMMITTED])
+        if self._is_validator:
+            self.announce([each for each in kept if asked[each].owner != COMMITTED])
 
     def _penalize(self, member: str, peer: Source, fault: str) -> None:
         peer.failed(self._now_s())

@@ -55,7 +55,7 @@ class Source:
         first."""
         self.busy: set[Subject] = set()
         self.downloads: set[tuple[bytes, bool]] = set()
-        """The large downloads in progress from this peer, as (hash, whether a vote needs it). A
+        """The downloads in progress from this peer, as (hash, whether a vote needs it). A
         vote starts its own download instead of waiting for a low-priority one."""
         self.asked_max = ASKED_MIN
         self.bytes_max = CHUNK_BYTES_MAX // 4

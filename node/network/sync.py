@@ -57,6 +57,7 @@ class Sync:
         height: Callable[[], int],
         deliver: Callable[[Certified], None],
         candidate: Callable[[bytes], Block | None],
+        validators: Callable[[], Collection[str]],
     ) -> None:
         """`workers` decode fetched blocks, and `serving` reads blocks for peers. `height` returns
         the height being decided, and `candidate` looks up an undecided block by hash."""
@@ -68,6 +69,8 @@ class Sync:
         self._height = height
         self._deliver = deliver
         self._candidate = candidate
+        self._validators = validators
+        self._polls = 0
         self._target = 0
         self._source = ""
         """The peer that sent the certificate for the current height, which is asked first."""
@@ -108,7 +111,7 @@ class Sync:
 
     async def _catch_up(self) -> None:
         """Fetches batches of blocks and passes them to the engine until no peer has more."""
-        ahead: Range | None = await self._fetch(self._height())
+        ahead: Range | None = await self._fetch(self._height(), self._not_polled())
         while ahead is not None:
             self.active = True
             source, blocks = ahead
@@ -128,7 +131,18 @@ class Sync:
             else:
                 ahead = await self._fetch(self._height())
 
-    async def _fetch(self, height: int) -> Range | None:
+    def _not_polled(self) -> list[str]:
+        """Returns the observers to skip when there is no proof of a new block. Idle observers would
+        otherwise all poll each other. They take turns, in case the validators have changed."""
+        connected = self._mesh.connected(Channel.BULK)
+        observers = [each for each in connected if each not in self._validators()]
+        if self._target >= self._height() or len(observers) in {0, len(connected)}:
+            return []
+        self._polls += 1
+        del observers[self._polls % len(observers)]
+        return observers
+
+    async def _fetch(self, height: int, skipped: Collection[str] = ()) -> Range | None:
         """Fetches a range of blocks starting at `height` from the first peer that has any."""
 
         async def ask(member: str) -> Range | None:
@@ -140,7 +154,7 @@ class Sync:
             blocks = await self._workers.run(partial(_decode, response, height))
             return member, blocks
 
-        return await self._ask_peers(ask, lambda found: len(found[1]))
+        return await self._ask_peers(ask, lambda found: len(found[1]), skipped)
 
     async def fetch_candidate(self, block_hash: bytes) -> Block | None:
         """Fetches a possibly undecided block from any peer that has it."""
@@ -158,12 +172,15 @@ class Sync:
         return await self._ask_peers(ask, lambda _: 1)
 
     async def _ask_peers(
-        self, ask: Callable[[str], Awaitable[Found | None]], count: Callable[[Found], int]
+        self,
+        ask: Callable[[str], Awaitable[Found | None]],
+        count: Callable[[Found], int],
+        skipped: Collection[str] = (),
     ) -> Found | None:
         """Calls `ask` for peers, fastest first, and returns the first result. `count` returns the
         number of blocks in a result, to measure the peer's speed."""
         loop = asyncio.get_running_loop()
-        tried: set[str] = set()
+        tried = set(skipped)
         asked: dict[asyncio.Task[Found | None], tuple[str, float]] = {}
         try:
             while (member := self._fastest(tried)) is not None or asked:

@@ -51,6 +51,8 @@ class Wanted:
         self.own_max = own_max
         self.peers: Collection[str] = ()
         """The peers that can currently be asked for attachments."""
+        self.in_flight_max = 1
+        """How many peers are asked in parallel for an attachment that a vote needs."""
         self._wants: dict[bytes, _Want] = {}
         self._counts: Counter[str] = Counter()
         # Twice the limit, because hashes that arrived another way stay queued until they are
@@ -138,17 +140,16 @@ class Wanted:
         """Selects hashes that a vote needs, to request from `member`.
 
         The newest go first, so that the latest proposal does not wait for nonexistent attachments
-        that an earlier one named. Each is requested from enough peers in parallel to include an
-        honest one.
+        that an earlier one named. Each is requested from `in_flight_max` peers in parallel, so that
+        one of them is honest.
         """
         chosen: list[bytes] = []
-        in_flight_max = len(self.peers) // 3 + 1
         for digest in islice(reversed(self._urgent), EXAMINED_MAX):
             want = self._wants[digest]
             asked_s = self._asked.get(digest)
             if asked_s is None or now_s - asked_s >= VOTE_OVERDUE_S:
                 want.in_flight = 0
-            if want.in_flight >= in_flight_max or want.retry_at_s > now_s:
+            if want.in_flight >= self.in_flight_max or want.retry_at_s > now_s:
                 continue
             if member not in want.tried:
                 want.in_flight += 1

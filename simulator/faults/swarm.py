@@ -9,7 +9,7 @@ from random import Random
 from typing import Final
 
 from chain.validators import faults_max
-from simulator.consortium import MEMBERS_MAX, NAMES
+from simulator.consortium import NAMES
 from simulator.faults.adversaries import ADDED_ADVERSARIES, ADVERSARIES, MEMBERSHIP_ADVERSARIES
 from simulator.runtime.network import NetworkConditions
 from simulator.runtime.streams import Streams
@@ -174,7 +174,7 @@ def _draw_membership(profile: FaultProfile, rng: Random) -> None:
     if rng.random() >= MEMBERSHIP_SHARE:
         return
     standbys = rng.choice((1, 1, 2, 2, 3))
-    profile.standbys = min(max(standbys, 3 - profile.n), MEMBERS_MAX - profile.n)
+    profile.standbys = min(max(standbys, 3 - profile.n), max(SIZES) - profile.n)
     profile.membership = rng.choice((40.0, 80.0, 160.0))
     profile.chaos_s *= (profile.n / (profile.n + profile.standbys)) ** 2
     profile.transactions = round(profile.transactions * 0.5) + 1

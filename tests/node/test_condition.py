@@ -179,6 +179,11 @@ class TestObservations:
         assert observed.late(1, awaited.__contains__, 101.0) == 0
         assert observed.late(1, awaited.__contains__, 101.0 + ATTACHMENT_GRACE_S) == 1
 
+    def test_observer_stays_ready_while_it_fetches_a_full_block(self) -> None:
+        observed, awaited = Observations(0.0), [each.to_bytes(32) for each in range(5_000)]
+        observed.decided(1, b"x", awaited, 100.0)
+        assert observed.late(len(awaited), set(awaited).__contains__, 103.0) == 0
+
 
 def rejection_codes() -> set[str]:
     """Returns the code of every `InvalidBlock` that a node can raise."""

@@ -14,7 +14,7 @@ class GossipNode:
         self.pool: dict[bytes, TransactionItem] = {}
         self.arriving: set[bytes] = set()
         self.gossip = Gossip(GossipLimits(**limits), self.pool.get, self.arriving)
-        self.gossip.set_members_count(members)
+        self.gossip.validators = (*peers, *map(str, range(members - len(peers))))
         for peer in peers:
             self.gossip.connected(peer)
         self.full: set[str] = set()
@@ -119,7 +119,9 @@ def test_peer_queue_is_bounded_and_drops_the_oldest():
 def test_new_peer_is_offered_the_pending_transactions():
     node = GossipNode(4, ())
     node.submit(A)
+    node.gossip.validators = ("b",)
     node.gossip.connected("b", node.pool)
+    node.gossip.connected("observer", node.pool)
     assert node.flush() == [("b", Announce((A,)))]
 
 

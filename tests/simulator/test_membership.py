@@ -11,10 +11,9 @@ from consensus.messages import Packet
 from simulator.checks.coverage_goals import COVERAGE_GOALS, CoverageTracker
 from simulator.clients import Submission
 from simulator.cluster import Violation
-from simulator.consortium import MEMBERS_MAX
 from simulator.faults.adversaries import ADVERSARIES
 from simulator.faults.chaos import Chaos
-from simulator.faults.swarm import FaultProfile, draw
+from simulator.faults.swarm import SIZES, FaultProfile, draw
 from simulator.run import (
     DecisionViews,
     heal_core,
@@ -227,7 +226,7 @@ def test_third_of_the_seeds_change_validators_and_none_exceeds_f() -> None:
     changing = [profile for profile in drawn if profile.membership]
     assert SHARE_SEEDS / 4 < len(changing) < SHARE_SEEDS / 2
     assert all(profile.membership or not profile.standbys for profile in drawn)
-    assert all(3 <= profile.n + profile.standbys <= MEMBERS_MAX for profile in changing)
+    assert all(3 <= profile.n + profile.standbys <= max(SIZES) for profile in changing)
     assert {profile.n for profile in changing} == {profile.n for profile in drawn}
     for profile in drawn:
         faulty = {*profile.byzantine, *profile.disk_failures}

@@ -188,10 +188,10 @@ def test_same_seed_gives_the_same_run(pytester: pytest.Pytester) -> None:
         (
             """
             import pytest
-            @pytest.mark.medlock(n=14)
+            @pytest.mark.medlock(n=35)
             async def test_it(medlock_network): pass
             """,
-            "*needs 1 to 13 members*",
+            "*needs 1 to 34 members*",
         ),
     ],
 )

@@ -39,6 +39,7 @@ def test_urgent_hash_goes_to_enough_peers_and_then_to_others_if_overdue() -> Non
     wanted = Wanted(10)
     wanted.peers = PEERS
     wanted.prioritize(digest(1), NOBODY)
+    wanted.in_flight_max = 2
     assert wanted.choose_urgent("a", 0.0, 1) == [digest(1)]
     assert wanted.choose_urgent("b", 0.0, 1) == [digest(1)], "one of four may be faulty"
     wanted.progressed(digest(1), 1.0)

@@ -72,7 +72,7 @@ BAD = {
         8,
         "unknown node 'z'; the nodes are a, b, c, d",
     ),
-    "too many nodes": ("nodes = 4", "nodes = 14", 2, "nodes: expected an integer from 1 to 13"),
+    "too many nodes": ("nodes = 4", "nodes = 35", 2, "nodes: expected an integer from 1 to 34"),
     "no title": ('title = "a crash"\n', "", 1, "title"),
     "too late": ("at = 1", "at = 21", 6, "can never fire"),
     "no time": ("at = 1\n", "", 5, "exactly one of `at`"),
