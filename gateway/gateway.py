@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from chain.document import to_document
+from client.crypto.category import CategoryName
 from client.crypto.sealing import Random
 from client.wallets.wallet import Wallet, update_wallet
 from gateway.database.encrypted_map import EncryptedMap
@@ -44,6 +45,7 @@ from gateway.records.record_index_follower import LAG_S, RecordIndexUpdater
 from gateway.records.staff_names import STAFF_FILE, STAFF_NAMESPACE, ReaderIntroducer, StaffNames
 from gateway.records.writing import DemoWallets, RecordWriter
 from gateway.submitter import Submitter
+from ledger.access import patient_queries
 from limits.usage import Usage
 from node.backend import Backend, Busy
 from node.clock import Clock
@@ -95,6 +97,7 @@ class Gateway:
         self.submitter = submitter
         self.vault = vault
         self.database = vault.database
+        self.database.follow(submitter.backend.store)
         self.local_log = local_log
         self.wallets = wallets
         self._folder = folder
@@ -218,6 +221,7 @@ class Gateway:
             tasks.create_task(self.deferred.run())
             tasks.create_task(complete_changes(self.submitter))
             await run_with_retries(backend, self._prepare)
+            tasks.create_task(self._update_wallet())
             tasks.create_task(self.index_status.start())
             tasks.create_task(self.event_index_status.start())
             for follower in self._followers:
@@ -228,8 +232,30 @@ class Gateway:
     def _prepare(self) -> None:
         """Stores the service wallet's category keys in the vault and clears an outdated record
         index."""
-        self.vault.store_write_keys(*self.submitter.wallet.category_keys)
+        with self.database.writing():  # Opened first, because the chain may be behind it.
+            keys = self.submitter.wallet.category_keys
+            self.vault.store_write_keys(*(key for key in keys if not self._is_erased(key.name)))
         self.record_index.cursor(RecordIndexUpdater.name)  # Clears an index in an outdated format.
+
+    def _is_erased(self, name: CategoryName) -> bool:
+        state = self.submitter.backend.store.state
+        epoch = patient_queries.epoch(state, name.owner, name.category, name.author, name.epoch)
+        return epoch is not None and patient_queries.is_erased(state, epoch.seals)
+
+    async def _update_wallet(self) -> None:
+        """Applies the erasures and key changes that the service wallet has missed. It has no cursor
+        of its own, and may be older than the database."""
+
+        def forget_erased() -> None:
+            for key in self.submitter.wallet.category_keys:
+                if self._is_erased(key.name):
+                    self.eraser.forget(key.name.owner, key.name.category, None)
+
+        try:
+            await run_with_retries(self.submitter.backend, forget_erased)
+            await self.service_keys.activate_registered_keys()
+        except Busy as busy:
+            _LOG.error("the service wallet stays outdated until the next start: %s", busy.cause)
 
     async def indexed(self) -> None:
         """Waits until the record index reaches the current tip. Raises `Busy` on timeout."""

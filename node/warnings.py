@@ -13,6 +13,7 @@ WarningCode = Literal[
     "software.too_old",
     "peer.other_genesis",
     "peer.other_version",
+    "chain.other_history",
     "validator.equivocated",
     "state.too_large",
     "disk.scarce",

@@ -293,7 +293,7 @@ class Simulation(Cluster):
             "; ".join(f"{type(each).__name__}: {each}" for each in causes)
             or "the node's main task returned"
         )
-        if len(causes) == 1 and isinstance(causes[0], OperatorError):
+        if len(causes) == 1 and isinstance(causes[0], UpgradeRequired):
             self._outdated(machine, causes[0])
         elif not causes or not all(isinstance(each, OSError | StoreProblem) for each in causes):
             height = process.node.engine.replica.height

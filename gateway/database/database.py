@@ -11,7 +11,9 @@ from typing import Any, Final
 
 from gateway.database.errors import DatabaseProblem, StatementError, TooCostly
 from gateway.database.keys import Keys
+from gateway.database.position import SCHEMA, ChainPosition
 from gateway.database.schema import Engine, Schema
+from storage.protocols import Store
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 IDLE_READERS_MAX: Final = 8
@@ -106,6 +108,7 @@ class Database(ABC):
         self.is_stopping = False
         """A flag that is set when the node begins to stop, so that waits for the database server
         end early."""
+        self.position: ChainPosition | None = None
         self._is_write_failing = False
         self._undos: list[Callable[[], None]] = []
         """The functions that undo database writes that reported an error but may have taken
@@ -126,6 +129,11 @@ class Database(ABC):
         """Registers tables to create or check before the next transaction. Does not block."""
         known = self._schemas.setdefault(schema.name, schema)
         assert known == schema, "two different schemas have the same name"
+
+    def follow(self, store: Store) -> None:
+        """Ties the database to the chain in `store`, from the next transaction on."""
+        self.declare(SCHEMA)
+        self.position = ChainPosition(store)
 
     @contextmanager
     def reading(self, limit_s: float | None = None) -> Iterator[Rows]:
@@ -226,8 +234,13 @@ class Database(ABC):
         if self._is_connecting and self.is_unreachable():
             # Connecting can take seconds, so only one thread waits for it.
             raise DatabaseProblem("database.unreachable")
-        if self._prepared == len(self._schemas):
-            return
+        if self._prepared < len(self._schemas):
+            self._prepare_tables()
+        if self.position is not None and not self.position.is_verified:
+            with self._transaction(writes=False) as rows:
+                self.position.verify(rows)
+
+    def _prepare_tables(self) -> None:
         with self._sole_writer(), self._reporting_problems(writes=True):
             schemas = tuple(self._schemas.values())
             try:
@@ -275,6 +288,8 @@ class Database(ABC):
             self._release(connection, writes=writes)
 
     def _commit(self, connection: Connection) -> None:
+        if connection.changed and self.position is not None:
+            self.position.advance(connection)
         # The counting statement also fails if an earlier statement did. Without it, PostgreSQL
         # would silently turn the COMMIT into a rollback.
         commits = connection.value(_COUNT_COMMIT) if connection.changed else None

@@ -26,6 +26,11 @@ PROBLEMS: Final = {
         f"check the disk, then {_REBUILD}",
     ),
     "database.replaced": ("was removed or replaced while the node was running", "restart the node"),
+    "database.ahead": (
+        "has followed blocks that this node does not have yet",
+        "wait until the node has caught up with its peers",
+    ),
+    "database.other_history": ("has followed blocks that are not on this node's chain", _REBUILD),
     "database.full": (
         "is out of space",
         "free up disk space, or switch to PostgreSQL if it has reached 256 GiB",

@@ -19,9 +19,14 @@ async def watch(backend: Backend, database: Database) -> None:
     """Notices when an idle database fails or recovers. Runs until canceled, which also cuts all
     waits for the database short."""
     database.is_stopping = False
+    can_commit = False
     try:
         while True:
             await asyncio.sleep(RETRY_S_MAX)
+            if database.position is not None:
+                # Asked twice, because a node that has only just fallen behind can still commit.
+                before, can_commit = can_commit, backend.can_commit()
+                database.position.is_caught_up = before and can_commit
             with suppress(DatabaseProblem):  # The database reports the problem itself.
                 if (problem := database.problem) is not None:
                     if problem.code != "database.damaged":

@@ -53,9 +53,9 @@ class Eraser:
                 await self._erase(erasure, entry)
         moved = [each.action for each in block.actions if isinstance(each.action, RecordMove)]
         for move in moved:
-            for forget in self._forget:
-                old = partial(forget, owner_of(move.record), None, move.record)
-                await self._backend.in_thread(old)
+            await self._backend.in_thread(
+                partial(self.forget, owner_of(move.record), None, move.record)
+            )
         if moved:
             await self._backend.in_thread(self._database.purge)
 
@@ -64,27 +64,30 @@ class Eraser:
         return await self._backend.in_thread(lambda: patient_queries.erasure(store.state, erasure))
 
     async def _erase(self, erasure: bytes, entry: ErasureEntry) -> None:
-        await self._backend.in_thread(lambda: self._forget_all(erasure, entry))
+        await self._backend.in_thread(
+            partial(self.forget, owner_of(erasure), entry.category, entry.record)
+        )
         await self._backend.in_thread(self._database.purge)
         # The attachments were marked as erased before their tombstones entered the state.
         await self._backend.in_thread(self._backend.attachments.finish_erasures)
-        await self._attest(self._submitter, erasure)
+        await self._attest(erasure)
 
-    def _forget_all(self, erasure: bytes, entry: ErasureEntry) -> None:
+    def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:
+        """Deletes the gateway's data about `record`, `category` or all of `owner`. Blocking."""
         for forget in self._forget:
-            forget(owner_of(erasure), entry.category, entry.record)
+            forget(owner, category, record)
 
-    async def _attest(self, submitter: Submitter, erasure: bytes) -> None:
+    async def _attest(self, erasure: bytes) -> None:
         def is_required() -> bool:
             """Returns whether this member must confirm the erasure on the chain. Members that
             joined later need not."""
             listed = patient_queries.attestations(self._backend.store.state, erasure)
-            return (submitter.member, None) in listed
+            return (self._submitter.member, None) in listed
 
         if not await self._backend.in_thread(is_required):
             return
         try:
-            await submitter.commit_actions(ErasureAttest(erasure))
+            await self._submitter.commit_actions(ErasureAttest(erasure))
         except Rejected as error:
             # Either it was attested before a restart, or the organization no longer stores data.
             _LOG.info("the ledger rejected an erasure attestation: %s", error.code)

@@ -14,7 +14,6 @@ from ledger.access.decision import Actor, Decision, Target, decide, target_of
 from ledger.access.local_log import EMPTY
 from ledger.ids import OWNER_BYTES, TIME_BYTES, logged_ms, organization_owner, owner_of
 from ledger.queries import members, members_since, organizations
-from ledger.records.erasure_scope import START, walk_scope
 from ledger.schema.care import (
     ATTESTATION,
     CARE_PLAN,
@@ -56,7 +55,7 @@ from ledger.schema.record import (
     ReleaseEntry,
 )
 from ledger.schema.table import time_bytes
-from ledger.state import DecodedState, ScannedState, StateReader, decoded
+from ledger.state import DecodedState, StateReader, decoded
 
 _EPOCH_BYTES: Final = 4
 _FIRST_WINDOW_MS: Final = 3_600_000
@@ -264,21 +263,6 @@ def attestations(
         for name, attestation in found
         if attestation is not None or name in owing
     )
-
-
-def erased_hashes(
-    state: StateReader, erasure_id: bytes, limit: int, after: bytes = b""
-) -> tuple[bytes, ...]:
-    """Returns the hashes of up to `limit` attachments that nodes must delete for an erasure.
-
-    They are sorted and greater than `after`. The result is empty until the erasure completes.
-    """
-    entry = erasure(state, erasure_id)
-    if entry is None or entry.status != "erased":
-        return ()
-    found = walk_scope(ScannedState(state), erasure_id, entry, START)
-    hashes = sorted({each.hash for each in found if each.hash is not None and each.hash > after})
-    return tuple(hashes[:limit])
 
 
 def is_erased(state: StateReader, digest: bytes) -> bool:

@@ -1,6 +1,6 @@
 """Scans the state for the hashes of all attachments that an erasure covers.
 
-The rules use this to write tombstones, and nodes use it to find the attachments to delete.
+The rules use this to write the tombstones, from which nodes learn what to delete.
 """
 
 from collections.abc import Iterator

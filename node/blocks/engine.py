@@ -62,6 +62,7 @@ from limits.usage import Producer, Usage
 from node.blocks.authentication import Unverified, authenticate, check_body, checks, proof_of
 from node.blocks.execution import Executed, InvalidBlock
 from node.clock import Clock
+from node.operator.errors import Diverged, OtherHistory
 from node.workers import Workers
 from storage.votes import Condition, VoteStore
 
@@ -168,6 +169,9 @@ class EngineHost(Protocol):
 
     def record_evidence(self, evidence: Evidence) -> None:
         """Stores and shares evidence that a validator equivocated."""
+
+    async def compare_history(self, member: str, certificate: Certificate) -> None:
+        """Checks an unverified certificate from `member` against the block at its height."""
 
     async def validate(self, block: Block, *, fresh: bool, certified: bool) -> Executed:
         """Checks and executes `block`, or raises `InvalidBlock`. A `fresh` (newly proposed) block
@@ -390,6 +394,9 @@ class Engine:
     async def _on_packet(self, item: PacketReceived) -> list[Effect]:
         packet, validators = item.packet, self.tip.validators
         sender, height = packet.signed.sender, packet.signed.message.height
+        message = packet.signed.message
+        if isinstance(message, Status) and message.tip and message.tip.block_hash != self.tip.hash:
+            await self._host.compare_history(item.member, message.tip)
         if sender not in validators or self.is_before_checkpoint:
             return self._receive_unverified(item)
         # At these heights every sender knows the validator set and must verify what it relays, so a
@@ -477,14 +484,23 @@ class Engine:
 
     async def _replay(self, block: Block, certificate: Certificate) -> Executed:
         """Executes a block that a quorum has decided, even if this node found it invalid as a
-        proposal. Raises `Diverged` if the outcome differs from the hashes in its header."""
+        proposal. Raises `Diverged` if the outcome differs from the hashes in its header, and
+        `OtherHistory` if it follows another block than the tip."""
+        height = block.header.height
+        if block.header.parent_hash != self.tip.hash:
+            raise OtherHistory(
+                f"other members have certified a block {height} that does not follow this node's "
+                f"block {height - 1}"
+            )
         executed = self._executed.get(certificate.block_hash)
         if executed is not None:
             return executed
         try:
             return await self._host.validate(block, fresh=False, certified=True)
         except InvalidBlock as error:
-            raise Diverged(block.header.height, error) from error
+            raise Diverged(
+                f"this node cannot reproduce certified block {height}: {error}"
+            ) from error
 
     def _check_certificate(self, block: Block, certificate: Certificate) -> None:
         if certificate.block_hash != block.header.hash:
@@ -613,15 +629,3 @@ def _validators_since(tip: Tip) -> int:
     """Returns the lowest height at which the current validator set is known to apply."""
     header = tip.header
     return header.height + (header.validators_hash != header.next_validators_hash)
-
-
-class Diverged(Exception):  # noqa: N818 - reads better without the suffix
-    """Executing a certified block gave different roots than the quorum signed.
-
-    This node's store or software differs from the quorum's, so the node must stop.
-    """
-
-    def __init__(self, height: int, error: InvalidBlock) -> None:
-        super().__init__(f"this node cannot reproduce certified block {height}: {error}")
-        self.height = height
-        self.error = error

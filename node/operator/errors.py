@@ -426,6 +426,16 @@ class InvalidArgument(OperatorError):
     fix = "medlock COMMAND --help"
 
 
+class OtherHistory(OperatorError):
+    code, exit_code = "E071", Exit.INTEGRITY
+    cause = "other members have certified another history than this node's"
+    why = "validators returned to older copies and voted again, so the chain has forked"
+    fix = (
+        "keep data/ and attachments/, which may hold the only copy of acknowledged records, and "
+        "agree with the other members on one history (docs/reliability.md#resolve-a-fork)"
+    )
+
+
 class AttachmentsOfOtherHistory(OperatorError):
     code, exit_code = "E072", Exit.INTEGRITY
     cause = "attachments/ belongs to another history than data/"
@@ -434,6 +444,16 @@ class AttachmentsOfOtherHistory(OperatorError):
         "it may hold content that no erasure would reach"
     )
     fix = "move DIR/attachments out of DIR and start the node; it fetches the attachments again"
+
+
+class Diverged(OperatorError):
+    code, exit_code = "E073", Exit.INTEGRITY
+    cause = "this node cannot reproduce a certified block"
+    why = "its state or its software differs from that of the validators that certified the block"
+    fix = (
+        "compare the software version with the other members. If it is the same, move DIR/data "
+        "out of DIR and start the node, which then resyncs from its peers"
+    )
 
 
 class InvalidSimulation(OperatorError):

@@ -64,6 +64,7 @@ from tests.ledger.harness import (
     put,
     record_of,
 )
+from tests.ledger.records.erased import erased_hashes
 
 RECORD = record_of("anna", "x-ray")
 SCAN = record_of("anna", "scan")
@@ -104,17 +105,15 @@ def test_erasure_is_blocked_by_a_hold_then_completed_and_attested(
     assert harness.submit("gateway-a", ATTESTATION) == Result(
         "erasure.not_erased", "actions[0].erasure"
     )
-    assert queries.erased_hashes(harness.state, CASE, limit=99) == ()
+    assert erased_hashes(harness.state, CASE) == ()
     assert harness.submit("admin-a", APPROVAL) == OK
     ((_, entry),) = ERASURE.page(harness.state, ANNA, limit=9)
     assert (entry.status, entry.approved_by) == ("erased", "hospital-a")
-    hashes = queries.erased_hashes(harness.state, CASE, limit=99)
+    hashes = erased_hashes(harness.state, CASE)
     # This includes the legal hold's sealed reason.
     expected = ("x-ray", "amended", "scan", "seals anna", "seals", "court order anna hold")
     assert hashes == tuple(sorted(digest(each) for each in expected))
     assert entry.hashes == len(hashes)
-    assert queries.erased_hashes(harness.state, CASE, limit=2) == hashes[:2]
-    assert queries.erased_hashes(harness.state, CASE, limit=9, after=hashes[1]) == hashes[2:]
 
     storing = [member for member, _ in queries.attestations(harness.state, CASE)]
     assert storing == ["hospital-a", "hospital-b", "wholesaler"]
@@ -184,9 +183,7 @@ def test_erased_hash_cannot_be_referenced_again(harness: Harness) -> None:
 
 def test_erases_one_category_only(harness: Harness) -> None:
     erase(harness, category=IMAGING)
-    assert queries.erased_hashes(harness.state, CASE, limit=9) == tuple(
-        sorted((digest("scan"), digest("seals")))
-    )
+    assert erased_hashes(harness.state, CASE) == tuple(sorted((digest("scan"), digest("seals"))))
     assert decision(harness, "doctor-a", SCAN).why == "scope.erased"
     assert decision(harness, "doctor-a", RECORD).permit
     reopened = CategoryOpen(ANNA, IMAGING, digest("other seals"))
@@ -206,9 +203,7 @@ def test_erases_all_versions_of_one_record_only(harness: Harness) -> None:
     other = record_of("anna", "other")
     harness.submit("gateway-a", put(other, "other"))
     erase(harness, record=RECORD)
-    assert queries.erased_hashes(harness.state, CASE, limit=9) == tuple(
-        sorted((digest("x-ray"), digest("amended")))
-    )
+    assert erased_hashes(harness.state, CASE) == tuple(sorted((digest("x-ray"), digest("amended"))))
     assert decision(harness, "doctor-a", RECORD).why == "scope.erased"
     assert decision(harness, "doctor-a", other).permit
     for action in (amendment(3, content="newest"), RecordRetract(RECORD, 3)):
@@ -240,9 +235,7 @@ def test_erases_key_grants_and_earlier_seals(harness: Harness) -> None:
     harness.submit("gateway-a", rotation(1), rotation(2))
     erase(harness, category=GENERAL)
     expected = ("seals of epoch 1", "seals of epoch 2", "seals anna", "sealed to reader")
-    assert {digest(each) for each in expected} < set(
-        queries.erased_hashes(harness.state, CASE, limit=99)
-    )
+    assert {digest(each) for each in expected} < set(erased_hashes(harness.state, CASE))
 
 
 def test_large_scope_closes_first_and_takes_several_steps(harness: Harness) -> None:
@@ -263,7 +256,7 @@ def test_large_scope_closes_first_and_takes_several_steps(harness: Harness) -> N
     assert entry is not None
     assert (entry.status, entry.hashes) == ("erased", 305)
     assert entry.approved_by == "hospital-a"
-    assert len(queries.erased_hashes(harness.state, CASE, limit=999)) == 305
+    assert len(erased_hashes(harness.state, CASE)) == 305
     assert all(queries.is_erased(harness.state, digest(str(number))) for number in range(300))
 
 
@@ -274,7 +267,7 @@ def test_erases_records_written_earlier_in_the_same_block(harness: Harness) -> N
         harness.prepared("admin-a", APPROVAL),
     ).results
     assert results == (OK, OK)
-    assert digest("late") in queries.erased_hashes(harness.state, CASE, limit=99)
+    assert digest("late") in erased_hashes(harness.state, CASE)
     assert queries.is_erased(harness.state, digest("late"))
 
 

@@ -22,6 +22,7 @@ from tests.ledger.consent_harness import (
     hold,
 )
 from tests.ledger.harness import BLOCK_MS, Harness, digest, opening, person, record_of
+from tests.ledger.records.erased import erased_hashes
 
 PATIENTS = ("anna", "ben")
 CATEGORIES = tuple(bytes([number]) * 16 for number in range(3))
@@ -300,7 +301,7 @@ class Erasures(RuleBasedStateMachine):
             found = dict(queries.attestations(self.harness.state, case))
             assert set(found) == set(MEMBERS.values())
             assert {member for member, entry in found.items() if entry} == wanted.attested
-            hashes = queries.erased_hashes(self.harness.state, case, limit=10_000)
+            hashes = erased_hashes(self.harness.state, case)
             mine = {each for written in self.covered(wanted) for each in written.hashes}
             assert mine <= set(hashes) if wanted.done else hashes == ()
 

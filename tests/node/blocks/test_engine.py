@@ -79,10 +79,39 @@ def test_certified_block_with_different_roots_stops_the_node() -> None:
     with LoneValidator() as one:
         block = one.executed(one.transaction()).block
         header = replace(block.header, state_root=b"\7" * 32)
-        with pytest.raises(
-            Violation, match="Diverged: this node cannot reproduce certified block 1"
-        ):
+        with pytest.raises(Violation, match=r"E073\] this node cannot reproduce certified block 1"):
             one.decide(Block(header, block.transactions))
+
+
+def test_other_history_causes_a_warning_and_its_next_block_stops_the_node() -> None:
+    with LoneValidator() as one:
+        ours, theirs = (one.executed(one.transaction()).block for _ in range(2))
+        one.decide(ours)
+        one.decide(one.executed(one.transaction()).block)
+
+        def warnings_after(tip: Certificate) -> list[str]:
+            status = Status(tip.height + 1, 0, "new", tip, (), one.now_ms)
+            key, genesis = one.simulation.consortium.keys["a"].newest, one.simulation.genesis
+            signature = key.sign(genesis.hash, Domain.STATUS, MESSAGE.encode(status))
+            one.node.engine.receive(
+                "a", PACKET.encode(Packet(Signed("a", status, signature), None))
+            )
+            one.settle()
+            return [each.code for each in one.node.health.warnings()]
+
+        other = one.certificate(theirs)
+        for harmless in (
+            one.certificate(ours),
+            replace(other, seals=other.seals[:2]),
+            replace(other, seals=one.certificate(ours).seals),
+            replace(other, height=0),
+            replace(other, height=9),
+        ):
+            assert warnings_after(harmless) == []
+        assert warnings_after(other) == ["chain.other_history"]
+        block = one.executed(one.transaction()).block
+        with pytest.raises(Violation, match=r"E071\] other members have certified a block 3"):
+            one.decide(Block(replace(block.header, parent_hash=b"7" * 32), block.transactions))
 
 
 def test_proposes_nothing_if_all_pending_transactions_have_expired() -> None:

@@ -1,0 +1,51 @@
+"""Ties the gateway's database to one history of the chain.
+
+Every write stores the chain's tip in the same transaction. All cursors and all other rows are thus
+derived from that block or earlier ones, and checking one block hash checks them all.
+"""
+
+from typing import TYPE_CHECKING, Final
+
+from gateway.database.errors import DatabaseProblem
+from gateway.database.schema import Schema
+from storage.protocols import Position, Store
+
+if TYPE_CHECKING:
+    from gateway.database.database import Rows
+
+SCHEMA: Final = Schema(
+    "position",
+    1,
+    ("CREATE TABLE chain_position (id {id}, height bigint NOT NULL, block_hash {bytes} NOT NULL)",),
+)
+
+
+class ChainPosition:
+    """The block that a database has reached. It is unusable until `store` has the same block."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self.is_verified = False
+        self.is_caught_up = False
+        """Whether the node's peers have no further blocks."""
+
+    def verify(self, rows: "Rows") -> None:
+        """Raises `DatabaseProblem` unless the chain contains the database's block."""
+        position = Position(*rows.one("SELECT height, block_hash FROM chain_position") or ())
+        header = self._store.header(position.height)
+        if header is None and not self.is_caught_up:
+            # With an older state, a read could bring back keys that the database has erased.
+            raise DatabaseProblem("database.ahead")
+        if header is None or position.contradicts(header):
+            raise DatabaseProblem("database.other_history")
+        self.is_verified = True
+
+    def advance(self, rows: "Rows") -> None:
+        """Stores the chain's tip, as the last statement of a write."""
+        if self.is_verified and (tip := self._store.tip()) is not None:
+            rows.run(
+                "INSERT INTO chain_position VALUES (1, ?, ?) ON CONFLICT (id) DO UPDATE "
+                "SET height = excluded.height, block_hash = excluded.block_hash "
+                "WHERE chain_position.height < excluded.height",
+                (tip.header.height, tip.header.hash),
+            )

@@ -1,0 +1,44 @@
+"""Notices when a quorum has certified another block at a height that this node has decided."""
+
+from collections.abc import Iterator
+from functools import partial
+
+from chain.certificate import Certificate, check_certificate
+from chain.errors import InvalidMessage
+from chain.genesis import Genesis
+from node.operator.errors import OtherHistory
+from node.validator_sets import validators_at
+from node.warnings import NodeWarning
+from node.workers import Workers
+from storage.protocols import Store
+
+
+class HistoryWatch:
+    """Compares peers' certificates with the stored blocks. A warning lasts until the node stops,
+    because the peer that gave rise to it usually stops at once."""
+
+    def __init__(self, store: Store, genesis: Genesis, workers: Workers) -> None:
+        self._store = store
+        self._genesis = genesis
+        self._workers = workers
+        self._warning: NodeWarning | None = None
+
+    async def compare(self, member: str, certificate: Certificate) -> None:
+        """Starts warning if `certificate` is valid and contradicts a stored block."""
+        height = certificate.height
+        header = self._store.header(height)
+        if self._warning is not None or header is None or header.hash == certificate.block_hash:
+            return
+        validators = validators_at(self._store, self._genesis, height)
+        try:
+            await self._workers.run(
+                partial(check_certificate, certificate, validators, self._genesis.hash)
+            )
+        except InvalidMessage:
+            return  # No penalty: the other history may have other validators.
+        cause = f"{member} sent a valid certificate for another block {height} than this node's"
+        self._warning = NodeWarning("chain.other_history", cause, OtherHistory.fix)
+
+    def warnings(self) -> Iterator[NodeWarning]:
+        if self._warning is not None:
+            yield self._warning

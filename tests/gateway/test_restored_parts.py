@@ -1,0 +1,270 @@
+"""The chain, the attachments and the database of a node may each be of any age, or missing."""
+
+import asyncio
+import os
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, closing
+from dataclasses import dataclass, field
+from itertools import product
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from chain.genesis import NodeEntry
+from chain.keys import SigningKey, Suite
+from chain.transport import transport_certificate
+from client.builder import TransactionBuilder
+from client.crypto.category import CategoryKey
+from client.wallets.wallet import Wallet, card, new_wallet
+from gateway.database import DatabaseProblem
+from gateway.gateway import Gateway
+from gateway.keys.vault import Vault
+from gateway.records.local_log import LocalLog
+from gateway.submitter import Submitter
+from ledger import queries
+from ledger.access import patient_queries
+from ledger.ids import new_case_id
+from ledger.schema.care import ErasureApprove, ErasureAttest, ErasureRequest
+from node.assembly import assemble
+from node.blocks.mempool import Mempool, MempoolLimits
+from node.blocks.references import catch_up_attachments, follow_block
+from node.clock import SystemClock
+from node.daemon import _open_attachments, _open_store
+from node.member import Parts
+from node.metrics import Metrics
+from node.node_backend import NodeBackend
+from node.operator.config import NodeConfig
+from node.operator.directory import Directory
+from node.operator.errors import AttachmentsOfOtherHistory
+from node.peer_events import PeerEvents
+from node.workers import ThreadWorkers
+from storage.votes import VoteStore
+from tests.gateway.following import on_disk, running, settled
+from tests.gateway.harness import Harness, Hospitals
+from tests.node.cluster import Mesh, Switchboard
+from tests.support.databases import new_database
+from tests.support.waiting import TIMEOUT_S, async_until
+
+A, B = "hospital-a", "hospital-b"
+PARTS = (("data", "data-mark"), ("attachments",), ("gateway",))
+AGES = list(product(("day 1", "day 2", None), repeat=len(PARTS)))
+PERSON = b'{"resourceType":"Patient"}'
+
+
+@dataclass
+class Patient:
+    wallet: Wallet
+    key: CategoryKey
+    records: list[bytes]
+    contents: dict[bytes, bytes]
+    erasure: bytes | None = None
+
+
+@dataclass
+class Pair:
+    """Two validators with real stores, connected by function calls. Only A has a gateway."""
+
+    hospitals: Hospitals = field(default_factory=Hospitals)
+
+    def __post_init__(self) -> None:
+        hospitals = self.hospitals
+        self.keys = {A: hospitals.validator, B: SigningKey(b"w" * 32)}
+        node = NodeEntry(self.keys[B].public, transport_certificate(self.keys[B]), ("[::1]:1",))
+        a, b, other = hospitals.genesis.members
+        self.genesis = replace(hospitals.genesis, members=(a, replace(b, node=node), other))
+        self.network = type(hospitals.network)(self.genesis.chain_id, self.genesis.hash)
+        self.patients: list[Patient] = []
+
+    @asynccontextmanager
+    async def started(self, path: Path, name: str, board: Switchboard) -> AsyncIterator[Any]:
+        directory, config, workers = Directory(path / name), NodeConfig(), ThreadWorkers(2)
+        votes = VoteStore(directory.votes_path)
+        if not directory.path.exists():
+            votes.create()
+        with (
+            closing(votes),
+            closing(_open_store(directory, self.genesis, config)) as store,
+            closing(_open_attachments(directory.attachments_path, config)) as attachments,
+            closing(workers),
+        ):
+            mesh, mempool = Mesh(name, board), Mempool(MempoolLimits())
+            machine = (SystemClock(), workers, workers, Metrics())
+            parts = Parts(name, self.genesis, store, attachments, mesh, mempool, *machine)
+            events = PeerEvents()
+            events.node = assemble(parts, (self.keys[name],), votes)
+            for patient in self.patients:
+                for digest, raw in patient.contents.items():
+                    if patient_queries.is_erased(store.state, digest):
+                        assert raw[-32:] not in on_disk(directory.attachments_path)
+            async with background(events.node.run()):
+                board.join(name, events)
+                yield NodeBackend(events.node)
+                board.leave(name)
+
+    @asynccontextmanager
+    async def running(self, path: Path) -> AsyncIterator[Gateway]:
+        """Runs both nodes, and yields A's gateway without starting it."""
+        board, folder = Switchboard(), path / A / "gateway"
+        async with AsyncExitStack() as stack:
+            self.backend = await stack.enter_async_context(self.started(path, A, board))
+            self.peer = await stack.enter_async_context(self.started(path, B, board))
+            wallet = self.hospitals.staff[A]["service"]
+            submitter = Submitter(self.backend, wallet, os.urandom, SystemClock())
+            folder.mkdir(exist_ok=True)
+            vault = Vault(new_database("sqlite", folder), submitter.owner)
+            log = LocalLog(folder, vault.derive(b"local log"))
+            gateway = Gateway(
+                submitter, vault, log, None, folder, update_service_wallet=lambda it: it(wallet)
+            )
+            stack.callback(gateway.close)
+            yield gateway
+
+    async def commit(self, builder: TransactionBuilder) -> None:
+        built = builder.sign(SystemClock().wall_ms() + 600_000)
+        await self.backend.submit(built.raw, built.attachments)
+        assert (await self.backend.committed(built.id, TIMEOUT_S)).result.ok
+        await self.peer.committed(built.id, TIMEOUT_S)
+
+    async def register(self, gateway: Gateway) -> Patient:
+        wallet = new_wallet("patient", None, self.hospitals.random, suite=Suite.X25519)
+        builder, author = gateway.submitter.builder(), gateway.submitter.recipient
+        key = builder.register_patient(card(wallet), wallet.signing_key, author)
+        records = [builder.put(each, key) for each in (PERSON, b'{"resourceType":"Condition"}')]
+        await self.commit(builder)
+        entries: list[Any] = [queries.record(self.backend.store.state, each) for each in records]
+        hashes = [each.content.ciphertext for each in entries]
+        contents = {each: self.backend.attachments.read(each) for each in hashes}
+        self.patients.append(Patient(wallet, key, records, contents))
+        return self.patients[-1]
+
+    async def erase(self, patient: Patient) -> None:
+        erasure = patient.erasure = new_case_id(patient.wallet.principal, self.hospitals.random(16))
+        for sender, action in (
+            (patient.wallet, ErasureRequest(erasure, None, None)),
+            (self.hospitals.staff[A]["administrator"], ErasureApprove(erasure)),
+        ):
+            builder = TransactionBuilder(self.network, sender, self.hospitals.random)
+            builder.add(action)
+            await self.commit(builder)
+
+    async def settle(self, gateway: Gateway) -> None:
+        def is_settled() -> bool:
+            state, height = self.backend.store.state, self.peer.store.tip().header.height
+            erasures = [each.erasure for each in self.patients if each.erasure]
+            return (
+                set(gateway.heights().values()) == {height}
+                and not self.backend.attachments.missing
+                and all(dict(patient_queries.attestations(state, each)).get(A) for each in erasures)
+            )
+
+        await async_until(is_settled)
+
+    def copies(self, path: Path, gateway: Gateway, patient: Patient) -> set[bool]:
+        """Returns, for each place in which A keeps data about `patient`, whether it has any."""
+        disk, indexed = on_disk(path / A), gateway.record_index.known(patient.records)
+        return {
+            *(raw[-32:] in disk for raw in patient.contents.values()),
+            *map(self.backend.attachments.has, patient.contents),
+            *(each in indexed for each in patient.records),
+            bool(gateway.vault.patients_of(patient.wallet.principal)),
+            gateway.vault.category_key(patient.key.name) is not None,
+        }
+
+
+@asynccontextmanager
+async def background(work: Any) -> AsyncIterator[None]:
+    async with asyncio.TaskGroup() as tasks:
+        task = tasks.create_task(work)
+        yield
+        task.cancel()
+
+
+async def two_days(path: Path) -> Pair:
+    """Saves both nodes after each of two days. Day 2 has a new patient, an erasure that A has
+    attested, and one that it has not."""
+    pair, live = Pair(), path / "live"
+    async with pair.running(live) as gateway, background(gateway.run()):
+        _, attested, unattested = [await pair.register(gateway) for _ in range(3)]
+        await pair.settle(gateway)
+    shutil.copytree(live, path / "day 1")
+    async with pair.running(live) as gateway:
+        async with background(gateway.run()):
+            await pair.register(gateway)
+            await pair.erase(attested)
+            await pair.settle(gateway)
+        await pair.erase(unattested)
+    live.rename(path / "day 2")
+    return pair
+
+
+async def check_restored(pair: Pair, path: Path, ages: tuple[str | None, ...]) -> None:
+    live = path / " ".join(map(str, ages))
+    shutil.copytree(path / "day 2" / B, live / B)
+    shutil.copytree(path / "day 2" / A / "votes", live / A / "votes")
+    for names, age in zip(PARTS, ages, strict=True):
+        for source in [path / age / A / name for name in names] if age else ():
+            (shutil.copytree if source.is_dir() else shutil.copy)(source, live / A / source.name)
+    async with pair.running(live) as gateway:
+        commit, at_attestation = gateway.submitter.commit_actions, []
+
+        async def watched(*actions: Any) -> Any:
+            if isinstance(actions[0], ErasureAttest):
+                at_attestation.append(pair.copies(live, gateway, pair.patients[2]))
+            return await commit(*actions)
+
+        gateway.submitter.commit_actions = watched  # type: ignore[method-assign]
+        async with background(gateway.run()):
+            await pair.settle(gateway)
+            found = [pair.copies(live, gateway, each) for each in pair.patients]
+        assert found == [{True}, {False}, {False}, {True}], ages
+        assert at_attestation == [{False}], ages
+        assert not gateway.failures, ages
+
+
+@pytest.mark.parametrize(
+    "combinations",
+    [
+        pytest.param([("day 2", "day 1", "day 2"), ("day 1", None, "day 2")], id="two"),
+        pytest.param(AGES, id="all", marks=pytest.mark.long),
+    ],
+)
+async def test_parts_of_any_age_end_like_an_untouched_node(
+    tmp_path: Path, combinations: list[tuple[str | None, ...]]
+) -> None:
+    pair = await two_days(tmp_path)
+    for ages in combinations:
+        await check_restored(pair, tmp_path, ages)
+
+
+async def test_parts_of_another_history_are_refused(
+    harness: Harness, hospitals: Hospitals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gateway.database.retry.RETRY_S_MAX", 0.01)
+    await harness.register(PERSON)
+    async with running(harness) as gateway:
+        await settled(harness, gateway)
+    with closing(Harness(hospitals, tmp_path / "fork")) as fork:
+        fork.a.vault, database = harness.a.vault, harness.a.vault.database
+
+        async def reports(code: str) -> None:
+            await async_until(lambda: code in str(database.explain_problem()))
+            with pytest.raises(DatabaseProblem, match=code):
+                gateway.vault.patients_of(harness.anna.principal)
+
+        fork.solo.is_ready = False
+        async with running(fork) as gateway:
+            await reports("database.ahead")
+            fork.solo.is_ready = True
+            await reports("database.other_history")
+            fork.solo.is_ready = False
+            await reports("database.ahead")
+            await fork.register(PERSON, keep=False)
+            await reports("database.other_history")
+        header: Any = fork.solo.store.header(1)
+        with pytest.raises(AttachmentsOfOtherHistory):
+            catch_up_attachments(fork.solo.store, harness.solo.attachments, header)
+        with pytest.raises(AttachmentsOfOtherHistory):
+            follow_block(harness.solo.attachments, header, (), ())
