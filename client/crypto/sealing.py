@@ -8,6 +8,7 @@ the X25519 key (X-Wing, draft-connolly-cfrg-xwing-kem, section 5.2).
 """
 
 from collections.abc import Callable
+from functools import cached_property
 from hashlib import shake_256
 from typing import Annotated, Final, TypeAlias
 
@@ -48,13 +49,13 @@ _SUITES: Final = {
 }
 
 
-class PrivateKey(Redacted, frozen=True):
+class PrivateKey(Redacted, frozen=True, dict=True, gc=True):
     """A raw private encryption key. Its `repr` does not reveal the secret."""
 
     suite: Unsigned
     secret: Annotated[bytes, Meta(min_length=PRIVATE_BYTES, max_length=PRIVATE_BYTES)]
 
-    @property
+    @cached_property
     def public(self) -> EncryptionKey:
         private = _private(self)
         if isinstance(private, X25519PrivateKey):

@@ -138,6 +138,10 @@ class Proposals:
             return None
         return executed
 
+    def has_started(self, tip: Tip) -> bool:
+        """Returns whether this node has begun to build or validate a block on `tip`."""
+        return self._started is not None and self._started[0] == tip.header.height + 1
+
     async def drop_failing(self, tip: Tip, parameters: Parameters, received_s: float) -> None:
         """Drops the transactions that hit a defect, among those that this node would propose next
         and has had since `received_s`."""
