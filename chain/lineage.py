@@ -132,18 +132,18 @@ def check_certified(
         field = f"lineage[{index}]"
         if not height < step.header.height < header.height:
             raise InvalidMessage("lineage.order", f"{field}.header.height")
-        _check_step(step.header, step.certificate, validators, genesis, f"{field}.")
+        check_step(step.header, step.certificate, validators, genesis, f"{field}.")
         following = ValidatorSet.decode(step.validators)
         if following.hash != step.header.next_validators_hash or following == validators:
             raise InvalidMessage("lineage.validators", f"{field}.validators")
         validators, height = following, step.header.height
-    _check_step(header, certificate, validators, genesis, "")
+    check_step(header, certificate, validators, genesis, "")
     if checkpoint is not None:
         checkpoint.check_history(header, lineage)
     return validators
 
 
-def _check_step(
+def check_step(
     header: Header,
     certificate: Certificate,
     validators: ValidatorSet,

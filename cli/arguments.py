@@ -70,9 +70,7 @@ def proof_file(command: Callable[..., R]) -> Callable[..., R]:
     @click.argument("file", type=EXISTING_FILE)
     @click.option("--genesis", type=EXISTING_FILE, help="The network's genesis file.")
     @directory_instead("--genesis")
-    @click.option(
-        "--trusted", type=_trusted_block, metavar="HEIGHT:HASH", help="A block known to be valid."
-    )
+    @trusted_option
     @click.option(
         "--checkpoint",
         type=EXISTING_FILE,
@@ -186,3 +184,8 @@ def _trusted_block(text: str) -> tuple[int, bytes] | None:
         return parse_trusted(text) if text else None
     except InvalidMessage as error:
         raise click.BadParameter(error.cause) from None
+
+
+trusted_option = click.option(
+    "--trusted", type=_trusted_block, metavar="HEIGHT:HASH", help="A block known to be valid."
+)

@@ -46,6 +46,7 @@ TRANSACTION: Final = Endpoint("/v1/transactions/{id}", blocks.TransactionStatus)
 RECEIPT: Final = Endpoint("/v1/receipts/{id}", blocks.TransactionReceipt, has_proof=True)
 BLOCKS: Final = Listing("/v1/blocks", blocks.BlockSummary)
 BLOCK: Final = Endpoint("/v1/blocks/{block}", blocks.BlockDetails)
+CHAIN_PATH: Final = "/v1/chain"
 GENESIS: Final = Endpoint("/v1/genesis", Genesis)
 STATE: Final = Endpoint("/v1/state/{key}", blocks.StateEntry, has_proof=True)
 

@@ -201,13 +201,15 @@ class Transport:
             await asyncio.sleep(wait_s)
 
     @asynccontextmanager
-    async def stream(self, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
+    async def stream(
+        self, path: str, query: Mapping[str, str] | None = None
+    ) -> AsyncIterator[AsyncIterator[bytes]]:
         """Streams the body at `path`. The caller must check that it is complete.
 
         Retries like `call` until the body begins. After that, a lost connection or a pause longer
         than the policy's `attempt_s` raises `ApiError`.
         """
-        response = (await self.call(Request("GET", path, streamed=True))).unread
+        response = (await self.call(Request("GET", path, query or {}, streamed=True))).unread
         if response is None:
             raise unusable("the response has no content")
 

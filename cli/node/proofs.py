@@ -1,33 +1,37 @@
-"""`medlock chain` and `medlock receipt`: download proofs and verify them offline."""
+"""`medlock chain` and `medlock receipt`: download proofs, verify them offline, import a chain."""
 
 import asyncio
-from collections.abc import Callable
+import os
+import time
+from collections.abc import AsyncGenerator, Generator, Iterator
+from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
 import click
 
-from chain.block import Block
-from chain.document import from_document, to_document
+from chain.document import to_document
 from chain.genesis import Genesis
 from chain.lineage import PROOF_BYTES_MAX, Checkpoint
-from chain.transaction import SIGNED
-from cli.arguments import hex_id, output_option, proof_file
-from cli.connection import ConnectionOptions, connection_options, resolve
+from cli.arguments import EXISTING_FILE, hex_id, output_option, proof_file, trusted_option
+from cli.connection import ConnectionOptions, Endpoint, base_url, connection_options, resolve
 from cli.output import Bar, json_option, print_document
 from client import endpoints
 from client.api import Client
+from client.errors import ApiError
 from client.files import read_bounded, write_atomically
 from client.genesis_file import MemberList, write_document
-from client.models.blocks import BlockDetails
-from client.transport import Request, Transport
 from client.verifier import describe_signers, statement, verify_receipt
-from node.operator.chain_file import CHECKED, ChainEntry, ChainWriter, verify_chain
-from node.operator.errors import UnexpectedResponse
+from node.operator.chain_file import CHECKED, READ_BYTES, ChainReader, verify_chain
+from node.operator.chain_import import ChainImport
+from node.operator.directory import Directory
+from node.operator.errors import DownloadInterrupted, InvalidArgument, VerificationFailed
+from storage.unfinished import PARTS
 
-FETCHES_MAX: Final = 8
-"""The number of blocks that are fetched concurrently."""
-
+PROGRESS_BYTES: Final = 1 << 16
+"""A download fails unless this many bytes arrive within each timeout. Otherwise, a node could
+stall it forever by sending a byte at a time."""
 
 chain = click.Group("chain")
 
@@ -37,25 +41,78 @@ chain = click.Group("chain")
 @connection_options
 @json_option
 def export(options: ConnectionOptions, output: Path) -> None:
-    """Export all blocks and their certificates to a file."""
+    """Export all blocks, their certificates and the state to a file."""
     unfinished = output.with_name(f"{output.name}.part")
-    endpoint = resolve(options)
 
-    async def fetch(file: BinaryIO) -> int:
-        async with endpoint.connect() as (api, transport):
-            status = await api.get_json("/v1/status")
-            height = int(status["height"])
-            writer = ChainWriter(file, status["chain_id"], bytes.fromhex(status["genesis_hash"]))
-            with Bar("Exporting blocks", height) as bar:
-                await _export(transport, writer, height, bar.to)
-            return height
+    def saved(chunks: Iterator[bytes], file: BinaryIO) -> Iterator[bytes]:
+        for chunk in chunks:
+            file.write(chunk)
+            yield chunk
 
-    with unfinished.open("wb") as file:
-        height = asyncio.run(fetch(file))
+    with closing(_download(resolve(options), 1)) as chunks, unfinished.open("wb") as file:
+        reader = ChainReader(saved(chunks, file))
+        height = reader.head.height
+        with Bar("Exporting blocks", height) as bar:
+            for done, _ in reader.blocks():
+                bar.to(done)
+        with Bar("Exporting the state") as bar:
+            for page in reader.state():
+                bar.advance(len(page))
     unfinished.replace(output)
     print_document(
         {"file": str(output), "height": height, "bytes": output.stat().st_size},
         f"exported {height} blocks to {output}",
+    )
+
+
+@chain.command("import")
+@click.argument("file", type=EXISTING_FILE, required=False)
+@trusted_option
+@connection_options
+@json_option
+def import_chain(
+    options: ConnectionOptions, file: Path | None, trusted: tuple[int, bytes] | None
+) -> None:
+    """Give the stopped node in --dir the chain from FILE or from the node at --api.
+
+    The command verifies every block's certificate and the state, but executes no transactions. It
+    rejects blocks that contradict the directory's checkpoint (see `medlock node find-peers`). If it
+    is interrupted, run it again to continue. Exits with code 7 if the source is invalid.
+    """
+    if options.directory is None or (file is None) == (options.api is None):
+        fix = "pass --dir DIR, and either a FILE from medlock chain export or --api URL"
+        raise InvalidArgument("--dir and exactly one source are required", fix=fix)
+    directory = Directory(options.directory)
+    config = directory.load_config({}, os.environ).config
+    with directory.lock(base_url(config)), ExitStack() as stack:
+        job = stack.enter_context(closing(ChainImport(directory, config, trusted)))
+        if file is None:
+            first = job.tip.height + 1
+            chunks: Iterator[bytes] = stack.enter_context(
+                closing(_download(resolve(options), first))
+            )
+        else:
+            read = stack.enter_context(file.open("rb")).read
+            first, chunks = 1, iter(partial(read, READ_BYTES), b"")
+        reader = None
+        try:
+            reader = ChainReader(chunks, first)
+            with Bar("Importing blocks", reader.head.height) as bar:
+                job.add_blocks(reader, bar.to)
+            with Bar("Importing the state") as bar:
+                job.add_state(reader, bar.advance)
+            with Bar("Verifying the state", PARTS) as bar:
+                job.finish(bar.to)
+        except VerificationFailed as error:
+            raise VerificationFailed(error.cause, fix=job.how_to_continue()) from None
+        except DownloadInterrupted as error:
+            cause = error.cause if reader is None else f"{reader.place}: {error.cause}"
+            raise DownloadInterrupted(cause, fix=job.how_to_continue()) from None
+    height, block_hash = job.tip.height, job.tip.hash.hex()
+    print_document(
+        {"height": height, "block_hash": block_hash},
+        f"imported the chain up to block {height}:{block_hash}\n"
+        f"next: medlock run --dir {directory.path}",
     )
 
 
@@ -112,28 +169,39 @@ def verify(
     print_document(document, text)
 
 
-async def _export(
-    transport: Transport, writer: ChainWriter, height: int, progress: Callable[[int], None]
-) -> None:
-    for first in range(1, height + 1, FETCHES_MAX):
-        wanted = range(first, min(first + FETCHES_MAX, height + 1))
-        entries = await asyncio.gather(*(_fetch(transport, each) for each in wanted))
-        for entry in entries:
-            writer.add(entry)
-        progress(wanted[-1])
+def _download(endpoint: Endpoint, first: int) -> Generator[bytes]:
+    """Yields a node's export from block `first`. Raises `DownloadInterrupted` if the connection
+    fails or stalls after the response has begun."""
+    has_begun = False
 
+    async def pieces() -> AsyncGenerator[bytes]:
+        nonlocal has_begun
+        async with (
+            endpoint.connect() as (_, transport),
+            transport.stream(endpoints.CHAIN_PATH, {"from": str(first)}) as body,
+        ):
+            has_begun, size, waited_s = True, 0, 0.0
+            while True:
+                started_s = time.monotonic()
+                async with asyncio.timeout(endpoint.address.timeout_s - waited_s):
+                    piece = await anext(body, b"")
+                size, waited_s = size + len(piece), waited_s + time.monotonic() - started_s
+                if size >= PROGRESS_BYTES:
+                    size, waited_s = 0, 0.0
+                yield piece
 
-async def _fetch(transport: Transport, height: int) -> ChainEntry:
-    response = await transport.call(Request("GET", f"/v1/blocks/{height}"))
-    found = from_document(BlockDetails, response.document())
-    if found.certificate is None:
-        raise UnexpectedResponse(f"the node has no certificate for block {height}")
-    return ChainEntry(
-        Block(found.header, tuple(SIGNED.encode(each.transaction) for each in found.transactions)),
-        found.certificate,
-        tuple(each.result for each in found.transactions),
-        found.next_validators,
-    )
+    async def read() -> bytes:
+        return await anext(source)
+
+    source = pieces()
+    with asyncio.Runner() as runner:
+        try:
+            while piece := runner.run(read()):
+                yield piece
+        except ApiError as error:
+            raise (DownloadInterrupted(error.cause) if has_begun else error) from None
+        finally:
+            runner.run(source.aclose())
 
 
 receipt = click.Group("receipt")

@@ -1,19 +1,21 @@
-"""Exports the chain to a single file, and verifies such a file.
+"""Exports the chain and its state as one stream, and verifies such a stream.
 
-The file is a stream of MessagePack byte strings: a header that identifies the network, then one
-canonical `ChainEntry` per block from height 1. Verification trusts only the genesis file and
-an optional checkpoint.
+The stream consists of MessagePack byte strings: a `ChainHead`, one `ChainEntry` per block, and the
+state after the last block as `StatePage`s, of which the last is empty. Verification trusts only the
+genesis file and an optional checkpoint.
 """
 
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass
+from itertools import zip_longest
 from pathlib import Path
-from typing import BinaryIO, Final, Literal
+from typing import Annotated, BinaryIO, Final, Literal, TypeVar
 
 import msgpack  # type: ignore[import-untyped]  # has no type information
+from msgspec import Meta
 
-from chain.block import BLOCK_BYTES_MAX, Block, Result, result_tree
+from chain.block import BLOCK_BYTES_MAX, BLOCK_TRANSACTIONS_MAX, Block, Result, result_tree
 from chain.certificate import Certificate, check_certificate
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
@@ -21,7 +23,7 @@ from chain.genesis import Genesis
 from chain.lineage import Checkpoint
 from chain.signatures import Claim, verdicts
 from chain.transaction import signing_payload
-from chain.types import ChainId, Hash
+from chain.types import ChainId, Hash, Height
 from ledger.execute import admissible
 from ledger.prepare import Prepared, check_embedded_signatures, prepare
 from ledger.queries import latest_activation
@@ -34,27 +36,35 @@ from node.blocks.execution import Executed, Executor, InvalidBlock
 from node.operator.directory import describe_invalid
 from node.operator.errors import OperatorError, VerificationFailed
 from node.software import check_software, installed_software
+from storage.blocks import RESULTS
+from storage.errors import StoreDamaged
 from storage.integrity import create_store
+from storage.protocols import Store
 from storage.store import LedgerStore
 
-ENTRY_BYTES_MAX: Final = BLOCK_BYTES_MAX + (1 << 20)
+T = TypeVar("T")
+ENTRY_BYTES_MAX: Final = BLOCK_BYTES_MAX + RESULTS.bytes_max
 READ_BYTES: Final = 1 << 20
+PAGE_BYTES: Final = 1 << 16
+"""A page of the state ends with the entry that reaches this size."""
 CHECKED: Final = (
     "hash chain from genesis",
     "certificates: a quorum of valid commit signatures for every block",
     "transaction and result roots",
     "transaction signatures, approvals and expiry, each against the state before its block",
     "execution: every state root recomputed",
+    "the exported state equals the result of the execution",
 )
 """The descriptions of the checks that verifying a chain export performs."""
 
 
 class ChainHead(Record, frozen=True):
-    """The header of an exported chain file, which identifies the network."""
+    """The header of an exported chain file, which identifies the network and the last block."""
 
     magic: Literal["medlock-chain"]
     chain_id: ChainId
     genesis_hash: Hash
+    height: Height
 
 
 class ChainEntry(Record, frozen=True):
@@ -63,8 +73,14 @@ class ChainEntry(Record, frozen=True):
 
     block: Block
     certificate: Certificate
-    results: tuple[Result, ...]
+    results: Annotated[tuple[Result, ...], Meta(max_length=BLOCK_TRANSACTIONS_MAX)]
     next_validators: bytes | None
+
+
+class StatePage(Record, frozen=True):
+    """Consecutive entries of the state, as keys and values in key order."""
+
+    entries: Annotated[tuple[tuple[bytes, bytes], ...], Meta(max_length=PAGE_BYTES)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,21 +100,106 @@ class VerifiedChain:
 
 _HEAD: Final = Codec[ChainHead](ChainHead, name="head", bytes_max=256)
 _ENTRY: Final = Codec[ChainEntry](ChainEntry, name="entry", bytes_max=ENTRY_BYTES_MAX)
+_PAGE: Final = Codec[StatePage](StatePage, name="state", bytes_max=ENTRY_BYTES_MAX)
 
 
-class ChainWriter:
-    """A writer for chain files. Blocks must be added in order of height."""
+def export_chain(store: Store, genesis: Genesis, first: int = 1) -> Generator[bytes]:
+    """Yields the frames of an export from block `first`. Later commits do not affect it."""
+    with store.snapshot() as state:
+        last = state.header.height
+        head = ChainHead("medlock-chain", genesis.chain_id, genesis.hash, last)
+        yield msgpack.packb(_HEAD.encode(head))
+        for height in range(first, last + 1):
+            block, certificate = store.block(height), store.certificate(height)
+            results = store.results(height)
+            if block is None or certificate is None or results is None:
+                raise StoreDamaged("store.block_lost", f"part of block {height} is missing")
+            changes = block.header.next_validators_hash != block.header.validators_hash
+            validators = store.validators_at(height + 1) if changes else None
+            yield msgpack.packb(_ENTRY.encode(ChainEntry(block, certificate, results, validators)))
+        entries: list[tuple[bytes, bytes]] = []
+        size = 0
+        for key, value in state.scan(b""):
+            if size >= PAGE_BYTES:
+                yield msgpack.packb(_PAGE.encode(StatePage(tuple(entries))))
+                entries, size = [], 0
+            entries.append((key, value))
+            size += len(key) + len(value)
+        for page in (tuple(entries), ()):
+            yield msgpack.packb(_PAGE.encode(StatePage(page)))
 
-    def __init__(self, file: BinaryIO, chain_id: str, genesis_hash: bytes) -> None:
-        self._file = file
-        self._pack = msgpack.Packer(use_bin_type=True).pack
-        self._write(_HEAD.encode(ChainHead("medlock-chain", chain_id, genesis_hash)))
 
-    def add(self, entry: ChainEntry) -> None:
-        self._write(_ENTRY.encode(entry))
+class ChainReader:
+    """Reads an export that starts at block `first`: call `blocks`, and then `state`.
 
-    def _write(self, raw: bytes) -> None:
-        self._file.write(self._pack(raw))
+    It raises `VerificationFailed` if the export is malformed or incomplete, and checks no hashes.
+    `place` names the part that is being read, for error messages.
+    """
+
+    def __init__(self, chunks: Iterable[bytes], first: int = 1) -> None:
+        self._frames = self._split(chunks)
+        self._first = first
+        self.place = "the header of the export"
+        self.head = self._next(_HEAD)
+
+    def check_network(self, genesis: Genesis) -> None:
+        """Raises `VerificationFailed` unless the export claims to start from `genesis`."""
+        if (self.head.chain_id, self.head.genesis_hash) != (genesis.chain_id, genesis.hash):
+            raise VerificationFailed("the export and the genesis file belong to different networks")
+
+    def blocks(self) -> Iterator[tuple[int, ChainEntry]]:
+        """Yields each block with the height that it must have."""
+        for height in range(self._first, self.head.height + 1):
+            self.place = f"block {height}"
+            yield height, self._next(_ENTRY)
+
+    def state(self) -> Iterator[tuple[tuple[bytes, bytes], ...]]:
+        """Yields the state's entries in pages. The keys strictly increase."""
+        count, previous = 0, b""
+        self.place = "the start of the state"
+        while entries := self._next(_PAGE).entries:
+            for number, (key, _) in enumerate(entries, count + 1):
+                if key <= previous:
+                    raise VerificationFailed(f"state entry {number} is repeated or out of order")
+                previous = key
+            count += len(entries)
+            self.place = f"the state after entry {count}"
+            yield entries
+        if next(self._frames, None) is not None:
+            raise self.failure("the export continues after its end")
+
+    def failure(self, what: str) -> OperatorError:
+        """Returns the error for the problem `what` at the current place."""
+        return VerificationFailed(f"{self.place}: {what}")
+
+    def _next(self, codec: Codec[T]) -> T:
+        raw = next(self._frames, None)
+        if raw is None:
+            raise self.failure("the export is truncated")
+        try:
+            return codec.decode(raw)
+        except InvalidMessage as error:
+            raise self.failure(describe_invalid(error)) from None
+
+    def _split(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
+        unpacker = msgpack.Unpacker(
+            max_buffer_size=ENTRY_BYTES_MAX + READ_BYTES, max_array_len=0, max_map_len=0
+        )
+        done = whole = 0
+        for chunk in chunks:
+            try:
+                unpacker.feed(chunk)
+                for frame in unpacker:
+                    if not isinstance(frame, bytes):
+                        raise self.failure("the data is not a chain export")
+                    # Read now: after the loop, `tell` also counts the header of a partial frame.
+                    whole = unpacker.tell()
+                    yield frame
+            except (ValueError, msgpack.exceptions.UnpackException):
+                raise self.failure("the data is not a chain export") from None
+            done += len(chunk)
+        if whole != done:
+            raise self.failure(f"the export is truncated after byte {whole}")
 
 
 def verify_chain(
@@ -115,19 +216,25 @@ def verify_chain(
     the first block that is invalid or contradicts `checkpoint`, or `UpgradeRequired` if the chain
     needs newer software.
     """
-    frames = _frames(file, progress)
-    _check_head(next(frames, b""), genesis)
+
+    def chunks() -> Iterator[bytes]:
+        while chunk := file.read(READ_BYTES):
+            yield chunk
+            progress(file.tell())
+
+    reader = ChainReader(chunks())
+    reader.check_network(genesis)
     with tempfile.TemporaryDirectory(prefix="medlock-verify-") as scratch:
         store = create_store(Path(scratch) / "state", genesis.parameters.state_buckets)
         try:
             begin_chain(store, genesis)
-            return _replay(frames, genesis, store, trusted, checkpoint)
+            return _replay(reader, genesis, store, trusted, checkpoint)
         finally:
             store.close()
 
 
 def _replay(
-    frames: Iterator[bytes],
+    reader: ChainReader,
     genesis: Genesis,
     store: LedgerStore,
     trusted: tuple[int, bytes] | None,
@@ -135,9 +242,8 @@ def _replay(
 ) -> VerifiedChain:
     executor = Executor(genesis, store)
     transactions = rejected = 0
-    for height, raw in enumerate(frames, 1):
+    for height, entry in reader.blocks():
         try:
-            entry = _ENTRY.decode(raw)
             executed = _check_block(entry, genesis, store, executor)
             if checkpoint is not None:
                 checkpoint.check_header(entry.block.header)
@@ -165,6 +271,10 @@ def _replay(
         header = store.header(trusted[0])
         if header is None or header.hash != trusted[1]:
             raise _invalid_block(trusted[0], "the block differs from the trusted one")
+    exported = (each for page in reader.state() for each in page)
+    for number, (theirs, ours) in enumerate(zip_longest(exported, store.state.scan(b"")), 1):
+        if theirs != ours:
+            raise VerificationFailed(f"state entry {number} differs from the executed state")
     last, signers = tip.header, () if tip.certificate is None else tip.certificate.signers
     replaced = None if checkpoint is None else checkpoint.has_replaced(last.height)
     return VerifiedChain(
@@ -206,38 +316,6 @@ def _check_signed(
     check_embedded_signatures(prepared, genesis.hash)
     if store.find_transaction(prepared.id) is not None:
         raise InvalidMessage("transaction.repeated", field)
-
-
-def _check_head(raw: bytes, genesis: Genesis) -> None:
-    try:
-        head = _HEAD.decode(raw)
-    except InvalidMessage:
-        raise VerificationFailed("the file is not a chain export") from None
-    if (head.chain_id, head.genesis_hash) != (genesis.chain_id, genesis.hash):
-        raise VerificationFailed("the file and the genesis file belong to different networks")
-
-
-def _frames(file: BinaryIO, progress: Callable[[int], None]) -> Iterator[bytes]:
-    """Yields the stream's byte strings. Raises if it is truncated or contains anything else."""
-    unpacker = msgpack.Unpacker(
-        raw=True, max_buffer_size=ENTRY_BYTES_MAX + READ_BYTES, max_bin_len=ENTRY_BYTES_MAX
-    )
-    done = whole = 0
-    while chunk := file.read(READ_BYTES):
-        try:
-            unpacker.feed(chunk)
-            for frame in unpacker:
-                if not isinstance(frame, bytes):
-                    raise VerificationFailed("the file contains something that is not a block")
-                # Read now: after the loop, `tell` also counts the header of a partial frame.
-                whole = unpacker.tell()
-                yield frame
-        except (ValueError, msgpack.exceptions.UnpackException):
-            raise VerificationFailed("the file is not a stream of blocks") from None
-        done += len(chunk)
-        progress(done)
-    if whole != done:
-        raise VerificationFailed(f"the file is truncated after byte {whole}")
 
 
 def _invalid_block(height: int, what: str) -> OperatorError:

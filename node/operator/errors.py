@@ -466,6 +466,20 @@ class InvalidSimulation(OperatorError):
     fix = "see docs/simulator.md for the options and the scenario format"
 
 
+class ChainExists(OperatorError):
+    code, exit_code = "E081", Exit.CONFIG
+    cause = "the node already has a chain"
+    why = "an import never overwrites blocks, because they could be the only copy"
+    fix = "start the node, which syncs the missing blocks; or move DIR/data away and import again"
+
+
+class DownloadInterrupted(OperatorError):
+    code, exit_code = "E082", Exit.UNREACHABLE
+    cause = "the download of the chain was interrupted"
+    why = "the other node stopped sending, or sent too slowly"
+    fix = "run the command again, with the same node or with another member's"
+
+
 class InternalError(OperatorError):
     code, exit_code = "E099", Exit.CHECK_FAILED
     cause = "an unexpected error occurred"

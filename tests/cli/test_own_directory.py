@@ -229,7 +229,8 @@ def test_every_command_signs_in_with_the_right_default_wallet(
     operator: Operator, name: str
 ) -> None:
     kind = "administrator" if name in BY_ADMINISTRATORS else "service"
-    elsewhere = ("--api", operator.fake_node.url) if name == "node find-peers" else ()
+    needs_api = name in {"node find-peers", "chain import"}
+    elsewhere = ("--api", operator.fake_node.url) if needs_api else ()
     assert operator.caller(name, "--dir", operator.path, *elsewhere) == operator.id_of(kind), (
         "BY_ADMINISTRATORS must list exactly the commands that use administrator_command"
     )

@@ -126,6 +126,7 @@ GROWING = {
         "PendingAttachments._keys": "LOG_KEYS_MAX",
     },
     "storage/store.py": {"RecentIds._current": CHAIN, "RecentIds._previous": CHAIN},
+    "storage/unfinished.py": {"UnfinishedStore._parts": OWN},
     "storage/votes.py": {"VoteStore._blocks": OWN, "VoteStore._slots": OWN},
     "node/api/auth/assertions.py": {
         "ReplayGuard._expires_s": "used assertions",

@@ -20,7 +20,7 @@ from node.blocks.execution import Executed, Executor
 from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
 from node.metrics import Metrics
-from node.operator.chain_file import ChainEntry, ChainWriter
+from node.operator.chain_file import export_chain
 from storage.attachments import AttachmentStore
 from storage.memory import MemoryKeyValues, memory_store
 from storage.protocols import Store
@@ -147,20 +147,7 @@ class Chain:
         return here
 
     def export(self) -> io.BytesIO:
-        file = io.BytesIO()
-        writer = ChainWriter(file, GENESIS.chain_id, GENESIS.hash)
-        store = self.stores[0]
-        steps = store.lineage_steps(self.height + 1)
-        changes = {step.header.height: step.validators for step in steps}
-        for height in range(1, self.height + 1):
-            block, certificate = store.block(height), store.certificate(height)
-            results = store.results(height)
-            assert block is not None
-            assert certificate is not None
-            assert results is not None
-            writer.add(ChainEntry(block, certificate, results, changes.get(height)))
-        file.seek(0)
-        return file
+        return io.BytesIO(b"".join(export_chain(self.stores[0], GENESIS)))
 
 
 def admit_regulator(chain: Chain) -> Executed:

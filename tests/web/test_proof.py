@@ -130,8 +130,9 @@ def test_no_change_to_an_export_goes_unnoticed(page: Page, chain: Chain) -> None
     def replaced(index: int, *others: bytes) -> bytes:
         return b"".join(map(msgpack.packb, [*frames[:index], *others, *frames[index + 1 :]]))
 
-    assert valid_among(page, [whole, replaced(len(frames) - 1)]) == 2
+    assert valid_among(page, [whole]) == 1
     files = [whole[:-1], whole + b"\xc4", replaced(1), replaced(2), replaced(2, *[frames[2]] * 2)]
+    files += [replaced(len(frames) - 1), replaced(len(frames) - 3), whole + msgpack.packb(b"")]
     head, admission = 0, 4
     files += [replaced(at, each) for at in (head, admission) for each in tampered(frames[at])]
     assert valid_among(page, files) == 0

@@ -1,7 +1,11 @@
-"""Routes for blocks, the genesis file, and state entries with their proofs."""
+"""Routes for blocks, chain exports, the genesis file, and state entries with their proofs."""
 
+import asyncio
 from collections import Counter
+from threading import Lock
 from typing import Final
+
+from aiohttp import web
 
 from chain.block import Header
 from chain.genesis import Genesis
@@ -17,11 +21,14 @@ from client.models.blocks import (
 from client.models.paging import Page
 from node.api.auth.access import COMMON_DATA, Scope, scoped
 from node.api.auth.visibility import check_key
+from node.api.routes.attachments import OCTETS
 from node.api.server.calls import Call
-from node.api.server.limits import BLOCKS_PAGE_MAX
+from node.api.server.limits import ATTACHMENT_CHUNK_BYTES, BLOCKS_PAGE_MAX, CHUNK_S_MAX
 from node.api.server.paging import or_404, read_state
 from node.api.server.parameters import BLOCK, STATE_KEY, choice, number
-from node.api.server.routing import Router
+from node.api.server.routing import BYTES, Router, responds_as
+from node.backend import Busy
+from node.operator.chain_file import export_chain
 from storage.protocols import Store
 
 ROUTES: Final = Router()
@@ -58,6 +65,51 @@ async def get_block(call: Call) -> BlockDetails:
         lambda: _block(call.backend.store, call.arguments["block"])
     )
     return or_404(found, "block", "path.block")
+
+
+@ROUTES.route(
+    f"GET {endpoints.CHAIN_PATH}",
+    scoped(Scope.LEDGER_READ),
+    responds_as(OCTETS, BYTES, "A chain export"),
+    number("from", 1, 2**63 - 1, "the height of the first block", 1),
+    problems=(503,),
+)
+async def get_chain(call: Call) -> web.StreamResponse:
+    """Streams the blocks and then the state, in the format of `medlock chain export`.
+
+    The export is a snapshot from the time of the request. A node serves one export at a time, and
+    drops a caller that stops reading.
+    """
+    if call.api.exporting.locked():
+        raise Busy("chain.exporting", "this node is sending its chain to another caller")
+    frames = export_chain(call.backend.store, call.backend.genesis, call.arguments["from"])
+    unsent = bytearray()
+    reading = Lock()  # A canceled request can leave `read` running in its thread.
+
+    def read() -> bytes:
+        with reading:
+            while len(unsent) < ATTACHMENT_CHUNK_BYTES and (frame := next(frames, None)):
+                unsent.extend(frame)
+        chunk = bytes(unsent[:ATTACHMENT_CHUNK_BYTES])
+        del unsent[:ATTACHMENT_CHUNK_BYTES]
+        return chunk
+
+    def release_snapshot() -> None:
+        with reading:
+            frames.close()
+
+    response = web.StreamResponse(headers={"Content-Type": OCTETS})
+    async with call.api.exporting:
+        await response.prepare(call.request)
+        try:
+            while not call.api.closing.is_set() and (chunk := await call.backend.in_thread(read)):
+                async with asyncio.timeout(CHUNK_S_MAX):
+                    await response.write(chunk)
+        except TimeoutError:
+            raise ConnectionResetError("response aborted") from None
+        finally:
+            await call.backend.in_thread(release_snapshot)
+    return response
 
 
 @ROUTES.get(endpoints.GENESIS, COMMON_DATA)

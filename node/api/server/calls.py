@@ -124,6 +124,8 @@ class ApiState:
     requests: Slots = field(default_factory=lambda: Slots(REQUESTS_MAX))
     body_memory: BodyMemory = field(default_factory=lambda: BodyMemory(BODY_MEMORY_BYTES_MAX))
     streams: Slots = field(default_factory=lambda: Slots(EVENT_STREAMS_MAX))
+    exporting: asyncio.Lock = field(default_factory=asyncio.Lock)
+    """Locked while the node sends a chain export."""
     origins: set[str] = field(default_factory=set)
     """The origins (scheme, host and port) at which clients can reach the API without a proxy."""
     public_url: str | None = None

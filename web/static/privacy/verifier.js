@@ -26,7 +26,7 @@ import { Problem } from "../lib/problems.js";
 
 const GENESIS_BYTES_MAX = 8 << 20;
 const RECEIPT_BYTES_MAX = 256 << 20;
-const ENTRY_BYTES_MAX = 17 << 20;
+const ENTRY_BYTES_MAX = 48 << 20;
 /** The size of the length that follows each of MessagePack's markers for a byte string. */
 const LENGTH_BYTES = new Map([
   [0xc4, 1],
@@ -186,7 +186,7 @@ async function verifyReceipt(raw, genesis, checkpoint) {
  * @returns {Promise<Verified>}
  */
 async function verifyChain(entries, genesis, checkpoint) {
-  const [magic, chainId, genesisHash] = array(decode((await entries.next()).value), 3);
+  const [magic, chainId, genesisHash, height] = array(decode((await entries.next()).value), 4);
   need(magic === "medlock-chain", "proof.malformed", "head");
   need(
     chainId === genesis.chainId && hex(bytes(genesisHash)) === genesis.hash,
@@ -198,8 +198,9 @@ async function verifyChain(entries, genesis, checkpoint) {
   let changes = 0;
   /** @type {Block | undefined} */
   let last;
-  for await (const raw of entries) {
-    const [whole, certificate, results, following] = array(decode(raw), 4);
+  const next = async () => decode((await entries.next()).value);
+  while ((last?.height ?? 0) !== height) {
+    const [whole, certificate, results, following] = array(await next(), 4);
     const [header, transactions] = array(whole, 2);
     const block = await certified(header, certificate, validators, genesis);
     const place = `block ${block.height}`;
@@ -227,6 +228,11 @@ async function verifyChain(entries, genesis, checkpoint) {
     last = block;
   }
   need(last, "proof.empty", "blocks");
+  // The state follows in pages, of which the last is empty. It is only checked for truncation.
+  let page;
+  do [page] = array(await next(), 1);
+  while (array(page).length > 0);
+  need((await entries.next()).done, "proof.malformed", "end");
   return { block: last, changes, chain };
 }
 

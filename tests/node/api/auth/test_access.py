@@ -45,6 +45,7 @@ ALLOWED = {
     "getReceipt": SUBMITTERS,
     "listBlocks": STAFF,
     "getBlock": UNRESTRICTED,
+    "getChain": UNRESTRICTED,
     "listStaff": UNRESTRICTED,
     "getStateEntry": UNRESTRICTED,
     "putAttachment": SUBMITTERS,

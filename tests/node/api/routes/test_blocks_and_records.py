@@ -1,8 +1,13 @@
 """Routes for blocks, state proofs, records and members, in JSON and MessagePack."""
 
+import asyncio
 import base64
+import threading
+from collections.abc import Iterator
+from typing import Any
 
 import msgspec
+import pytest
 
 from chain.block import Header
 from chain.certificate import Certificate, check_certificate
@@ -14,9 +19,12 @@ from consensus.evidence import Evidence, SignedVote, VerifiedEvidence
 from consensus.messages import MESSAGE, Prepare
 from ledger.schema.identity import PRINCIPAL, OrganizationEntry, PrincipalEntry
 from ledger.schema.record import CategoryEntry, RecordEntry
+from node.api.routes import blocks as routes
+from node.operator.chain_file import ChainReader, export_chain
 from tests.node.api.conftest import Node
 from tests.node.api.helpers import pages
 from tests.node.api.solo import digest_of
+from tests.support.waiting import TIMEOUT_S, async_until
 
 
 def unbase64url(text: str) -> bytes:
@@ -194,3 +202,54 @@ async def test_evidence_is_verifiable_from_the_response_alone(node: Node) -> Non
     assert (found.member, found.kind, found.height, found.view) == ("hospital-b", "prepare", 7, 1)
     assert {vote.block_hash for vote in found.votes} == {b"x" * 32, b"y" * 32}
     assert all(verify(found.key, vote.signature, vote.signed) for vote in found.votes)
+
+
+async def test_chain_is_a_snapshot_for_one_caller_at_a_time(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    begun, released = threading.Event(), threading.Event()
+
+    def paused(*arguments: Any) -> Iterator[bytes]:
+        for frame in export_chain(*arguments):
+            yield frame
+            begun.set()
+            assert released.wait(TIMEOUT_S)
+
+    monkeypatch.setattr(routes, "export_chain", paused)
+    for _ in range(2):
+        await node.solo.committed_now(node.transactions.enroll(node.transactions.newcomer()))
+    height, state = node.solo.store.tip().header.height, list(node.solo.store.state.scan(b""))
+    first = asyncio.create_task(node.get(f"/v1/chain?from={height}", node.cast.administrator))
+    await async_until(begun.is_set)
+    await node.solo.committed_now(node.transactions.enroll(node.transactions.newcomer()))
+    second = await node.get("/v1/chain", node.cast.administrator)
+    released.set()
+    assert (second.status, second.code) == (503, "chain.exporting")
+    reader = ChainReader([(await first).body], height)
+    assert [entry.block.header.height for _, entry in reader.blocks()] == [height]
+    assert [each for page in reader.state() for each in page] == state
+
+
+async def test_caller_that_stops_reading_the_chain_is_dropped(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ended = threading.Event()
+
+    def endless(*_: Any) -> Iterator[bytes]:
+        try:
+            while True:
+                yield bytes(1 << 20)
+        finally:
+            ended.set()
+
+    headers = {"Authorization": f"Bearer {await node.token(node.cast.administrator)}"}
+    with monkeypatch.context() as patch:
+        patch.setattr(routes, "export_chain", endless)
+        patch.setattr(routes, "CHUNK_S_MAX", 0.05)
+        async with node.session.get(f"{node.runner.url}/v1/chain", headers=headers):
+            await async_until(ended.is_set)
+
+    async def is_served() -> bool:
+        return (await node.get("/v1/chain", node.cast.administrator)).status == 200
+
+    await async_until(is_served)

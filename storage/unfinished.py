@@ -1,0 +1,126 @@
+"""Builds a store from a copy of the blocks and the state, without executing any block.
+
+The store is built next to its final directory, and is renamed once its state matches the last
+block. Each block is one batch, so an interrupted build continues after its last block. The state is
+written from scratch each time, because the source has moved on in the meantime.
+"""
+
+import shutil
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing
+from hashlib import sha256
+from itertools import islice
+from pathlib import Path
+from tempfile import TemporaryFile
+from typing import Final
+
+from chain.block import Header
+from storage import keyspace
+from storage.blocks import BlockReader, Changes
+from storage.bucket_files import BucketFolder
+from storage.buckets import by_bucket, split
+from storage.disk import RealDisk
+from storage.errors import StoreDamaged, StoreMissing
+from storage.integrity import create_store, mark_path
+from storage.leveldb import Compression, LevelKeyValues
+from storage.marks import HighWaterMark, Mark
+from storage.protocols import Store
+from storage.state import StateTree
+
+PARTS: Final = 256
+"""The number of temporary files through which the state's digests are sorted."""
+SKEW_BYTES_MAX: Final = 64 << 20
+"""How far one temporary file can exceed twice the average. Hashes are uniform, so a larger one has
+keys that were chosen to exhaust the memory that sorts it."""
+_DELETIONS_MAX: Final = 10_000
+
+
+class UnfinishedStore(BlockReader):
+    """A store that is being built at `path`. The caller verifies the blocks that it adds."""
+
+    def __init__(
+        self, target: Path, buckets: int, begin: Callable[[Store], None], compression: Compression
+    ) -> None:
+        """Opens the unfinished store for the directory `target`. If there is no intact one, creates
+        one and calls `begin` to write its genesis block."""
+        self.path = target.with_name(f"{target.name}.part")
+        self._target, self._buckets = target, buckets
+        try:
+            self._all = self._open(compression)
+        except (StoreMissing, StoreDamaged):
+            if self.path.exists():
+                shutil.rmtree(self.path)
+            with closing(create_store(self.path, buckets, compression=compression)) as store:
+                begin(store)
+            self._all = self._open(compression)
+        super().__init__(self._all)
+        self._resources = ExitStack()
+        self._resources.callback(self._all.close)
+        self._parts = [
+            self._resources.enter_context(TemporaryFile(dir=self.path))  # noqa: SIM115 - see `close`
+            for _ in range(min(PARTS, buckets))
+        ]
+        for prefix in (keyspace.STATE, keyspace.JOURNAL):
+            stale = self._all.scan(prefix, keyspace.after_prefix(prefix))
+            while deletions := [(key, None) for key, _ in islice(stale, _DELETIONS_MAX)]:
+                self._all.write_batch(deletions, sync=False)
+
+    def genesis(self) -> bytes | None:
+        return self._all.get(keyspace.GENESIS)
+
+    def tip(self) -> Header:
+        """Returns the header of the last block that was added."""
+        header = self.header(int.from_bytes(self._all.get(keyspace.TIP) or b"", "big"))
+        assert header is not None, "a block and its height are written in one batch"
+        return header
+
+    def add_block(self, height: int, changes: Changes) -> None:
+        """Writes the `block_changes` of the next block, without a sync."""
+        self._all.write_batch([*changes, (keyspace.TIP, height.to_bytes(8, "big"))], sync=False)
+
+    def add_state(self, entries: Sequence[tuple[bytes, bytes]]) -> None:
+        """Writes keys and values of the state, without a sync. No key may be added twice."""
+        self._all.write_batch([(keyspace.STATE + key, value) for key, value in entries], sync=False)
+        parts, width = self._parts, PARTS // len(self._parts)
+        for key, value in entries:
+            digest = sha256(key).digest()
+            parts[digest[0] // width].write(digest + sha256(value).digest())
+
+    def finish(self, progress: Callable[[int], None]) -> bool:
+        """Renames the store durably if its state matches the last block's root, and returns whether
+        it does. `progress` gets the number of `PARTS` that have been hashed."""
+        sizes, tip, disk = [each.tell() for each in self._parts], self.tip(), RealDisk()
+        if max(sizes) > 2 * sum(sizes) // len(sizes) + SKEW_BYTES_MAX:
+            return False
+        tree, width = StateTree(self._buckets), self._buckets // len(self._parts)
+        with closing(BucketFolder(disk, self.path).create(0)) as file:
+            for index, part in enumerate(self._parts):
+                with part:
+                    part.seek(0)
+                    found = by_bucket(split(part.read()), self._buckets)
+                tree.load(found.items())
+                file.append([found.get(index * width + each, b"") for each in range(width)])
+                progress((index + 1) * PARTS // len(self._parts))
+            file.finish()
+        if tree.root != tip.state_root:
+            return False
+        self._all.write_batch([(keyspace.BUCKET_FILE, file.number.to_bytes(8, "big"))])
+        self.close()
+        # The mark comes first, because a store without its mark counts as damaged.
+        for stale in (self.path, self._target):
+            disk.remove(mark_path(stale))
+        HighWaterMark.create(disk, mark_path(self._target), Mark(tip.height, tip.hash)).close()
+        disk.replace(self.path, self._target)
+        disk.sync_directory(self._target.parent)
+        return True
+
+    def close(self) -> None:
+        """Closes the database and deletes the temporary files. It can be called repeatedly."""
+        self._resources.close()
+
+    def _open(self, compression: Compression) -> LevelKeyValues:
+        pairs = LevelKeyValues.open(self.path, compression)
+        if pairs.get(keyspace.TIP) is None:
+            pairs.close()
+            raise StoreMissing("store.no_chain", "the store has no blocks")
+        return pairs
