@@ -181,12 +181,13 @@ def common_offset(offsets_ms: Collection[int], faulty_max: int) -> int:
 def _participation_problems(facts: Facts, behind_s: float) -> Iterator[Reason]:
     """Yields the reasons that the node cannot take part in consensus."""
     if facts.vote_record != "ok":
-        until = "it has caught up with the other validators"
+        until = "the other validators are connected and have committed two more blocks"
         if facts.abstains_until is not None:
-            until = f"it has committed block {facts.abstains_until}"
+            until = f"the others have committed two more blocks, up to block {facts.abstains_until}"
         fix = (
-            f"the node will vote again once {until}; if too few other validators are voting to "
-            "reach that point, stop it and run medlock votes accept-loss --dir DIR"
+            f"the node will vote again once {until}, and an idle chain adds empty blocks for it; "
+            "if too few other validators are voting to reach that point, stop it and run medlock "
+            "votes accept-loss --dir DIR"
         )
         if facts.vote_record == "contradicted":
             cause = (

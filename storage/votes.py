@@ -6,6 +6,7 @@ docs/consensus.md, ADR 0052). Records and blocks are opaque bytes here. Its dire
     mark               the highest sequence number ever acknowledged
     override-NNNNNN    an operator's acceptance of a loss, kept permanently
     contradicted       exists if a vote is known that the record lacks
+    forgotten          exists if an operator has said that the directory is an old copy
 
 `save` appends an entry and syncs once. The log has a fixed size, so that sync writes no metadata.
 If the entry does not fit, `save` writes a snapshot instead, syncs the mark and starts the log over.
@@ -16,9 +17,10 @@ that depends on it was sent. The mark follows each entry, but is synced only by 
 ahead of the synced log, so a mark above the last readable entry proves a loss.
 
 Lost, damaged or outdated files are reported as "missing", "corrupt" or "behind". An old copy of the
-whole directory is detected only when a peer shows a vote that it lacks (`distrust`). In all these
-cases the replica abstains until `renew`. Only `init` may call `create`: a lost store that came back
-empty would let the replica contradict its earlier votes.
+whole directory is detected only when a peer shows a vote that it lacks (`distrust`), unless the
+operator reports it (`forget`). In all these cases the replica abstains until `renew`. Only `init`
+may call `create`: a lost store that came back empty would let the replica contradict its earlier
+votes.
 """
 
 from collections.abc import Collection, Mapping
@@ -49,12 +51,13 @@ _SLOTS: Final = ("slot-0", "slot-1")
 _LOG: Final = "log"
 _MARK: Final = "mark"
 _OVERRIDE: Final = "override-"
-_CONTRADICTED: Final = "contradicted"
+_MARKERS: Final[tuple["Condition", ...]] = ("forgotten", "contradicted")
+"""The conditions that are recorded by an empty file of the same name."""
 _UNFINISHED: Final = ".new"
 OVERRIDE_BYTES_MAX: Final = 4_096
 
 _Content = Annotated[bytes, Meta(max_length=RECORD_BYTES_MAX)]
-Condition = Literal["ok", "missing", "behind", "corrupt", "contradicted"]
+Condition = Literal["ok", "missing", "behind", "corrupt", "contradicted", "forgotten"]
 
 
 class StoredVotes(NamedTuple):
@@ -62,7 +65,7 @@ class StoredVotes(NamedTuple):
 
     `missing`: there is no vote store. `behind`: the newest readable record is older than an
     acknowledged one. `corrupt`: a file is unreadable or has been cut short. `contradicted`: a
-    vote signed with this node's key is not in the record.
+    vote signed with this node's key is not in the record. `forgotten`: see `VoteStore.forget`.
     """
 
     record: bytes | None
@@ -126,9 +129,10 @@ class VoteStore:
     def load(self) -> StoredVotes:
         """Reads the vote record. If its condition is not `ok`, call `renew` before `save`."""
         stored = self._load()
-        if stored.condition == "ok" and self._disk.exists(self.directory / _CONTRADICTED):
-            self._usable = False
-            stored = StoredVotes(None, {}, "contradicted")
+        for marker in _MARKERS:
+            if self._disk.exists(self.directory / marker):
+                self._usable = False
+                stored = StoredVotes(None, {}, marker)
         self.condition = stored.condition
         return stored
 
@@ -179,9 +183,17 @@ class VoteStore:
 
     def distrust(self) -> None:
         """Durably marks the record as untrusted, as it lacks a vote signed with this node's key."""
-        self._write(self.directory / _CONTRADICTED, b"")
+        self._give_up("contradicted")
+
+    def forget(self) -> None:
+        """Durably marks the record as lost, because it may be an old copy."""
+        self._disk.make_directory(self.directory)
+        self._give_up("forgotten")
+
+    def _give_up(self, marker: Condition) -> None:
+        self._write(self.directory / marker, b"")
         self._disk.sync_directory(self.directory)
-        self.condition = "contradicted"
+        self.condition = marker
         self._usable = False
 
     def renew(self) -> None:
@@ -203,9 +215,10 @@ class VoteStore:
         # the new mark might accept.
         self._disk.sync_directory(self.directory)
         self._create(first)
-        # Remove this last, so that after an earlier crash the store is still lost and is renewed
+        # Remove these last, so that after an earlier crash the store is still lost and is renewed
         # again.
-        self._disk.remove(self.directory / _CONTRADICTED)
+        for marker in _MARKERS:
+            self._disk.remove(self.directory / marker)
         self._disk.sync_directory(self.directory)
         assert self.load().condition == "ok", "the new vote record cannot be loaded"
 

@@ -22,6 +22,7 @@ from gateway.database.cursors import Cursors
 from gateway.database.engines import open_database
 from gateway.database.keys import SECRET_BYTES
 from gateway.fhir.model.demographics import Demographics
+from gateway.records.local_log import SALVAGE_FILE
 from ledger.ids import EVENT_CATEGORY, derived_categories, owner_of
 from ledger.schema.fields import Version
 from node.operator.errors import InsecurePermissions, KeysUnavailable, ObsoleteStoreFormat
@@ -305,7 +306,8 @@ def open_vault(
             f"{folder} contains files from an older software version that had no database",
             fix=f"delete {folder}; the gateway will rebuild its data from the chain",
         )
-    key = open_vault_key(directory / "keys", passphrase, random, create=not any(folder.glob("*")))
+    is_new = all(each.name.startswith(SALVAGE_FILE) for each in folder.glob("*"))
+    key = open_vault_key(directory / "keys", passphrase, random, create=is_new)
     folder.mkdir(mode=0o700, exist_ok=True)
     return Vault(open_database(folder, key, url), author)
 

@@ -44,7 +44,7 @@ REPEATED_LINES_MAX: Final = 8_192
 LOG_FILE: Final = "local.log"
 MARK_FILE: Final = "local.mark"
 SALVAGE_FILE: Final = "local.salvage"
-"""A broken log that an operator has set aside, so that its intact lines are logged again."""
+"""The start of the name of each log that was set aside, so that its lines are logged again."""
 _NEW: Final = "local.new"
 _BEGUN: Final = "local.begun"
 _MAGIC: Final = b"MLLOCAL\x01"
@@ -81,6 +81,21 @@ def _size(line: _Line) -> int:
     return max(len(line.raw), LINE_BYTES_MIN)
 
 
+def set_aside(folder: Path, disk: Disk) -> None:
+    """Sets aside the closed log in `folder`, which may be an old copy or missing. The gateway logs
+    its lines again once it has caught up, and until then does not expect to match the chain."""
+    disk.make_directory(folder)
+    disk.open(folder / LOG_FILE, create=True).close()
+    earlier = _salvage_files(folder, disk)
+    disk.replace(folder / LOG_FILE, folder / (f"{earlier[-1]}.next" if earlier else SALVAGE_FILE))
+    disk.sync_directory(folder)
+
+
+def _salvage_files(folder: Path, disk: Disk) -> list[str]:
+    """Returns the names of the logs that were set aside, oldest first."""
+    return [name for name in disk.names(folder) if name.startswith(SALVAGE_FILE)]
+
+
 class LocalLog:
     """A thread-safe file that logs record reads before they are on the chain. Once corruption is
     detected, the error is stored in `problem` and raised by `append` and `pending`."""
@@ -92,6 +107,10 @@ class LocalLog:
         self._path = folder / LOG_FILE
         self._key = key
         self._changing = RLock()
+        self._load()
+
+    def _load(self) -> None:
+        self._set_aside = _salvage_files(self._folder, self._disk)
         self._base = EMPTY
         self._start = EMPTY
         """The chain's position, from which a new log continues. It is saved only with the first
@@ -164,17 +183,27 @@ class LocalLog:
             if self.problem is None:
                 self._check_file()
                 self._is_file_damaged = self.problem is not None
+            if self._set_aside and self.problem is None and not self._has(known):
+                # The log was begun while the node was behind, so its lines cannot be committed.
+                self.close()
+                set_aside(self._folder, self._disk)
+                self._load()
             self.follow(known)
             if not (self._is_file_damaged and self.waiting):
                 self._raise_problem()
-            if not self._lines and self._disk.exists(self._folder / SALVAGE_FILE):
+            while self._set_aside and not self._lines:
                 self._salvage(known)
             return tuple(line.action for line in self._lines[self._committed :])
 
+    def _has(self, known: LocalLogEntry) -> bool:
+        """Returns whether the log contains or can continue from the chain's last line."""
+        heads = (self._base.head, *(line.head for line in self._lines))
+        return self._entries == 0 or known.head in heads
+
     def _salvage(self, known: LocalLogEntry) -> None:
-        """Appends the intact lines of `SALVAGE_FILE` that follow the chain's last line, or all of
-        them if the file does not have that line. A read is better logged twice than never."""
-        raw, start = self._raw_file(SALVAGE_FILE), 0
+        """Appends the intact lines of the oldest log that was set aside: those after the chain's
+        last line, or all if it lacks that line. A read is better logged twice than never."""
+        raw, start = self._raw_file(self._set_aside[0]), 0
         found: list[_Line] = []
         while start < len(raw):
             line = _read_line(raw, start, None)
@@ -187,8 +216,9 @@ class LocalLog:
             deferred = line.action.deferred
             assert deferred is not None, "every line must be a deferred access"
             self.append([line.action], deferred.accessed_ms, deferred.repeats)
-        self._disk.remove(self._folder / SALVAGE_FILE)
-        _LOG.warning("recovered %d lines from a broken local log", len(found))
+        self._disk.remove(self._folder / self._set_aside.pop(0))
+        self._disk.sync_directory(self._folder)
+        _LOG.warning("recovered %d lines from a local log that was set aside", len(found))
 
     def follow(self, known: LocalLogEntry) -> None:
         """Checks the local log against the last line on the chain, and marks committed lines."""
@@ -224,7 +254,7 @@ class LocalLog:
         return self._lines[-1].head if self._lines else self._base.head
 
     def _follow(self, known: LocalLogEntry) -> None:
-        if known.entries < self._base.entries:
+        if known.entries < self._base.entries or (self._set_aside and not self._has(known)):
             return  # This node is still catching up.
         position = known.entries - self._base.entries
         if position > len(self._lines):
@@ -263,6 +293,8 @@ class LocalLog:
         for leftover in (_NEW, _BEGUN):
             self._disk.remove(self._folder / leftover)
         mark_path = self._folder / MARK_FILE
+        if self._set_aside and not self._disk.exists(self._path):
+            self._disk.remove(mark_path)
         if not self._disk.exists(mark_path):
             if self._disk.exists(self._path):
                 raise LocalLogBroken(1, "the file that marks the log's synced length is missing")

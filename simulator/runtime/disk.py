@@ -1,10 +1,12 @@
 """An in-memory disk on which unsynced writes can be lost or torn by a power loss.
 
 `SimulatedDisk` survives restarts; `MachineDisk` is one process's access to it. A new directory is
-durable immediately, but its entries only after a directory sync.
+durable immediately, but its entries only after a directory sync. `MachineDisk` raises the same
+errors as a real file system.
 """
 
 import errno
+import os
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path, PurePath
@@ -236,31 +238,43 @@ class _OpenFile:
         self._file = file
         self._disk = disk
         self._path = path
+        self._is_closed = False
+
+    def _check(self, offset: int = 0) -> None:
+        if self._is_closed or offset < 0:
+            raise _error(errno.EBADF if self._is_closed else errno.EINVAL, self._path)
 
     def read_at(self, offset: int, size: int) -> bytes:
+        self._check(offset)
         return bytes(self._file.content[offset : offset + size])
 
     def write_at(self, offset: int, raw: bytes) -> None:
         self._disk.power.spend("write")
+        self._check(offset)
         self._disk.device.faults.check_write()
         handle_bytes(len(raw))
         self._file.write(offset, bytes(raw))
 
     def size(self) -> int:
+        self._check()
         return len(self._file.content)
 
     def truncate(self, size: int) -> None:
         self._disk.power.spend("write")
+        self._check(size)
         self._file.truncate(size)
 
     def sync(self) -> None:
         self._disk.power.spend("sync")
+        self._check()
         self._disk.device.faults.check_sync()
         self._file.sync()
         self._disk.synced(self._path)
 
     def close(self) -> None:
-        """Does nothing; in particular, closing does not sync."""
+        """Closes the file without syncing it."""
+        self._check()
+        self._is_closed = True
 
 
 class MachineDisk:
@@ -278,8 +292,10 @@ class MachineDisk:
     def open(self, path: Path, *, create: bool = False) -> _OpenFile:
         file = self.device.file(path)
         if file is None:
+            self._check_directory(path.parent)
+            self._check_not_directory(path)
             if not create:
-                raise FileNotFoundError(errno.ENOENT, "no such simulated file", str(path))
+                raise _error(errno.ENOENT, path)
             self.power.spend("write")
             self.device.faults.check_write()
             file = self.device.create(path)
@@ -289,24 +305,53 @@ class MachineDisk:
         return self.device.file(path) is not None or self.device.is_directory(path)
 
     def names(self, directory: Path) -> list[str]:
+        self._check_no_file_on(directory)
         return self.device.names(directory)
 
     def make_directory(self, path: Path) -> None:
         self.power.spend("write")
+        if not self.device.is_directory(path):
+            self._check_no_file_on(path, errno.EEXIST)
+            self.device.faults.check_write()
         self.device.make_directory(path)
 
     def replace(self, source: Path, target: Path) -> None:
         self.power.spend("write")
+        self._check_directory(source.parent)
+        self._check_directory(target.parent)
+        self.open(source).close()
+        self._check_not_directory(target)
         self.device.replace(source, target)
 
     def remove(self, path: Path) -> None:
         self.power.spend("write")
+        self._check_no_file_on(path.parent)
+        self._check_not_directory(path)
         self.device.remove(path)
 
     def sync_directory(self, path: Path) -> None:
         self.power.spend("sync")
+        self._check_directory(path)
         self.device.faults.check_sync()
         self.device.sync_directory(path)
+
+    def _check_directory(self, path: Path) -> None:
+        if not self.device.is_directory(path):
+            self._check_no_file_on(path)
+            raise _error(errno.ENOENT, path)
+
+    def _check_not_directory(self, path: Path) -> None:
+        if self.device.is_directory(path):
+            raise _error(errno.EISDIR, path)
+
+    def _check_no_file_on(self, path: Path, number: int = errno.ENOTDIR) -> None:
+        """Raises the error `number` if `path` or one of its parents is a file."""
+        if not self.device.is_directory(path) and any(map(self.device.file, (path, *path.parents))):
+            raise _error(number, path)
+
+
+def _error(number: int, path: Path) -> OSError:
+    return OSError(number, os.strerror(number), str(path))
 
 
 def _split(path: PurePath) -> tuple[str, str]:

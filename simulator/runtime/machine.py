@@ -48,11 +48,12 @@ from storage.marks import HighWaterMark
 from storage.protocols import Store
 from storage.votes import StoredVotes, VoteStore
 
-OldVotes = Literal["kept", "slots", "image"]
+OldVotes = Literal["kept", "slots", "image", "forgotten"]
 """How much of the vote record is rolled back when a backup is restored.
 
 With `kept`, none of it is. With `slots`, all but its mark is, which the node detects if the mark is
 newer. With `image`, all of it is, which the node cannot detect, so it counts as Byzantine.
+`forgotten` is `image` followed by `medlock votes forget`, after which the node counts as honest.
 """
 ROOT: Final = Path("/node")
 VOTES: Final = ROOT / "votes"
@@ -404,6 +405,9 @@ class Machine:
             self.device.restore(VOTES, votes_now)
             return
         self.votes_lost = True
+        if votes == "forgotten":
+            self.vote_store(self.device).forget()
+            return
         # A mark that a power loss set back to the backup or further cannot reveal anything.
         if votes == "image" or self._marked(votes_now, load=False) <= self._marked(
             files, load=True

@@ -127,7 +127,7 @@ _OPTIONAL: Final = {
 _CHOICES: Final[dict[str, tuple[str, ...]]] = {
     "loss": ("kept", "lost", "torn"),
     "kind": ("send", "write", "sync", "work"),
-    "votes": ("kept", "slots", "image"),
+    "votes": ("kept", "slots", "image", "forgotten"),
     "what": ("data", "votes", "all"),
     "message": (
         "pre-prepare", "prepare", "commit", "view-change", "new-view", "status", "transactions",

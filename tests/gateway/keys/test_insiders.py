@@ -110,7 +110,6 @@ async def test_lines_of_a_broken_local_log_reach_the_chain(harness: Harness, fau
     # The procedure of docs/gateway.md.
     harness.a.local_log.close()
     (folder / LOG_FILE).rename(folder / "local.salvage")
-    (folder / MARK_FILE).unlink()
     harness.a = harness.hospital("hospital-a")
     for _ in range(2):
         await DeferredAccesses(harness.a.submitter, harness.a.local_log).commit_all()

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from gateway.records import local_log as module
-from gateway.records.local_log import LocalLog, LocalLogBroken, LocalLogFull
+from gateway.records.local_log import LocalLog, LocalLogBroken, LocalLogFull, set_aside
 from ledger.access.local_log import EMPTY, next_head
 from ledger.schema.consent import AccessLog, LocalLogEntry
 from simulator.runtime.disk import Loss, MachineDisk, SimulatedDisk
@@ -276,6 +276,53 @@ def test_crash_at_any_step_keeps_acknowledged_lines(repeats: bytes | None) -> No
             assert again.problem is None
             there = again._base.entries + len(again._lines)
             assert len(done) <= there <= len(done) + 1
+
+
+def commit_all(log: LocalLog, chain: list[AccessLog]) -> None:
+    """Moves the lines of `log` to `chain`, checking their order as the ledger does."""
+    while lines := log.pending(at := known(tuple(chain), len(chain)) if chain else EMPTY):
+        assert lines[0].deferred is not None
+        assert lines[0].deferred.previous == at.head
+        chain.append(lines[0])
+
+
+@pytest.mark.parametrize("chain_lines", [0, 2, 3, 6], ids="chain has {} lines".format)
+@pytest.mark.parametrize("has_copy", [True, False], ids=["old copy", "no log"])
+def test_restored_log_loses_no_line_and_blocks_none(chain_lines: int, *, has_copy: bool) -> None:
+    """The copy has lines 3 and 4. The gateway defers an access while it is still behind, and may
+    crash at any step from then on."""
+    device = SimulatedDisk()
+    disk = MachineDisk(device, Power(lambda: None))
+    disk.make_directory(FOLDER)
+    log, history = opened(FOLDER, disk), list[AccessLog]()
+    for pair in ("12", "34", "56"):
+        log.append([access(name) for name in pair], 1_000)
+        if pair == "34":
+            copy = device.copy(FOLDER) if has_copy else {}
+        commit_all(log, history)
+    for effects in range(120):
+        device.restore(FOLDER, copy)
+        set_aside(FOLDER, disk)
+        chain, power = history[:chain_lines], Power(lambda: None)
+        log = opened(FOLDER, MachineDisk(device, power), known(tuple(history), 1))
+        log.append([access("early")], 2_000)
+        power.crash_after(effects)
+        try:
+            commit_all(log, chain)
+        except PowerCut:
+            lose_power(device, "torn", Random(effects))
+        log = LocalLog(FOLDER, KEY, disk)
+        commit_all(log, chain)
+        log.append([access("late")], 3_000)
+        commit_all(log, chain)
+        logged = names(tuple(chain))
+        assert set(logged) == {*"123456"[:chain_lines], *"34"[: 2 * has_copy], "early", "late"}
+        if power.on:
+            break
+    assert power.on, "the last round must finish without a crash"
+    assert len(logged) - len(set(logged)) == (2 if has_copy and chain_lines == 6 else 0)
+    with pytest.raises(LocalLogBroken):  # From now on, a line that it did not write is an alarm.
+        log.pending(LocalLogEntry(bytes(32), 99))
 
 
 def lose_power(device: SimulatedDisk, loss: Loss, rng: Random) -> None:

@@ -1,6 +1,8 @@
 """The effect of a power loss on simulated files and databases."""
 
 import errno
+from collections.abc import Callable
+from itertools import product
 from pathlib import Path
 from random import Random
 
@@ -9,7 +11,9 @@ import pytest
 from simulator.runtime.disk import Faults, MachineDisk, SimulatedDisk
 from simulator.runtime.keyvalues import MachineKeyValues, Tables
 from simulator.runtime.power_loss import Power, PowerCut
+from storage.disk import RealDisk
 from storage.errors import StoreDamaged
+from storage.protocols import Disk, DiskFile
 
 HERE = Path("/node")
 FILE = HERE / "file"
@@ -186,3 +190,59 @@ def test_corrupted_value_raises_instead_of_being_returned() -> None:
     assert pairs.get(b"b") == b"1"
     pairs.write_batch([(b"a", b"2")])
     assert pairs.get(b"a") == b"2"
+
+
+def outcome(call: Callable[..., object], *arguments: object) -> str:
+    try:
+        call(*arguments)
+    except OSError as error:
+        return errno.errorcode[error.errno or 0]
+    return "ok"
+
+
+def disk_outcomes(disk: Disk, root: Path) -> dict[tuple[str, ...], str]:
+    """Calls each method of `disk` with each kind of path."""
+    places = ("file", "folder", "absent", "absent/below", "file/below", "file/far/below")
+    calls: dict[str, Callable[[Path, Path], object]] = {
+        "open": lambda path, _: disk.open(path).close(),
+        "create": lambda path, _: disk.open(path, create=True).close(),
+        "exists": lambda path, _: disk.exists(path),
+        "names": lambda path, _: disk.names(path),
+        "make_directory": lambda path, _: disk.make_directory(path),
+        "remove": lambda path, _: disk.remove(path),
+        "sync_directory": lambda path, _: disk.sync_directory(path),
+        "replace": disk.replace,
+    }
+    assert calls.keys() >= {name for name in vars(Disk) if not name.startswith("_")}
+    found: dict[tuple[str, ...], str] = {}
+    for name, first, second in product(calls, places, places):
+        # Medlock renames only files, and the other methods take one path.
+        if first != "folder" if name == "replace" else first == second:
+            here = root / str(len(found))
+            disk.make_directory(here / "folder")
+            disk.open(here / "file", create=True).close()
+            found[name, first, second] = outcome(calls[name], here / first, here / second)
+    return found
+
+
+def file_outcomes(disk: Disk, root: Path) -> dict[tuple[object, ...], str]:
+    """Calls each method of an open and of a closed file, also with a negative position."""
+    found: dict[tuple[object, ...], str] = {}
+    for name, closed, at in product(vars(DiskFile), (False, True), (0, -1)):
+        if not name.startswith("_") and not (closed and at):
+            file = disk.open(root / "file", create=True)
+            if closed:
+                file.close()
+            arguments = {"read_at": (at, 1), "write_at": (at, b"x"), "truncate": (at,)}
+            found[name, closed, at] = outcome(getattr(file, name), *arguments.get(name, ()))
+            if not closed and name != "close":
+                file.close()
+    return found
+
+
+def test_simulated_disk_rejects_what_a_real_one_rejects(tmp_path: Path) -> None:
+    device, disk = machine()
+    assert disk_outcomes(disk, HERE) == disk_outcomes(RealDisk(), tmp_path)
+    assert file_outcomes(disk, HERE) == file_outcomes(RealDisk(), tmp_path)
+    device.faults.full = True
+    assert [outcome(disk.make_directory, each) for each in (HERE, HERE / "new")] == ["ok", "ENOSPC"]
