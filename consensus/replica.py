@@ -154,6 +154,11 @@ class Replica:
         return "syncing" if self._is_below_record else self._state.phase
 
     @property
+    def can_sign(self) -> bool:
+        """Whether this replica has the key of a validator at its height."""
+        return self._signer.can_sign
+
+    @property
     def validators_in_sync(self) -> int:
         """The number of connected validators, including this one, that are not ahead of it."""
         return self._signer.can_sign + self._peers.count_not_ahead(self.tip.validators, self.height)

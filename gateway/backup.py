@@ -1,56 +1,174 @@
-"""Backs up the gateway data that is not on the chain: staff names, queries and subscriptions.
+"""The backup file: everything in a node's directory that other members cannot supply.
 
-A backup contains no patient data, so restoring it cannot undo an erasure. It is encrypted with the
-vault key and can be restored to either SQLite or PostgreSQL.
+It has the keys, the configuration, and the gateway data that is not on the chain. It has no
+records, no vote record and no local access log, so restoring it cannot undo an erasure or a vote.
 """
 
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path, PurePath
 from typing import Final
 
 import msgspec
 
+from client.errors import WalletError
+from client.files import read_bounded, write_atomically
+from client.wallets.encrypted_file import FILE_BYTES_MAX, MODERATE, PLAIN_BYTES_MAX, lock, unlock
 from gateway.database import Database, DatabaseProblem
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.database.keys import Keys
+from gateway.database.engines import open_database
 from gateway.epcis.service.supply import QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE
-from gateway.records.staff_names import STAFF_NAMESPACE
-from node.operator.errors import MalformedFile
+from gateway.keys.vault import GATEWAY_FOLDER, VAULT_KEY, open_vault_key
+from gateway.records.local_log import set_aside
+from gateway.records.staff_names import STAFF_FILE, STAFF_NAMESPACE
+from node.operator.config import SETTINGS, NodeConfig
+from node.operator.directory import Directory
+from node.operator.errors import BackupUnreadable, FileUnusable, KeysUnavailable
+from node.operator.keys import PASSPHRASE
+from node.operator.last_backup import key_files, record_backup
+from storage.disk import RealDisk
 
-BACKUP_BYTES_MAX: Final = 1 << 30
 NAMESPACES: Final = (STAFF_NAMESPACE, QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE)
-_MAGIC: Final = b"medlock gateway backup 1\n"
+_KIND: Final = "medlock-backup"
+_PUBLIC_FILES: Final = ("genesis.json", "card.json", "address", "members.json", STAFF_FILE)
 
 
-def back_up(database: Database) -> tuple[bytes, dict[str, int]]:
-    """Returns an encrypted backup of the gateway, and its number of entries of each kind."""
-    maps = {namespace: EncryptedMap(database, namespace) for namespace in NAMESPACES}
-    with database.reading():
-        items = {namespace: each.items() for namespace, each in maps.items()}
-    sealed = database.keys.seal(msgspec.msgpack.encode(items), _MAGIC)
-    return _MAGIC + sealed, {namespace: len(each) for namespace, each in items.items()}
+class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The content of a backup. `files` is keyed by the paths below the node's directory,
+    `passphrase` opens the keys among them, and `entries` is the gateway's data by namespace."""
+
+    time_ms: int
+    files: dict[str, bytes]
+    passphrase: bytes
+    entries: dict[str, list[tuple[bytes, bytes]]]
+
+    def __post_init__(self) -> None:
+        if any(each.is_absolute() or ".." in each.parts for each in map(PurePath, self.files)):
+            raise ValueError("a file is outside the node's directory")
+
+    def __repr__(self) -> str:
+        return f"Backup(time_ms={self.time_ms})"
 
 
-def restore_from(database: Database, backup: bytes, keys: Keys | None = None) -> dict[str, int]:
-    """Atomically adds the backup's entries that the database lacks, and returns how many it added
-    of each kind. `keys` decrypt the backup, and default to those of the database. Raises
-    `OperatorError` (E018) if the backup cannot be decrypted."""
+def collect(directory: Directory, config: NodeConfig, time_ms: int) -> Backup:
+    """Reads a backup's content from a node that may be running. Raises `OperatorError`."""
+    root, files, entries = directory.path, key_files(directory), {}
+    paths = [*(root / name for name in _PUBLIC_FILES), *directory.clients_path.glob("*")]
+    paths += [each for each in configured_files(config) if is_inside(each, directory)]
+    # The configuration is last, so that an interrupted restore leaves no node that could start.
+    for path in filter(Path.is_file, (*paths, directory.config_path)):
+        files[os.path.relpath(path, root)] = path.read_bytes()
+    if f"keys/{VAULT_KEY}" in files:
+        with gateway_database(directory, config) as database:
+            maps = {namespace: EncryptedMap(database, namespace) for namespace in NAMESPACES}
+            with database.reading():
+                entries = {namespace: each.items() for namespace, each in maps.items()}
+    return Backup(time_ms, files, directory.passphrase(config), entries)
+
+
+def configured_files(config: NodeConfig) -> list[Path]:
+    """Returns the files that the settings name, such as the API's TLS certificate."""
+    values = (getattr(config, name) for name in SETTINGS)
+    return [each for each in values if isinstance(each, Path) and each.is_file()]
+
+
+def is_inside(path: Path, directory: Directory) -> bool:
+    return PurePath(os.path.relpath(path, directory.path)).parts[:1] != ("..",)
+
+
+def write_backup(path: Path, backup: Backup, passphrase: bytes) -> None:
+    """Encrypts `backup` into the file `path`, which appears only once it is complete."""
+    plain = msgspec.msgpack.encode(backup)
+    if len(plain) > PLAIN_BYTES_MAX - 1_024:
+        raise FileUnusable(
+            f"the backup would have {len(plain) >> 20} MiB",
+            why=f"a backup must be smaller than {PLAIN_BYTES_MAX >> 20} MiB",
+            fix="remove unrelated files from keys/ and clients/, and unused named queries",
+        )
+    write_atomically(path, lock(_KIND, plain, passphrase, MODERATE, os.urandom))
+
+
+def read_backup(path: Path, passphrase: bytes) -> Backup:
+    """Decrypts a backup. Raises `BackupUnreadable`."""
     try:
-        plain = (keys or database.keys).open(backup.removeprefix(_MAGIC), _MAGIC)
-    except DatabaseProblem:
-        raise MalformedFile(
-            "the file is corrupt, or is not a backup made by this gateway and software version",
-            why="a backup can only be decrypted with the keys/gateway.key that it was made with",
-            fix=(
-                "use a backup made since the last medlock gateway rotate-key; restore an earlier "
-                "key file only if it was not stolen"
-            ),
+        plain = unlock(_KIND, read_bounded(path, FILE_BYTES_MAX), passphrase)
+        return msgspec.msgpack.decode(plain, type=Backup)
+    except (WalletError, msgspec.DecodeError) as error:
+        code = error.code if isinstance(error, WalletError) else None
+        if code == "wallet.no_memory":
+            raise
+        if code == "wallet.does_not_open":
+            raise BackupUnreadable(f"cannot decrypt {path}") from None
+        raise BackupUnreadable(
+            f"{path} is not a complete backup",
+            why="the file was cut short or changed, or medlock backup create did not write it",
+            fix="copy the file again, or use an earlier backup",
         ) from None
-    items = msgspec.msgpack.decode(plain, type=dict[str, list[tuple[bytes, bytes]]])
-    maps = {namespace: EncryptedMap(database, namespace) for namespace in NAMESPACES}
-    added = dict.fromkeys(NAMESPACES, 0)
+
+
+def restore_files(directory: Directory, backup: Backup) -> NodeConfig:
+    """Fills an empty directory, and returns its configuration. After an error, it is empty again.
+
+    The directory has no vote record, so the node abstains until voting is safe.
+    """
+    directory.create()
+    try:
+        set_aside(directory.path / GATEWAY_FOLDER, RealDisk())
+        record_backup(directory, backup.time_ms, backup.files)
+        for name, raw in backup.files.items():
+            RealDisk().make_directory((directory.path / name).parent)
+            write_atomically(directory.path / name, raw)
+        config = directory.load_config({}, os.environ).config
+        _restore_passphrase(directory, config, backup.passphrase)
+    except BaseException:
+        for each in directory.contents():
+            shutil.rmtree(each) if each.is_dir() else each.unlink()
+        raise
+    return config
+
+
+def _restore_passphrase(directory: Directory, config: NodeConfig, passphrase: bytes) -> None:
+    path = config.keys_passphrase_file or directory.keys_path / PASSPHRASE
+    if not path.exists():
+        RealDisk().make_directory(path.parent)
+        write_atomically(path, passphrase + b"\n")
+    elif directory.passphrase(config) != passphrase:
+        raise KeysUnavailable(
+            f"{path} has a different passphrase than the keys in the backup",
+            fix="move that file away and restore again, which writes the right one",
+        )
+
+
+def restore_entries(database: Database, backup: Backup) -> None:
+    """Atomically adds the backup's entries that the database lacks."""
+    maps = {namespace: EncryptedMap(database, namespace) for namespace in backup.entries}
     with database.writing():
         for namespace, stored in maps.items():
-            for name, content in items[namespace]:
+            for name, content in backup.entries[namespace]:
                 if stored.get(name) is None:
                     stored.put(name, content)
-                    added[namespace] += 1
-    return added
+
+
+def vault_key(directory: Directory, config: NodeConfig) -> bytes:
+    passphrase = directory.passphrase(config)
+    return open_vault_key(directory.keys_path, passphrase, os.urandom, create=False)
+
+
+@contextmanager
+def gateway_database(
+    directory: Directory, config: NodeConfig, new_key: bytes | None = None
+) -> Iterator[Database]:
+    """Opens the gateway's database for a command, which gets its problems as `OperatorError`."""
+    key, folder = new_key or vault_key(directory, config), directory.path / GATEWAY_FOLDER
+    url = None if config.gateway_database is None else config.gateway_database.whole
+    folder.mkdir(mode=0o700, exist_ok=True)
+    try:
+        with closing(open_database(folder, key, url)) as database:
+            yield database
+    except DatabaseProblem as problem:
+        fix = problem.fix
+        if new_key is not None and problem.code == "database.wrong_key":
+            fix = "delete the database first, as for a rebuild"
+        raise FileUnusable(problem.description, why=problem.code, fix=fix) from None

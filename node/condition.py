@@ -183,7 +183,7 @@ def _participation_problems(facts: Facts, behind_s: float) -> Iterator[Reason]:
     if facts.vote_record != "ok":
         until = "the other validators are connected and have committed two more blocks"
         if facts.abstains_until is not None:
-            until = f"the others have committed two more blocks, up to block {facts.abstains_until}"
+            until = f"it has committed block {facts.abstains_until}, two past the others' last one"
         fix = (
             f"the node will vote again once {until}, and an idle chain adds empty blocks for it; "
             "if too few other validators are voting to reach that point, stop it and run medlock "

@@ -101,7 +101,11 @@ class Health:
 
     def reasons(self) -> tuple[Reason, ...]:
         """Returns the reasons that the node is not ready; empty if it is healthy."""
-        return reasons(self._facts())
+        found = reasons(self._facts())
+        if self._replica().can_sign:
+            return found
+        # An observer needs its vote record only to get a seat, which `check_voting` covers.
+        return tuple(each for each in found if each.code != "votes.lost")
 
     def can_commit(self) -> bool:
         """Returns whether a transaction that is submitted to this node can be committed now."""
@@ -134,6 +138,14 @@ class Health:
         yield from warnings_of(active.software, self._genesis_hash, active.activation, peers)
         if self._store.state_entries() > 2 * BUCKET_ENTRIES * active.parameters.state_buckets:
             yield LARGE_STATE
+        replica = self._replica()
+        lacks_key = replica.me in replica.tip.validators and not replica.can_sign
+        if lacks_key and not self._is_behind(replica):
+            yield NodeWarning(
+                "validator.missing_key",
+                "this validator cannot vote, because keys/node.keys lacks its consensus key",
+                'restore a newer backup, or see "Recover from a loss" in docs/membership.md',
+            )
 
     def measure(self) -> None:
         """Updates the metrics and logs the warnings that have begun or ended."""
@@ -192,7 +204,7 @@ class Health:
         offsets_ms = self._mesh.clock_offsets_ms()
         reported_ms = [offsets_ms[each] for each in connected if each in offsets_ms]
         attachments, gateway = self._attachments, self.gateway
-        in_reach = (replica.phase != "observing") + len(connected)
+        in_reach = replica.can_sign + len(connected)
         behind_s = observed.behind_s(now_s, is_behind=self._is_behind(replica))
         # Block consumers wait on purpose while the node cannot commit.
         is_cut_off = in_reach < validators.quorum or (behind_s or 0.0) >= BEHIND_S

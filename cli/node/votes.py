@@ -1,4 +1,4 @@
-"""`medlock votes`: lets an operator accept the loss of a node's vote record."""
+"""`medlock votes`: lets an operator report or accept the loss of a node's vote record."""
 
 import contextlib
 import os
@@ -8,15 +8,33 @@ from pathlib import Path
 import click
 
 from cli.arguments import node_directory
-from cli.connection import base_url
 from cli.output import json_option, print_document, print_progress, wants_json
+from gateway.keys.vault import GATEWAY_FOLDER
+from gateway.records.local_log import set_aside
 from node.blocks.overrides import NOTE_CHARACTERS_MAX, VoteOverride, accept_loss
 from node.operator.directory import Directory
 from node.operator.errors import InvalidArgument, VoteRecordIntact
+from storage.disk import RealDisk
 from storage.integrity import open_store
 from storage.votes import VoteStore
 
 votes = click.Group("votes")
+
+
+@votes.command()
+@node_directory
+@json_option
+def forget(path: Path) -> None:
+    """Mark the vote record of a stopped node as lost, after its directory was restored or copied.
+
+    The node then abstains until voting is safe. The local access log is as old as the vote record,
+    so the gateway starts a new one and logs the old one's lines again.
+    """
+    directory = _node_directory(path)
+    with directory.lock(""):
+        VoteStore(directory.votes_path).forget()
+        set_aside(path / GATEWAY_FOLDER, RealDisk())
+    print_document({"forgotten": True}, "The node will abstain until it is safe to vote again.")
 
 
 @votes.command("accept-loss")
@@ -41,12 +59,9 @@ def accept_loss_command(
     for option, text in (("--operator", operator), ("--reason", reason)):
         if not text.strip() or len(text) > NOTE_CHARACTERS_MAX:
             raise InvalidArgument(f"{option} must be 1 to {NOTE_CHARACTERS_MAX} characters long")
-    directory = Directory(path)
-    config = directory.load_config({}, os.environ).config
-    if not directory.has_node():
-        raise InvalidArgument("this member has no node, so it has no vote record")
+    directory = _node_directory(path)
     with (
-        directory.lock(base_url(config)),
+        directory.lock(""),
         contextlib.closing(VoteStore(directory.votes_path)) as store,
     ):
         condition = store.load().condition
@@ -58,6 +73,14 @@ def accept_loss_command(
         _confirm(override, confirmed=yes)
         accept_loss(store, override)
     print_document(override.document(), f"{override.sentence()} Start the node with medlock run.")
+
+
+def _node_directory(path: Path) -> Directory:
+    directory = Directory(path)
+    directory.load_config({}, os.environ)
+    if not directory.has_node():
+        raise InvalidArgument("this member has no node, so it has no vote record")
+    return directory
 
 
 def _tip_height(directory: Directory) -> int | None:

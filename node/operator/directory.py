@@ -70,18 +70,23 @@ class Directory:
         self.reload_path = self.log_path / "reload.json"
         self.reserve_path = path / "reserve"
         self.clients_path = path / "clients"
+        self.last_backup_path = path / "last-backup.json"
         self.lock_path = path / "lock"
 
     def create(self) -> None:
         """Creates the node's directory tree. Raises `AlreadyExists` if it already has files."""
         try:
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
-            if any(self.path.iterdir()):
+            if self.contents():
                 raise AlreadyExists(f"{self.path} is not empty")
             for below in (self.keys_path, self.attachments_path, self.log_path):
                 below.mkdir(mode=0o700)
         except OSError as error:
             raise file_error(self.path, error) from None
+
+    def contents(self) -> list[Path]:
+        """Returns what the directory contains, except for the folder that a new disk has."""
+        return [each for each in self.path.iterdir() if each.name != "lost+found"]
 
     def has_node(self) -> bool:
         """Returns whether the directory has node keys; a member without a node has none."""

@@ -113,8 +113,8 @@ class GenesisMismatch(OperatorError):
 class AlreadyExists(OperatorError):
     code, exit_code = "E008", Exit.CONFIG
     cause = "the directory is not empty"
-    why = "medlock init never overwrites keys"
-    fix = "choose another --dir"
+    why = "Medlock never overwrites keys"
+    fix = "choose another --dir, or move this directory away"
 
 
 class KeysUnavailable(OperatorError):
@@ -395,7 +395,10 @@ class VoteRecordIntact(OperatorError):
         "only a node that abstains after losing its vote record needs this override; any other "
         "could vote twice"
     )
-    fix = "start the node normally with medlock run --dir DIR"
+    fix = (
+        "start the node normally with medlock run --dir DIR; if the directory was restored from a "
+        "copy, first run medlock votes forget --dir DIR"
+    )
 
 
 class NoTestnet(OperatorError):
@@ -453,6 +456,23 @@ class Diverged(OperatorError):
     fix = (
         "compare the software version with the other members. If it is the same, move DIR/data "
         "out of DIR and start the node, which then resyncs from its peers"
+    )
+
+
+class BackupUnreadable(OperatorError):
+    code, exit_code = "E074", Exit.INTEGRITY
+    cause = "cannot open the backup"
+    why = "the passphrase is wrong, or the file was changed"
+    fix = "pass the passphrase that the backup was created with, or use another copy of the file"
+
+
+class BackupOutdated(OperatorError):
+    code, exit_code = "E075", Exit.CHECK_FAILED
+    cause = "the backup lacks a current key"
+    why = "the key was replaced after the backup was made, or the backup is of another node"
+    fix = (
+        "make a new backup, or look for a newer one. If the node is lost and there is none, "
+        'restore this one and follow "A backup is older than a key replacement" in docs/keys.md'
     )
 
 

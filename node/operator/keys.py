@@ -222,7 +222,12 @@ def load_node_keys(keys_path: Path, passphrase: bytes) -> NodeKeys:
             f"{path} is missing, so this directory cannot run a node",
             why="the organization was created without a node, or this is not a node directory",
         )
-    secrets = _decrypt(path, _read_private(path), passphrase)
+    return decrypt_node_keys(path, _read_private(path), passphrase)
+
+
+def decrypt_node_keys(path: Path, raw: bytes, passphrase: bytes) -> NodeKeys:
+    """Decrypts `raw`, the content of the key file at `path`. Raises `OperatorError`."""
+    secrets = _decrypt(path, raw, passphrase)
     consensus = tuple(map(SigningKey, secrets.consensus_seeds))
     return NodeKeys(secrets.member, consensus, Identity(SigningKey(secrets.transport_seed)))
 

@@ -2,6 +2,9 @@
 
 import pytest
 
+from chain.certificate import Commit
+from simulator.cluster import Violation
+from simulator.runtime.machine import OldVotes
 from simulator.simulation import Simulation
 
 
@@ -44,6 +47,53 @@ def test_abstention_ends_on_an_idle_chain(name: str) -> None:
         height = simulation.height(name)
         simulation.advance(60)
         assert simulation.height(name) == height, "the chain should be idle again"
+
+
+def restore_after(effects: int, name: str, restore: OldVotes | None) -> bool:
+    """Restores `name` after `effects` steps of a block that cannot be decided yet, and offers it
+    another transaction. None restores only the keys. Returns whether the block took that many."""
+    with Simulation(seed=1) as simulation:
+        simulation.start()
+        simulation.advance(3)
+        _commit(simulation, 1)
+        machine = simulation.machines[name]
+        simulation.back_up(name)
+        simulation.drop(lambda _, packet: isinstance(getattr(packet, "message", None), Commit))
+        simulation.crash_after(name, effects)
+        simulation.submit("a")
+        simulation.advance(0.2)
+        if machine.process is not None:
+            return False
+        if restore is None:
+            simulation.wipe(name)
+        else:
+            simulation.restore_backup(name, restore)
+        machine.honest = True  # Invariant S4 then fails if the node contradicts one of its votes.
+        simulation.start(name)
+        simulation.submit(name)
+        simulation.advance(0.5)
+        simulation.heal()
+        simulation.until(lambda: not simulation.is_abstaining(name))
+        simulation.crash("d")  # Every certificate now needs the restored node's vote.
+        _commit(simulation, 1)
+        return True
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", "ab", ids=["primary", "backup"])
+@pytest.mark.parametrize("restore", ["forgotten", None], ids=["snapshot", "backup file"])
+def test_key_never_signs_two_votes_after_a_restore_at_any_effect(
+    name: str, restore: OldVotes | None
+) -> None:
+    effects = 0
+    while restore_after(effects, name, restore):
+        effects += 1
+    assert effects > 10
+
+
+def test_snapshot_without_votes_forget_can_sign_two_votes() -> None:
+    with pytest.raises(Violation, match="two different"):
+        all(restore_after(effects, "a", "image") for effects in range(12, 100))
 
 
 def _commit(simulation: Simulation, count: int) -> None:

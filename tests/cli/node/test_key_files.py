@@ -44,14 +44,13 @@ PUBLIC = ("organization", "principal", "kind", "member")
 
 @pytest.fixture
 def node(medlock: Terminal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A node directory whose gateway has run, with a backup and a new passphrase next to it."""
+    """A node directory whose gateway has run, with a new passphrase next to it."""
     monkeypatch.setattr(keys, "MODERATE", keys.RANDOM_PASSPHRASE)
     path = tmp_path / "node"
     assert medlock.run("init", "--org", "a", "--role", "hospital", "--dir", path).code == 0
     with closing(open_vault(path, passphrase_of(path), OURS, random_bytes)) as vault:
         EncryptedMap(vault.database, NAMESPACES[0]).put(b"name", b"Ada")
     local_log(path).close()
-    assert medlock.run("gateway", "backup", "backup", "--dir", path).code == 0
     Path("new").write_text("a new passphrase\n")
     Path("new").chmod(0o600)
     return path
@@ -109,8 +108,8 @@ def test_every_secret_has_a_documented_command_that_replaces_it(node: Path) -> N
     [
         ("node.keys consensus", (), ()),
         ("node.keys transport", (), ()),
-        ("gateway.key database", ("backup",), ()),
-        ("gateway.key ids", ("backup",), ("gateway.key database",)),
+        ("gateway.key database", (), ()),
+        ("gateway.key ids", (), ("gateway.key database",)),
         ("passphrase", ("new",), ()),
     ],
 )
@@ -126,27 +125,29 @@ def test_offline_command_replaces_its_secret_and_keeps_the_others(
 
 
 def test_new_gateway_key_keeps_the_backed_up_data_and_the_ids(
-    medlock: Terminal, node: Path
+    medlock: Terminal, node: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def read() -> tuple[bytes | None, bytes]:
         with closing(open_vault(node, passphrase_of(node), OURS, random_bytes)) as vault:
             stored = EncryptedMap(vault.database, NAMESPACES[0]).get(b"name")
             return stored, vault.derive_for_ids(b"ids")
 
-    before = read()
+    monkeypatch.setattr("gateway.backup.MODERATE", keys.RANDOM_PASSPHRASE)
+    before, backup = read(), ("backup", "--dir", node, "--passphrase-file", "new")
+    assert medlock.run("backup", "create", *backup).code == 0
     delete_database(node)
-    assert medlock.run("gateway", "rotate-key", "backup", "--dir", node).code == 0
+    assert medlock.run("gateway", "rotate-key", "--dir", node).code == 0
+    assert medlock.run("backup", "restore", *backup, "--gateway-only").code == 0
     assert read() == (b"Ada", before[1])
     with closing(local_log(node)) as log:
         assert log.problem is None
 
 
 def test_interrupted_gateway_key_change_can_be_repeated(medlock: Terminal, node: Path) -> None:
-    rotate, key_file = ("gateway", "rotate-key", "backup", "--dir", node), node / "keys/gateway.key"
+    rotate, key_file = ("gateway", "rotate-key", "--dir", node), node / "keys/gateway.key"
     old = key_file.read_bytes()
     delete_database(node)
     assert medlock.run(*rotate).code == 0
-    assert "since the last medlock gateway rotate-key" in " ".join(medlock.run(*rotate).err.split())
     key_file.write_bytes(old)  # The first run ended just before it saved the new key.
     assert "delete the database" in medlock.run(*rotate).err
     delete_database(node)
@@ -155,18 +156,17 @@ def test_interrupted_gateway_key_change_can_be_repeated(medlock: Terminal, node:
 
 
 def test_gateway_key_stays_if_anything_would_be_lost(medlock: Terminal, node: Path) -> None:
-    def error(file: str) -> str:
-        outcome = medlock.run("gateway", "rotate-key", file, "--dir", node)
+    def error() -> str:
+        outcome = medlock.run("gateway", "rotate-key", "--dir", node)
         assert (outcome.code != 0, secrets_of(node)) == (True, before)
         return outcome.err
 
     before = secrets_of(node)
-    assert "delete the database" in error("backup")
+    assert "delete the database" in error()
     delete_database(node)
-    assert "not a backup made by this gateway" in error("new")
     with closing(local_log(node)) as log:
         log.append([access("read", record_of("anna", "x-ray"))], 1)
-    assert "not on the chain yet" in error("backup")
+    assert "not on the chain yet" in error()
 
 
 def test_interrupted_passphrase_change_can_be_repeated(medlock: Terminal, node: Path) -> None:

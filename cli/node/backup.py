@@ -1,0 +1,192 @@
+"""`medlock backup`: creates, verifies and restores the backup of a node."""
+
+import asyncio
+import os
+import time
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Final
+
+import click
+
+from chain.keys import SigningKey
+from cli.arguments import EXISTING_FILE, FILE, node_directory, path_option
+from cli.connection import OWN_WALLETS, Address, timeout_option
+from cli.output import format_time, json_option, lines, print_document, print_progress
+from client import endpoints
+from client.errors import ApiError
+from client.wallets.encrypted_file import unlock
+from client.wallets.passphrase import forbid_core_dumps
+from client.wallets.wallet import Wallet, decrypt_wallet
+from gateway import backup as backups
+from gateway.backup import Backup
+from gateway.keys.vault import VAULT_KEY
+from node.operator.directory import Directory
+from node.operator.errors import BackupOutdated, InvalidArgument, OperatorError
+from node.operator.keys import NODE_KEYS, SERVICE_WALLET, decrypt_node_keys, find_passphrase
+from node.operator.last_backup import key_files, record_backup
+
+_CONSENSUS: Final = f"the consensus key in {NODE_KEYS}"
+_TRANSPORT: Final = f"the transport certificate in {NODE_KEYS}"
+_ORGANIZATION: Final = f"the organization key in {SERVICE_WALLET}"
+_SIGNING: Final = "the signing key in {}"
+_passphrase_file = click.option(
+    "--passphrase-file",
+    type=EXISTING_FILE,
+    required=True,
+    help="The file with the backup's own passphrase, mode 0600.",
+)
+
+backup = click.Group("backup", callback=forbid_core_dumps)
+
+
+@backup.command()
+@click.argument("file", type=FILE)
+@node_directory
+@_passphrase_file
+@json_option
+def create(file: Path, path: Path, passphrase_file: Path) -> None:
+    """Write the keys, the configuration and the gateway's own data to a new, encrypted FILE.
+
+    The node can keep running. The chain and the records are not included, because a restored node
+    fetches them from the other members.
+    """
+    directory, passphrase = Directory(path), find_passphrase(file, passphrase_file)
+    config = directory.load_config({}, os.environ).config
+    if file.exists():
+        raise InvalidArgument(f"{file} already exists", fix="choose a new file name")
+    made = backups.collect(directory, config, time.time_ns() // 1_000_000)
+    _Keys(made.files, made.passphrase)  # A backup whose keys do not open would be useless.
+    backups.write_backup(file, made, passphrase)
+    record_backup(directory, made.time_ms, made.files)
+    for each in backups.configured_files(config):
+        if each != config.keys_passphrase_file and not backups.is_inside(each, directory):
+            print_progress(f"Warning: {each} is outside {path}, so the backup does not have it.")
+    _print(made, f"Next: copy {file} to another machine, and keep its passphrase elsewhere.")
+
+
+@backup.command()
+@click.argument("file", type=EXISTING_FILE)
+@_passphrase_file
+@path_option("--dir", "path", help="Also check that the backup has the keys in this directory.")
+@click.option("--api", help="Also ask the member's node at this URL whether the keys are current.")
+@timeout_option
+@json_option
+def verify(
+    file: Path, passphrase_file: Path, path: Path | None, api: str | None, timeout_s: float
+) -> None:
+    """Decrypt the backup FILE and every key in it, without writing anything."""
+    found = backups.read_backup(file, find_passphrase(file, passphrase_file))
+    keys, outdated = _Keys(found.files, found.passphrase), set[str]()
+    if path is not None:
+        directory = Directory(path)
+        passphrase = directory.passphrase(directory.load_config({}, os.environ).config)
+        outdated.update(keys.lacking(_Keys(key_files(directory), passphrase).held))
+    if api is not None:
+        outdated.update(asyncio.run(_replaced(keys, Address(api, None, timeout_s))))
+    if outdated:
+        raise BackupOutdated(f"the backup is older than {', and '.join(sorted(outdated))}")
+    checked = "has the current keys" if path or api else "its keys open"
+    _print(found, f"The backup is intact and {checked}.")
+
+
+@backup.command()
+@click.argument("file", type=EXISTING_FILE)
+@node_directory
+@_passphrase_file
+@click.option(
+    "--gateway-only",
+    is_flag=True,
+    help="Only add missing staff names, named queries and subscriptions to a stopped node.",
+)
+@json_option
+def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool) -> None:
+    """Fill an empty directory from the backup FILE.
+
+    The restored node fetches the chain from the other members, and abstains until voting is safe.
+    Never start the node that the backup was made from again.
+    """
+    found = backups.read_backup(file, find_passphrase(file, passphrase_file))
+    directory = Directory(path)
+    if gateway_only:
+        config = directory.load_config({}, os.environ).config
+        if found.files.get("card.json") != directory.card_path.read_bytes():
+            raise InvalidArgument(
+                f"{file} is not a backup of {path}", fix="use a backup of this member's node"
+            )
+    else:
+        config = backups.restore_files(directory, found)
+    with directory.lock(""):
+        try:
+            if any(found.entries.values()):
+                with backups.gateway_database(directory, config) as database:
+                    backups.restore_entries(database, found)
+        except OperatorError as error:
+            error.fix += (
+                "; then restore again with --gateway-only. Only the gateway's data is missing, so "
+                "the node can run meanwhile"
+            )
+            raise
+    _print(
+        found,
+        f"The keys' passphrase is in {config.keys_passphrase_file or directory.keys_path}.\n"
+        f"Next: medlock run --dir {path}",
+    )
+
+
+class _Keys:
+    """The decrypted key files of a backup or a directory. `held` has the old, current and pending
+    values of each key, by its description."""
+
+    def __init__(self, files: Mapping[str, bytes], passphrase: bytes) -> None:
+        self.held: dict[str, set[object]] = {}
+        self.wallets: dict[str, Wallet] = {}
+        if raw := files.get(f"keys/{NODE_KEYS}"):
+            node = decrypt_node_keys(Path("keys", NODE_KEYS), raw, passphrase)
+            self.held[_CONSENSUS] = {each.public for each in node.consensus}
+            self.held[_TRANSPORT] = {node.transport.certificate_der}
+        if raw := files.get(f"keys/{VAULT_KEY}"):
+            self.held[VAULT_KEY] = {unlock("medlock-gateway", raw, passphrase)}
+        for name in OWN_WALLETS.values():
+            if raw := files.get(f"keys/{name}"):
+                wallet = self.wallets[name] = decrypt_wallet(raw, passphrase)
+                seeds = (wallet.signing_seed, *wallet.pending_signing_seeds)
+                self.held[_SIGNING.format(name)] = {SigningKey(each).public for each in seeds}
+        if service := self.wallets.get(SERVICE_WALLET):
+            self.held[_ORGANIZATION] = {each.public for each in service.organization_keys}
+
+    def lacking(self, needed: Mapping[str, set[object]]) -> Iterator[str]:
+        return (name for name, keys in needed.items() if not keys <= self.held.get(name, set()))
+
+
+async def _replaced(keys: _Keys, address: Address) -> list[str]:
+    """Returns the keys of a backup that the ledger has replaced, according to a member's node."""
+    if not keys.wallets:
+        raise InvalidArgument("the backup has no wallet to sign in with", fix="omit --api")
+    current: dict[str, set[object]] = {}
+    for name, wallet in keys.wallets.items():
+        try:
+            async with address.connect(wallet) as (api, _):
+                members = (await api.get(endpoints.MEMBERS)).members
+                entry = (await api.get(endpoints.PRINCIPAL, wallet.principal)).principal
+        except ApiError as error:
+            if error.code != "auth.not_verified":
+                raise
+            current[_SIGNING.format(name)] = {None}
+            continue
+        member = next(each for each in members if each.id == wallet.organization)
+        current[_SIGNING.format(name)] = {entry.signing_keys[-1].public_key}
+        current[_ORGANIZATION] = {member.encryption_key}
+        if member.node is not None:
+            current[_CONSENSUS] = {member.node.consensus_key}
+            current[_TRANSPORT] = {member.node.transport_certificate}
+    if _ORGANIZATION not in current:
+        print_progress("Warning: no wallet in the backup can sign in to check the other keys.")
+    return [name for name in keys.lacking(current) if name in keys.held]
+
+
+def _print(content: Backup, advice: str) -> None:
+    counts = {namespace: len(each) for namespace, each in content.entries.items()}
+    document = {"time_ms": content.time_ms, "files": list(content.files), "gateway": counts}
+    shown = {"created": format_time(content.time_ms), "files": ", ".join(content.files)}
+    print_document(document, f"{lines(shown | counts)}\n{advice}")

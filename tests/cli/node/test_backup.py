@@ -1,0 +1,235 @@
+"""`medlock backup` and `medlock votes forget` on directories, without a running node."""
+
+import errno
+import os
+import shutil
+import sys
+from contextlib import closing
+from itertools import count
+from pathlib import Path
+
+import pytest
+from msgspec import msgpack
+
+from client.wallets.encrypted_file import lock
+from gateway.backup import NAMESPACES
+from gateway.database.encrypted_map import EncryptedMap
+from gateway.keys.vault import Vault, open_vault
+from node.operator import keys
+from node.operator.directory import Directory
+from node.operator.last_backup import backup_warnings
+from storage.votes import VoteStore
+from tests.cli.terminal import Outcome, Terminal
+from tests.gateway.keys.vault_data import OURS, all_rows, key_of, store_patient
+from tests.support.databases import url_of
+from tests.support.randomness import random_bytes
+
+NODE, NEW, FILE = Path("node"), Path("new"), Path("file")
+OWN_FILES = ("genesis.json", "staff.toml", "members.json", "clients/a.jwks.json", "tls/key.pem")
+
+
+def secret(name: str, text: str) -> Path:
+    Path(name).write_text(text)
+    Path(name).chmod(0o600)
+    return Path(name)
+
+
+def configure(node: Path, line: str) -> None:
+    (node / "node.toml").write_text(line)
+
+
+def opened(node: Path, url: str | None = None) -> closing[Vault]:
+    return closing(open_vault(node, keys.find_passphrase(node / "keys"), OURS, random_bytes, url))
+
+
+def files(folder: Path) -> dict[str, bytes]:
+    found = filter(Path.is_file, folder.rglob("[!.]*"))
+    return {str(each.relative_to(folder)): each.read_bytes() for each in found}
+
+
+def condition(node: Path) -> str:
+    with closing(VoteStore(node / "votes")) as votes:
+        return votes.load().condition
+
+
+def warnings(node: Path) -> list[str]:
+    return [f"{each.code}: {each.cause}" for each in backup_warnings(Directory(node))]
+
+
+def backup(medlock: Terminal, *arguments: object, passphrase: str = "passphrase") -> Outcome:
+    return medlock.run("backup", *arguments, "--passphrase-file", passphrase, "--json")
+
+
+@pytest.fixture(autouse=True)
+def _backed_up_node(medlock: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Creates `NODE`, and writes its backup to `FILE` while its database is open."""
+    for module in ("gateway.backup", "node.operator.keys"):
+        monkeypatch.setattr(f"{module}.MODERATE", keys.RANDOM_PASSPHRASE)
+    secret("passphrase", "correct horse\n")
+    assert medlock.run("init", "--org", "a", "--role", "hospital", "--dir", NODE).code == 0
+    assert warnings(NODE)[0].startswith("backup.missing")
+    for name in OWN_FILES:
+        (NODE / name).parent.mkdir(exist_ok=True)
+        (NODE / name).write_text("canary")
+    configure(NODE, 'api.tls_certificate = "tls/key.pem"\napi.tls_key = "tls/key.pem"')
+    with opened(NODE) as vault, Directory(NODE).lock(""):
+        vault.store_write_keys(key_of())
+        store_patient(vault, "a|1")
+        for namespace in NAMESPACES:
+            for name in ("changed", "lost"):
+                EncryptedMap(vault.database, namespace).put(name.encode(), b"canary")
+        assert backup(medlock, "create", FILE, "--dir", NODE).code == 0
+
+
+def test_restore_brings_back_everything_but_votes_and_patient_data(medlock: Terminal) -> None:
+    before = files(Path())
+    assert b"canary" not in FILE.read_bytes()
+    assert backup(medlock, "verify", FILE, "--dir", NODE).code == 0
+    assert files(Path()) == before
+    (NEW / "lost+found").mkdir(parents=True)
+    assert backup(medlock, "restore", FILE, "--dir", NEW).code == 0
+    old, new = files(NODE), files(NEW)
+    differing = {name.split("/")[0] for name in old if old[name] != new.get(name)}
+    assert differing == {"votes", "gateway"}
+    assert all((NEW / name).stat().st_mode & 0o077 == 0 for name in new if "keys" in name)
+    assert (condition(NEW), warnings(NEW)) == ("missing", [])
+    with opened(NEW) as vault:
+        assert [len(EncryptedMap(vault.database, each)) for each in NAMESPACES] == [2, 2, 2]
+        assert all_rows(vault) == []
+
+
+def test_gateway_only_adds_the_missing_entries(medlock: Terminal, engine: str) -> None:
+    restore = ("restore", FILE, "--gateway-only", "--dir")
+    shutil.rmtree(NODE / "gateway")
+    url = url_of(engine, NODE.resolve())
+    configure(NODE, "" if url is None else f'gateway.database = "{url}"')
+    with opened(NODE, url) as vault:
+        maps = [EncryptedMap(vault.database, namespace) for namespace in NAMESPACES]
+        for each in maps:
+            each.put(b"changed", b"newer")
+        with Directory(NODE).lock(""):
+            assert backup(medlock, *restore, NODE).error["code"] == "E014"
+        assert backup(medlock, *restore, NODE).code == 0
+        for each in maps:
+            assert each.items() == [(b"changed", b"newer"), (b"lost", b"canary")]
+    assert medlock.run("init", "--org", "b", "--role", "hospital", "--dir", NEW).code == 0
+    assert "is not a backup of" in backup(medlock, *restore, NEW).error["cause"]
+
+
+def test_damaged_file_or_wrong_passphrase_restores_nothing(medlock: Terminal) -> None:
+    whole, wallet = FILE.read_bytes(), (NODE / "keys" / keys.SERVICE_WALLET).read_bytes()
+    flipped = [whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :] for at in (0, 9, 99, 999)]
+    outside = {"time_ms": 0, "files": {"../escaped": b""}, "passphrase": b"", "entries": {}}
+    hostile = lock(
+        "medlock-backup", msgpack.encode(outside), b"correct horse", keys.RANDOM_PASSPHRASE, bytes
+    )
+    cases = [(bad, "passphrase") for bad in (b"", whole[:-1], whole + b"x", wallet, hostile)]
+    cases += [(bad, "passphrase") for bad in flipped] + [(whole, secret("wrong", "wrong").name)]
+    for content, passphrase in cases:
+        FILE.write_bytes(content)
+        for command in (("verify", FILE), ("restore", FILE, "--dir", NEW)):
+            assert backup(medlock, *command, passphrase=passphrase).error["code"] == "E074"
+        assert not NEW.exists()
+
+
+def test_nothing_is_overwritten(medlock: Terminal) -> None:
+    before = files(Path())
+    assert backup(medlock, "create", FILE, "--dir", NODE).error["code"] == "E070"
+    assert backup(medlock, "restore", FILE, "--dir", NODE).error["code"] == "E008"
+    assert files(Path()) == before
+
+
+def test_full_disk_leaves_no_partial_file(
+    medlock: Terminal, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fill_after(syncs: int) -> None:
+        calls = count()
+
+        def sync(_: int) -> None:
+            if next(calls) >= syncs:
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+        monkeypatch.setattr(os, "fsync", sync)
+
+    before = sorted(Path().rglob("*"))
+    fill_after(0)
+    assert "No space left" in backup(medlock, "create", "other", "--dir", NODE).error["cause"]
+    assert sorted(Path().rglob("*")) == before
+    for syncs in count():
+        fill_after(syncs)
+        if (outcome := backup(medlock, "restore", FILE, "--dir", NEW)).code == 0:
+            break
+        assert "No space left" in outcome.error["cause"]
+        assert list(NEW.iterdir()) == []
+    assert syncs > len(OWN_FILES)
+
+
+def test_database_outage_fails_a_backup_but_not_the_restore_of_the_keys(
+    medlock: Terminal, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("MEDLOCK_GATEWAY_DATABASE", "postgresql://db/medlock")
+    monkeypatch.delitem(sys.modules, "gateway.database.postgresql", raising=False)
+    monkeypatch.setitem(sys.modules, "psycopg", None)
+    assert "postgresql" in backup(medlock, "create", "other", "--dir", NODE).error["fix"]
+    assert not Path("other").exists()
+    assert "--gateway-only" in backup(medlock, "restore", FILE, "--dir", NEW).error["fix"]
+    assert files(NEW / "keys") == files(NODE / "keys")
+
+
+def test_passphrase_outside_the_directory_is_restored_there(medlock: Terminal) -> None:
+    path = Path("secrets", "passphrase").resolve()
+    path.parent.mkdir()
+    right = (NODE / "keys" / "passphrase").rename(path).read_bytes()
+    configure(NODE, f'keys.passphrase_file = "{path}"')
+    assert backup(medlock, "create", "other", "--dir", NODE).code == 0
+    path.write_text("another node's")
+    assert "different passphrase" in backup(medlock, "restore", "other", "--dir", NEW).err
+    shutil.rmtree(path.parent)
+    assert backup(medlock, "restore", "other", "--dir", NEW).code == 0
+    assert path.read_bytes() == right
+    assert not (NEW / "keys" / "passphrase").exists()
+
+
+@pytest.mark.parametrize(
+    ("command", "file", "key"),
+    [
+        ("node rotate-key", "node.keys", "the consensus key in node.keys"),
+        ("node rotate-certificate", "node.keys", "the transport certificate in node.keys"),
+        ("gateway rotate-key", "gateway.key", "gateway.key"),
+    ],
+)
+def test_replaced_key_is_named(medlock: Terminal, command: str, file: str, key: str) -> None:
+    shutil.rmtree(NODE / "gateway")
+    (NODE / "gateway").mkdir()
+    assert warnings(NODE) == []
+    assert medlock.run(*command.split(), "--dir", NODE).code == 0
+    assert warnings(NODE) == [
+        f"backup.outdated: the last backup does not have the current keys/{file}"
+    ]
+    error = backup(medlock, "verify", FILE, "--dir", NODE).error
+    assert (error["code"], error["cause"]) == ("E075", f"the backup is older than {key}")
+    assert backup(medlock, "create", "other", "--dir", NODE).code == 0
+    assert warnings(NODE) == []
+
+
+def test_backup_from_before_the_first_start_gives_a_gateway_that_opens(medlock: Terminal) -> None:
+    shutil.rmtree(NODE / "gateway")
+    (NODE / "keys" / "gateway.key").unlink()
+    assert backup(medlock, "create", "other", "--dir", NODE).code == 0
+    assert backup(medlock, "restore", "other", "--dir", NEW).code == 0
+    with opened(NEW) as vault:
+        assert all_rows(vault) == []
+
+
+def test_forgotten_votes_are_lost_until_the_loss_is_accepted(medlock: Terminal) -> None:
+    forget = ("votes", "forget", "--json", "--dir")
+    with Directory(NODE).lock(""):
+        assert medlock.run(*forget, NODE).error["code"] == "E014"
+    assert medlock.run(*forget, NEW).error["code"] == "E001"
+    assert condition(NODE) == "ok"
+    for _ in range(2):
+        assert medlock.run(*forget, NODE).code == 0
+        assert condition(NODE) == "forgotten"
+    accept = ("votes", "accept-loss", "--operator", "Ada", "--reason", "a test", "--yes")
+    assert medlock.run(*accept, "--dir", NODE).code == 0
+    assert condition(NODE) == "ok"
