@@ -22,6 +22,7 @@ class CpuReport:
         self._measured_s = 0.0
         self._unreported: dict[str, float] = {}
         self._totals: Counter[str] = Counter()
+        self._verifications = 0.0
 
     def _charge(self, name: str) -> None:
         before_s, self._measured_s = self._measured_s, total_cpu_s()
@@ -45,15 +46,18 @@ class CpuReport:
         report = yield
         if self._unreported:
             report.cpu_s, self._unreported = self._unreported, {}
+            # A shared machine's speed drifts, so it is sampled after every file.
+            report.verifications = sum(report.cpu_s.values()) / verification_s(count=10)
         return report
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         self._totals.update(getattr(report, "cpu_s", {}))
+        self._verifications += getattr(report, "verifications", 0.0)
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        if not self._totals:
+        if not self._totals.total():
             return
-        rate = round(1 / verification_s(), -2)
+        rate = round(self._verifications / self._totals.total(), -2)
         terminalreporter.section(
             f"{self._totals.total():,.0f} CPU seconds at {rate:,.0f} signature verifications/s"
         )

@@ -22,9 +22,9 @@ def cpu_s(action: Callable[[], object], runs: int = 1) -> float:
 
 
 @cache
-def verification_s() -> float:
+def verification_s(count: int = 100) -> float:
     """Returns the CPU seconds of one Ed25519 verification: a unit that scales with the machine."""
-    key, count = SigningKey(bytes(32)), 100
+    key = SigningKey(bytes(32))
     signed = key.sign(b"")
     return cpu_s(lambda: [key.verify_key.verify(signed) for _ in range(count)], runs=3) / count
 
