@@ -15,6 +15,7 @@ CONTENT_TYPE: Final = "application/msgpack"
 ASSERTION_TYPE: Final = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
 """The client assertion type of RFC 7523 §2.2."""
 TOKEN_PATH: Final = "/auth/token"  # noqa: S105 - a path
+IDEMPOTENCY_HEADER: Final = "Idempotency-Key"
 PATIENT_HEADER: Final = "Medlock-Patient"
 """Names the patient to whom every resource of a FHIR write must belong."""
 DISCOVERY_PATH: Final = "/.well-known/smart-configuration"

@@ -79,7 +79,9 @@ async def category_target(
     current = await _current(api, CategoryName(owner, category, wallet.author, 0))
     if current is None:
         return CategoryTarget(owner, category, None, None, _unique(readers))
-    key = None if await _has_ended(api, current) else await _known_key(reader, current)
+    # A patient's token cannot read the state that tells whether an epoch has ended.
+    is_retired = wallet.kind == "patient" or await _has_ended(api, current)
+    key = None if is_retired else await _known_key(reader, current)
     if key is None:
         standing = await _standing_readers(api, current)
         readers += [organization_recipient(members[each]) for each in standing if each in members]

@@ -236,6 +236,11 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
             "This emergency has already been reviewed.",
             "No action is needed. The review is shown with the emergency.",
         ),
+        "emergency.closed_too_many": Explanation(
+            "The clinician has closed too many emergencies that colleagues opened and that await "
+            "review.",
+            "Ask the clinician who opened the emergency to close it, or let it expire.",
+        ),
         "emergency.share_used": Explanation(
             "The clinician has too many emergencies that are open or awaiting review.",
             "Ask a colleague to open the emergency, and have your earlier ones reviewed.",

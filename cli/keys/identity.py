@@ -1,5 +1,6 @@
 """`medlock identity`: reviews proposed first keys, key recoveries, merges and separations."""
 
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -11,9 +12,11 @@ from cli.options import entry_document, patient_option
 from cli.output import format_time, print_document, print_list
 from cli.session import Session, member_command, personal_command
 from client import endpoints
+from client.errors import ApiError
 from client.models.patients import ListedChange
 from client.wallets.cosigning import Invitation, fingerprint
 from ledger.actions import Action
+from ledger.ids import owner_of
 from ledger.schema.identity_change import (
     IdentityApprove,
     IdentityCancel,
@@ -53,7 +56,9 @@ def _details(listed: ListedChange) -> str:
     entry = listed.entry
     if entry.signing_key is not None and entry.encryption_key is not None:
         keys = (entry.signing_key, entry.encryption_key)
-        return fingerprint(GenesisPrincipal(entry.patients[0], "patient", *keys))
+        shown = fingerprint(GenesisPrincipal(entry.patients[0], "patient", *keys))
+        is_contested = entry.withdrawal is not None and entry.status == "waiting"
+        return f"{shown}, withdrawal requested" if is_contested else shown
     moved = "into" if entry.kind == "merge" else f"{len(entry.records)} record(s) to"
     return f"{moved} {entry.patients[1].hex()}"
 
@@ -73,8 +78,21 @@ async def approve(session: Session, change: bytes) -> None:
 @_change_argument
 @member_command
 async def cancel(session: Session, change: bytes) -> None:
-    """Object to a change (patient or guardian), or withdraw it (proposer or privacy officer)."""
-    await _decide(session, change, IdentityCancel(change))
+    """Object to a change (patient or guardian), or withdraw it (proposer or privacy officer).
+
+    To take back first keys that already work, a privacy officer and a clinician or administrator of
+    the hospital must each run this command.
+    """
+    made = await session.submit(IdentityCancel(change), change=change)
+    changes = session.api.items(endpoints.IDENTITY_CHANGES, owner_of(change))
+    text, status = f"recorded at height {made['height']}", None
+    with suppress(ApiError):  # The sender may not be allowed to list the patient's changes.
+        status = {each.id: each.entry.status async for each in changes}.get(change)
+    if status == "waiting":
+        text += (
+            f"; the keys work until a second person runs: medlock identity cancel {change.hex()}"
+        )
+    print_document(made | {"status": status}, text)
 
 
 @identity.command()

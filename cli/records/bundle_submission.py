@@ -5,18 +5,21 @@ duplicate events. Each submission first finishes the wallet's unfinished ones: i
 transactions and resends them, with a later expiry if they have expired.
 """
 
+import hmac
 import os
 import re
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote
 
+from chain.errors import InvalidMessage
 from chain.transaction import BODY
-from cli.connection import Endpoint
+from cli.connection import Endpoint, UnlockedWallet
 from cli.error_mapping import explain, rejection_error
 from cli.output import print_progress
 from client import endpoints
@@ -25,9 +28,10 @@ from client.builder import Network
 from client.bundle import objects_at, read_entries
 from client.errors import ApiError
 from client.fhir_json import Value, canonical, parse
+from client.files import locked, write_atomically
 from client.intent import Intent, IntentFile
 from client.wallets.wallet import update_wallet
-from client.wire import PATIENT_HEADER
+from client.wire import IDEMPOTENCY_HEADER, PATIENT_HEADER
 from gateway.fhir.model.names import CATEGORY
 from ledger.codes import REJECTIONS
 from ledger.ids import organization_owner
@@ -81,9 +85,34 @@ class Destination:
     demo_wallet: bool = True
 
 
-async def put_bundle(api: Client, raw: bytes, destination: Destination) -> dict[str, Any]:
+@contextmanager
+def idempotency_key(unlocked: UnlockedWallet, raw: bytes, patient: bytes | None) -> Iterator[str]:
+    """Yields a random key for storing `raw`, and keeps it next to the wallet until the outcome is
+    known. A command that is repeated after a timeout or a crash therefore gets the same key."""
+    name = hmac.digest(unlocked.wallet.signing_seed, (patient or bytes(16)) + raw, "sha256")
+    path = unlocked.path.with_name(f".{unlocked.path.name}.put-{name.hex()[:32]}")
+    with locked(unlocked.path):
+        if is_first := not path.exists():
+            write_atomically(path, os.urandom(16))
+        key = path.read_bytes().hex()
+    try:
+        yield key
+    except (ApiError, InvalidMessage, OperatorError) as error:
+        if explain(error).code == CommitTimeout.code or getattr(error, "code", "") in _UNDECIDED:
+            cause = f"{explain(error).cause}; the records may still be stored"
+            fix = "run the same command again, which stores them only if they are missing"
+            raise CommitTimeout(cause, fix=fix) from None
+        if is_first and (not isinstance(error, ApiError) or error.status in DISCARDED_STATUSES):
+            path.unlink(missing_ok=True)
+        raise
+    path.unlink(missing_ok=True)
+
+
+async def put_bundle(
+    api: Client, raw: bytes, destination: Destination, key: str | None = None
+) -> dict[str, Any]:
     """Posts a FHIR file to the gateway of the wallet's organization, which commits it in one
-    transaction. Returns the JSON output of `record put`."""
+    transaction, and only once for each idempotency `key`. Returns the output of `record put`."""
     entries = read_entries(raw)
     for _, resource in entries:
         _address(resource, destination)
@@ -96,6 +125,8 @@ async def put_bundle(api: Client, raw: bytes, destination: Destination) -> dict[
         case {"resourceType": "Bundle", "meta": meta}:
             bundle["meta"] = meta  # Its security labels apply to every entry.
     headers = {} if destination.demo_wallet else {"Prefer": "no-demo-wallet"}
+    if key is not None:
+        headers[IDEMPOTENCY_HEADER] = key
     if destination.patient is not None:
         headers[PATIENT_HEADER] = destination.patient.hex()
     try:
@@ -105,28 +136,27 @@ async def put_bundle(api: Client, raw: bytes, destination: Destination) -> dict[
     except ApiError as error:
         if error.code in {"auth.scope", "http.no_such_path"}:
             raise WrongGateway from None
-        if error.code in _UNDECIDED:
-            fix = "see in medlock record list whether they were stored before you send them again"
-            raise CommitTimeout(
-                f"{error.cause}; the records may still be stored", fix=fix
-            ) from None
         raise
     places = [each["location"].split("/")[:2] for each in answers]
     newest = max(range(len(answers)), key=lambda index: answers[index].get("lastModified", ""))
-    transaction = height = None
-    with suppress(ApiError):  # The records are stored, even if their writer may not look them up.
-        listed = await api.get(endpoints.RECORD, bytes.fromhex(places[newest][1]))
-        height = (await api.transaction(listed.entry.transaction)).height
-        transaction = listed.entry.transaction.hex()
     members = {organization_owner(each.id).hex() for each in await api.members()}
     return {
-        "transaction": transaction,
-        "height": height,
+        **await transaction_of(api, bytes.fromhex(places[newest][1])),
         "records": [
             {"id": record, "patient": None if record[:32] in members else record[:32], "type": kind}
             for kind, record in places
         ],
     }
+
+
+async def transaction_of(api: Client, record: bytes) -> dict[str, Any]:
+    """Returns the ID and height of the transaction that last wrote `record`. Both are None if the
+    record does not exist, or if the caller may not look it up."""
+    with suppress(ApiError):
+        transaction = (await api.get(endpoints.RECORD, record)).entry.transaction
+        height = (await api.transaction(transaction)).height
+        return {"transaction": transaction.hex(), "height": height}
+    return {"transaction": None, "height": None}
 
 
 def _address(resource: dict[str, Value], destination: Destination) -> None:

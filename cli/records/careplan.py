@@ -21,7 +21,7 @@ from cli.options import (
     required_patient_option,
 )
 from cli.output import column_table, print_document, print_list
-from cli.records.bundle_submission import Destination, put_bundle
+from cli.records.bundle_submission import Destination, idempotency_key, put_bundle
 from cli.records.category import GENERAL, category_tag
 from cli.records.record_opening import KEY_GRANT_S, Claim, open_record
 from cli.session import Session, member_command, personal_command
@@ -167,7 +167,9 @@ async def _put(
     session: Session, patient: bytes, content: bytes, category: str
 ) -> tuple[bytes, bytes]:
     """Stores a care plan as a record. Returns its ID and the keyed hash that refers to it."""
-    done = await put_bundle(session.api, content, Destination(patient, category_tag(category)))
+    destination = Destination(patient, category_tag(category))
+    with idempotency_key(session.endpoint.unlocked, content, patient) as key:
+        done = await put_bundle(session.api, content, destination, key)
     record = bytes.fromhex(done["records"][0]["id"])
     return record, await session.api.reference(record)
 

@@ -9,18 +9,21 @@ from chain.document import to_document
 from cli.arguments import EXISTING_FILE, PRINCIPAL_ID, hex_id
 from cli.options import patient_option, read_purpose_option
 from cli.output import column_table, print_content, print_document
-from cli.records.bundle_submission import Destination, put_bundle
+from cli.records.bundle_submission import Destination, idempotency_key, put_bundle, transaction_of
 from cli.records.category import GENERAL, category_tag
 from cli.records.record_opening import KEY_GRANT_S, Claim, open_record
 from cli.session import Session, member_command
 from client import endpoints
 from client.bundle import read_entries
+from client.crypto.sealing import seeded
 from client.fhir_json import DOCUMENT_BYTES_MAX, canonical, parse
 from client.files import read_bounded
 from client.writing import category_target
 from gateway.fhir.model.labels import is_labeled
+from ledger.ids import new_record_id
 from ledger.schema.fields import Purpose
 from ledger.schema.record import RecordEntry
+from node.operator.errors import TransactionRejected
 
 record = click.Group("record")
 
@@ -54,38 +57,51 @@ async def put(
 
     Staff and services write through their organization's gateway, which decides whose record each
     resource is. Patients encrypt their own reports. A restricting security label overrides
-    --category.
+    --category. After a timeout, run the same command again: nothing is stored twice.
     """
     raw = read_bounded(file, DOCUMENT_BYTES_MAX)
-    if session.wallet.kind == "patient":
-        name = "restricted" if is_labeled(parse(raw), ()) else category or GENERAL
-        done = await _report(session, raw, session.patient(patient), name)
-    else:
-        tag = category and (category_tag(category) or GENERAL)
-        destination = Destination(patient, tag, not no_demo_wallet)
-        done = await put_bundle(session.api, raw, destination)
+    with idempotency_key(session.endpoint.unlocked, raw, patient) as key:
+        if session.wallet.kind == "patient":
+            name = "restricted" if is_labeled(parse(raw), ()) else category or GENERAL
+            done = await _report(session, raw, session.patient(patient), name, key)
+        else:
+            tag = category and (category_tag(category) or GENERAL)
+            destination = Destination(patient, tag, not no_demo_wallet)
+            done = await put_bundle(session.api, raw, destination, key)
     records = column_table(done["records"], type="type", record="id", patient="patient")
     head = f"transaction {done['transaction']} at height {done['height']}"
     print_document(done, f"{head if done['transaction'] else 'stored'}\n{records}")
 
 
-async def _report(session: Session, raw: bytes, patient: bytes, category: str) -> dict[str, Any]:
-    """Stores a file as a patient's self-report, under the patient's own category key."""
-    resources = [resource for _, resource in read_entries(raw)]
-    chosen = await session.category(patient, category)
-    target = await category_target(session.api, session.reader(), patient, chosen)
-    builder = session.builder()
-    key = target.write_key(builder)
+async def _report(
+    session: Session, raw: bytes, patient: bytes, category: str, key: str
+) -> dict[str, Any]:
+    """Stores a file as a patient's self-report, under the patient's own category key. The record
+    IDs follow from the idempotency `key`, so the ledger accepts them only once."""
+    random = seeded(key.encode() + category.encode())
+    resources = {new_record_id(patient, random(16)): each for _, each in read_entries(raw)}
+    first = next(iter(resources))
+
+    async def is_stored() -> bool:
+        return (await transaction_of(session.api, first))["transaction"] is not None
+
+    if not await is_stored():
+        chosen = await session.category(patient, category)
+        target = await category_target(session.api, session.reader(), patient, chosen)
+        builder = session.builder()
+        category_key = target.write_key(builder)
+        for record_id, each in resources.items():
+            builder.put(canonical(each), category_key, record_id)
+        try:
+            await session.commit(builder)
+        except TransactionRejected:
+            if not await is_stored():  # An earlier attempt may have been committed just now.
+                raise
     records = [
-        {
-            "id": builder.put(canonical(each), key).hex(),
-            "patient": patient.hex(),
-            "type": each["resourceType"],
-        }
-        for each in resources
+        {"id": record_id.hex(), "patient": patient.hex(), "type": each["resourceType"]}
+        for record_id, each in resources.items()
     ]
-    done = await session.commit(builder)
-    return {"transaction": done.id.hex(), "height": done.height, "records": records}
+    return await transaction_of(session.api, first) | {"records": records}
 
 
 @record.command()

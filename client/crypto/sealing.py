@@ -10,6 +10,7 @@ the X25519 key (X-Wing, draft-connolly-cfrg-xwing-kem, section 5.2).
 from collections.abc import Callable
 from functools import cached_property
 from hashlib import shake_256
+from itertools import count
 from typing import Annotated, Final, TypeAlias
 
 from cryptography.exceptions import InvalidTag
@@ -123,3 +124,9 @@ def _hybrid_parts(seed: bytes) -> tuple[MLKEM768PrivateKey, X25519PrivateKey]:
         MLKEM768PrivateKey.from_seed_bytes(secret[:_MLKEM_SEED_BYTES]),
         X25519PrivateKey.from_private_bytes(secret[_MLKEM_SEED_BYTES:]),
     )
+
+
+def seeded(secret: bytes) -> Random:
+    """Returns a source of random bytes that is the same for the same `secret`."""
+    calls = count()
+    return lambda size: shake_256(next(calls).to_bytes(8) + secret).digest(size)

@@ -14,7 +14,7 @@ from typing import Final, Generic, NamedTuple, TypeVar
 from chain.errors import Rejected
 from client.builder import TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient
-from client.crypto.sealing import Random
+from client.crypto.sealing import Random, seeded
 from client.files import write_atomically
 from client.wallets.wallet import Wallet, card, encrypt_wallet, new_wallet, recipient
 from client.writing import organization_recipient
@@ -85,7 +85,10 @@ class Draft:
         if wallet is None:
             key = self.builder.register_without_keys(patient.principal, author)
         else:
+            # The saved wallet must fit whichever attempt of a repeated request is committed.
+            random, self.builder.random = self.builder.random, seeded(wallet.signing_seed)
             key = self.builder.register_patient(card(wallet), wallet.signing_key, author)
+            self.builder.random = random
             self.demo_wallets.append(wallet.with_category_key(key))
         theirs = Recipient(patient.principal, None) if wallet is None else recipient(wallet)
         self._new[patient.principal] = (theirs, author)
@@ -208,12 +211,13 @@ class RecordWriter:
 
         return await self._submitter.backend.in_thread(look)
 
-    def new_patient(self, *, demo_wallet: bool = True) -> NewPatient:
+    def new_patient(self, random: Random | None = None, *, demo_wallet: bool = True) -> NewPatient:
         """Generates the pseudonym of a new patient. On a test network, it also generates a
         `demo_wallet`, which `write` saves before submitting anything."""
+        random = random or self._submitter.random
         if self._wallets is None or not demo_wallet:
-            return NewPatient(self._submitter.random(OWNER_BYTES), None)
-        wallet = new_wallet("patient", None, self._submitter.random)
+            return NewPatient(random(OWNER_BYTES), None)
+        wallet = new_wallet("patient", None, random)
         return NewPatient(wallet.principal, wallet)
 
     async def put(self, owner: bytes, content: bytes) -> Written[bytes]:
@@ -262,6 +266,8 @@ class RecordWriter:
         wallets = [each.demo_wallet for each in patients if each.demo_wallet is not None]
         if folder is None or not wallets:
             return await self._write(destinations, attributed, patients, timeout_s)
+        # A wallet that exists belongs to an earlier attempt, which may still be committed.
+        wallets = [each for each in wallets if not folder.path(each.principal).exists()]
         try:
             return await self._write(destinations, attributed, patients, timeout_s)
         except NoQuorum as no_quorum:

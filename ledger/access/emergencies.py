@@ -115,8 +115,7 @@ def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> byte
 def _recent(request: Request, rules: Policies, now_ms: int) -> int:
     """Counts the unreviewed emergencies that the sender's organization opened in the last
     `emergency_surge_ms`. Raises `Rejected` if it or the sender has too many unreviewed ones."""
-    listed = request.state.scan(EMERGENCY_UNREVIEWED.prefix + request.author, EMERGENCY_UNREVIEWED)
-    cases = [_read(request, named.case) for _, named in islice(listed, EMERGENCIES_MAX)]
+    cases = _unreviewed(request)
     if sum(each.opened_by == request.sender for each in cases) >= rules.clinician_emergencies_max:
         raise Rejected("emergency.share_used", "emergency")
     counted = sum(not _was_opener_blocked(request, each) for each in cases)
@@ -124,6 +123,11 @@ def _recent(request: Request, rules: Policies, now_ms: int) -> int:
     if counted >= rules.emergencies_max or len(cases) == EMERGENCIES_MAX:
         raise Rejected("emergency.too_many", "emergency")
     return sum(now_ms - each.opened_ms < rules.emergency_surge_ms for each in cases)
+
+
+def _unreviewed(request: Request) -> list[EmergencyEntry]:
+    listed = request.state.scan(EMERGENCY_UNREVIEWED.prefix + request.author, EMERGENCY_UNREVIEWED)
+    return [_read(request, named.case) for _, named in islice(listed, EMERGENCIES_MAX)]
 
 
 def _was_opener_blocked(request: Request, case: EmergencyEntry) -> bool:
@@ -149,6 +153,11 @@ def close(request: Request, action: EmergencyClose) -> None:
     now_ms = request.block.timestamp_ms
     if now_ms >= entry.ends_ms:
         raise Rejected("emergency.not_open", "emergency")
+    if entry.opened_by != request.sender:
+        # A colleague who still needs the access must open it again, which uses their share.
+        count = sum(it.closed_by == request.sender != it.opened_by for it in _unreviewed(request))
+        if 2 * count >= policies(request.state).clinician_emergencies_max:
+            raise Rejected("emergency.closed_too_many", "emergency")
     closed = replace(entry, ends_ms=now_ms, closed_by=request.sender)
     _write(request, action.emergency, closed)
     _end_epochs(request, owner_of(action.emergency), entry)

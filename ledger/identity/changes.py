@@ -206,7 +206,7 @@ def _withdraw_unconfirmed(request: Request, patient: bytes, other: bytes) -> Non
 
 
 def cancel(request: Request, action: IdentityCancel) -> None:
-    """Records an objection to a change, or withdraws the change."""
+    """Records an objection to a change or a request to take back its keys, or withdraws it."""
     entry = _entry(request, action.change, "proposed", "waiting", "objected")
     state, now_ms = request.state, request.block.timestamp_ms
     objecting = [
@@ -220,12 +220,12 @@ def cancel(request: Request, action: IdentityCancel) -> None:
         OBJECTION.put(state, objecting[0], entry.kind, entry=CaseEntry(action.change))
         due_ms = now_ms + DECISION_MS_MAX
         entry = replace(entry, status="objected", objected_by=objecting[0], due_ms=due_ms)
-    elif _may_withdraw(request, entry):
+    elif _may_withdraw(request, entry) or _confirms_withdrawal(request, entry):
         if _has_set_keys(entry):
             recoveries.remove_keys(request, entry.patients[0])
         entry = replace(entry, status="withdrawn", ended_ms=now_ms)
     else:
-        raise Rejected("identity.not_party", "change")
+        entry = replace(entry, withdrawal=Signer(request.sender, now_ms))
     _write(request, action.change, entry)
 
 
@@ -236,23 +236,40 @@ def may_object(state: EntryReader, patient: bytes, person: bytes, at_ms: int) ->
 
 
 def _may_withdraw(request: Request, entry: IdentityChangeEntry) -> bool:
-    """Returns True for a privacy officer, and for the hospital's staff if the change has lost its
-    grounds. The proposer, or the gateway once it is due, can withdraw it unless that takes keys
-    away."""
+    """Returns True if the sender can withdraw a change alone. A privacy officer, the proposer, or
+    the gateway once the change is due, can do so unless that takes keys away. Officers and the
+    hospital's staff can withdraw any change that has lost its grounds."""
     sender = request.principal
-    if _is_officer(request.state, sender, entry):
-        return True
+    is_officer = _is_officer(request.state, sender, entry)
     hospital = acting_for(request.state, entry.organization)
-    if sender.kind not in REGISTRAR_KINDS or sender.organization != hospital:
+    if not is_officer and (sender.kind not in REGISTRAR_KINDS or sender.organization != hospital):
         return False
     is_due = sender.gateway and entry.due_ms <= request.block.timestamp_ms
-    if (is_due or request.sender == entry.proposer.principal) and not _has_set_keys(entry):
+    is_proposer = request.sender == entry.proposer.principal
+    if (is_officer or is_due or is_proposer) and not _has_set_keys(entry):
         return True
     try:
         _check_grounds(request, entry)
     except Rejected:
         return entry.status != "objected"
     return False
+
+
+def _confirms_withdrawal(request: Request, entry: IdentityChangeEntry) -> bool:
+    """Returns True if the sender is the second person to take back provisional keys, and False if
+    they are the first. One of the two must be a privacy officer. Rejects all other senders."""
+    state, sender, first = request.state, request.principal, entry.withdrawal
+    hospital = acting_for(state, entry.organization)
+    is_officer = _is_officer(state, sender, entry)
+    is_colleague = sender.kind in PROPOSER_KINDS and sender.organization == hospital
+    if not _has_set_keys(entry) or not (is_officer or is_colleague):
+        raise Rejected("identity.not_party", "change")
+    if first is None or _is_void(state, first):
+        return False
+    has_officer = is_officer or _is_officer(state, _staff(state, first), entry)
+    if first.principal == request.sender or not has_officer:
+        raise Rejected("identity.needs_second_person", "change")
+    return True
 
 
 def overrule(request: Request, action: IdentityOverrule) -> None:
@@ -305,12 +322,8 @@ def _check_grounds(request: Request, entry: IdentityChangeEntry) -> None:
 def _check_signer(request: Request, entry: IdentityChangeEntry, signer: Signer) -> None:
     """Rejects a proposer or approver who is suspended or blocked, or whom a patient denies."""
     state, now_ms = request.state, request.block.timestamp_ms
-    staff = PRINCIPAL.get(state, signer.principal)
-    assert staff is not None, "the signer of an identity change is missing from the state"
-    blocking = BLOCKING.get(state, signer.principal)
-    was_blocked = blocking is not None and signer.signed_ms <= blocking.blocked_ms
-    actor = Actor(signer.principal, staff.organization)
-    if was_blocked or is_blocked(state, staff) or is_suspended(state, actor):
+    staff = _staff(state, signer)
+    if _is_void(state, signer):
         raise Rejected("identity.void", "change")
     if _has_set_keys(entry):
         return  # These denials come from the new keys, whose holder must not lose them as a result.
@@ -325,6 +338,20 @@ def _check_signer(request: Request, entry: IdentityChangeEntry, signer: Signer) 
             for each in denials(state, patient, hospital, now_ms)
         ):
             raise Rejected("identity.needs_regulator", "change")
+
+
+def _is_void(state: EntryReader, signer: Signer) -> bool:
+    """Returns True if the signer is suspended, or has been blocked since they signed."""
+    staff, blocking = _staff(state, signer), BLOCKING.get(state, signer.principal)
+    was_blocked = blocking is not None and signer.signed_ms <= blocking.blocked_ms
+    actor = Actor(signer.principal, staff.organization)
+    return was_blocked or is_blocked(state, staff) or is_suspended(state, actor)
+
+
+def _staff(state: EntryReader, signer: Signer) -> PrincipalEntry:
+    staff = PRINCIPAL.get(state, signer.principal)
+    assert staff is not None, "the signer of an identity change is missing from the state"
+    return staff
 
 
 def _has_set_keys(entry: IdentityChangeEntry) -> bool:

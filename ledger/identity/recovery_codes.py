@@ -31,6 +31,12 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Ask a regulator's privacy officer to approve. If the change was already approved, "
             "propose it again first.",
         ),
+        "identity.needs_second_person": Explanation(
+            "Someone has already asked to withdraw these first keys. That takes two people, and "
+            "one of them must be a privacy officer.",
+            "Ask a privacy officer to cancel the change too or, if you are one, a clinician or an "
+            "administrator of the hospital.",
+        ),
         "identity.not_approver": Explanation(
             "Only a privacy officer (an auditor) with a wallet, of the patient's hospital or of a "
             "regulator, can approve an identity change.",
@@ -57,7 +63,8 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "identity.not_party": Explanation(
             "Only the patients concerned and their guardians can object to an identity change. "
-            "Only a privacy officer or, until keys are in use, the proposer can withdraw it.",
+            "Only a privacy officer or the proposer can withdraw it. First keys that already work "
+            "need an officer and a clinician or administrator of the hospital.",
             "Ask one of these people to cancel the change.",
         ),
         "identity.not_pending": Explanation(

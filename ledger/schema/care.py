@@ -28,7 +28,8 @@ class EmergencyOpen(Record, frozen=True, tag="emergency.open"):
 class EmergencyClose(Record, frozen=True, tag="emergency.close"):
     """Ends an emergency early.
 
-    Sender: a clinician of the organization that opened it.
+    Sender: a clinician of the organization that opened it. Until they are reviewed, a clinician can
+    close only half as many of their colleagues' emergencies as they can open themselves.
     """
 
     emergency: CaseId

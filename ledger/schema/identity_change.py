@@ -37,6 +37,9 @@ class IdentityCancel(Record, frozen=True, tag="identity.cancel"):
 
     Sender: a patient concerned or their guardian (to object), or the proposer or a privacy officer
     (to withdraw). Any staff of the hospital can withdraw a change whose grounds have ended.
+
+    First keys that already work are withdrawn only once two people have sent this action: a privacy
+    officer, and another officer or a clinician or administrator of the hospital.
     """
 
     change: CaseId
@@ -83,7 +86,7 @@ CHANGE_CURSOR_BYTES: Final = 8 + 32
 
 
 class Signer(Record, frozen=True):
-    """The staff member who proposed or approved an identity change, and when."""
+    """The staff member who signed a step of an identity change, and when."""
 
     principal: PrincipalId
     signed_ms: Milliseconds
@@ -98,7 +101,8 @@ class IdentityChangeEntry(Record, frozen=True):
 
     `due_ms` depends on the status: a proposal expires, a waiting period ends, an objected change
     can no longer be resumed, or the ids of a completed merge can get first keys. `objected_by` is
-    the patient who objected, or for whom a guardian did.
+    the patient who objected, or for whom a guardian did. `withdrawal` is the first of the two
+    people who must ask to take back first keys.
     """
 
     kind: ChangeKind
@@ -115,6 +119,7 @@ class IdentityChangeEntry(Record, frozen=True):
     objected_by: PrincipalId | None = None
     overruled_by: MemberId | None = None
     ended_ms: Milliseconds | None = None
+    withdrawal: Signer | None = None
 
 
 IDENTITY_CHANGE: Final = Table("identity-change/", IdentityChangeEntry, binary("change"))

@@ -35,6 +35,7 @@ from ledger.rules import RULES, attachments_of
 from ledger.schema.care import EMERGENCY
 from ledger.schema.consent import ACCESS, CONSENT
 from ledger.schema.identity import PRINCIPAL
+from ledger.schema.identity_change import CHANGE_HISTORY
 from ledger.schema.record import CATEGORY, RECORD, RECORD_VERSION
 from ledger.state import decoded
 from ledger.wellformed import check_action
@@ -219,6 +220,9 @@ class Forger:
                 return (SigningKey(self.extra_seed).public,)
             case "access":
                 return [key for key, _ in ACCESS.page(state, patient, 8)]
+            case "change":
+                known = [each.case for _, each in CHANGE_HISTORY.scan(state, patient)]
+                return (*known, patient + self.rng.randbytes(16))
             case "consent" | "cited":
                 granted = patient + self.wallet.author + self.rng.randbytes(16)
                 cases = (*CONSENT.page(state, patient, 8), *EMERGENCY.page(state, patient, 8))

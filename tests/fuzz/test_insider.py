@@ -14,7 +14,7 @@ from itertools import product
 from pathlib import Path
 from random import Random
 from tempfile import mkdtemp
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, get_args
 
 import hypothesis
 import pytest
@@ -29,7 +29,7 @@ from client.crypto.category import SEALS, CategoryKey, CategoryName, open_catego
 from client.crypto.content import content_id_of, open_content
 from client.crypto.sealing import PrivateKey
 from client.errors import NotARecipient, Tampered
-from client.wallets.wallet import card, new_wallet
+from client.wallets.wallet import Wallet, card, new_wallet
 from gateway.epcis.service.supply import DEFAULTS
 from gateway.keys.resealing import complete_due_changes
 from ledger.access.decision import target_of
@@ -40,7 +40,9 @@ from ledger.schema.care import EMERGENCY, ERASED_RECORD, TOMBSTONE
 from ledger.schema.consent import AccessedContent
 from ledger.schema.fields import ALWAYS, Period
 from ledger.schema.identity import PRINCIPAL, KeyLease, LeaseDelegate
+from ledger.schema.identity_change import IdentityChangeAction
 from ledger.schema.record import CATEGORY, EPOCH, RECORD, RECORD_VERSION, RELEASE
+from ledger.schema.recovery import PatientActivate
 from ledger.state import DecodedState, decoded
 from tests.fuzz.forgeries import Forger
 from tests.fuzz.probes import TYPES, Probe, Secret, attempts, documented, guesses, outline, resource
@@ -91,7 +93,8 @@ CASES: Final = SUITE if campaign.examples(0) == 0 else list(product(ROLES, STANC
 
 
 class Scenario:
-    """Three members, a patient with keys and one without, and a model of what the insider may read.
+    """Three members, patients with keys, without and with provisional ones, and a model of what the
+    insider may read.
 
     The model does not call the ledger's access decision, so it also finds faults in that.
     """
@@ -112,23 +115,41 @@ class Scenario:
         self.site = self.sites[self.role.member]
         liz, self.liz = await harness.liz()
         submitter, keyless = harness.a.gateway.submitter, hospitals.random(16)
-        self.patients = (liz, keyless)
+        newcomer = new_wallet("patient", None, hospitals.random, suite=Suite.X25519)
+        self.patients = (liz, keyless, newcomer.principal)
         self.me = new_wallet(self.role.kind, self.role.member, hospitals.random, suite=Suite.X25519)
         as_patient = new_wallet("patient", None, hospitals.random, suite=Suite.X25519)
         builder = submitter.builder()
         builder.register_patient(card(as_patient), as_patient.signing_key, submitter.recipient)
         key = builder.register_without_keys(keyless, submitter.recipient)
+        other = builder.register_without_keys(newcomer.principal, submitter.recipient)
         await harness.finish(builder)
-        harness.a.gateway.vault.store_write_keys(key)
+        harness.a.gateway.vault.store_write_keys(key, other)
+        await self._give_first_keys(newcomer)
         self.forger = Forger(harness, self.me, as_patient)
         await self._enroll()
-        self.keys = [PRINCIPAL.get(self.state, each) for each in self.patients]
+        self.keys = self._patients_keys()
         self.openapi = (await self.site.get(f"{self.site.runner.url}/openapi.json")).document
         for category in TYPES:
             await self.write(A, liz, category)
         await self.write(B, liz, "general")
         await self.write(A, keyless, "general")
         await self.write(B, keyless, "general")
+        await self.write(A, newcomer.principal, "general")
+
+    async def _give_first_keys(self, patient: Wallet) -> None:
+        """Has honest staff connect a phone, whose keys are provisional until a week has passed."""
+        staff, keys = self.hospitals.staff[A], card(patient)
+        builder = self.harness.builder(staff["clinician"])
+        change, actor = builder.new_case(keys.id), staff["clinician"].principal
+        builder.add(PatientActivate(change, actor, keys.signing_key, keys.encryption_key))
+        builder.approve_by(keys.id, patient.signing_key)
+        builder.approve_change(change, staff["auditor"])
+        await self.harness.finish(builder)
+
+    def _patients_keys(self) -> list[Any]:
+        entries = (PRINCIPAL.get(self.state, each) for each in self.patients)
+        return [each and (each.signing_keys, each.encryption_key) for each in entries]
 
     async def _enroll(self) -> None:
         staff = self.hospitals.staff[self.role.member]
@@ -197,6 +218,8 @@ class Scenario:
             kinds = [each for each in RULES if each in self._promising]
             weights = [1 / (1 + self.forger.successes[each]) ** 2 for each in kinds]
             await self.act(rng, rng.choices(kinds, weights, k=BLOCK_ACTIONS))
+        # Chance alone would rarely repeat a step on the one change that has set a patient's keys.
+        await self.act(rng, get_args(IdentityChangeAction) * 8, self.patients[2])
         writer = self.role.member if self.role.member != WHOLESALER else A
         await self.write(writer, self.liz.principal, "general")
         # Half of the requests are for what the insider may not read, if there is any such record.
@@ -221,12 +244,16 @@ class Scenario:
         for probe in probes:
             await self.ask(probe, "TREAT")
 
-    async def act(self, rng: Random, kinds: Sequence[type]) -> list[tuple[type, str]]:
-        """Sends a transaction for each of `kinds` in one block, and returns the result codes."""
+    async def act(
+        self, rng: Random, kinds: Sequence[type], patient: bytes | None = None
+    ) -> list[tuple[type, str]]:
+        """Sends a transaction for each of `kinds` in one block, aimed at `patient` or else at any,
+        and returns the result codes."""
         forger, solo, before = self.forger, self.harness.solo, self._versions()
         forger.rng, wallets = rng, forger.wallets(self.patients)
         senders, codes = wallets + wallets[:1] * 5, []
-        aims = [forger.aim(rng.choice(senders), each.record) for each in self.secrets * 2]
+        secrets = [each for each in self.secrets if patient in {None, each.patient}]
+        aims = [forger.aim(rng.choice(senders), each.record) for each in secrets * 2]
         forged = [forger.forge(kind, rng.choice(aims)) for kind in kinds]
         outcomes = await solo.submit_many([(built.raw, built.attachments) for _, built in forged])
         for (action, built), outcome in zip(forged, outcomes, strict=True):
@@ -345,9 +372,7 @@ class Scenario:
         opened = self._decrypt(held, forger.category_secret)
         for each in self.secrets:
             assert each.canary.encode() not in opened, f"decrypted outside the gateway: {each}"
-        assert [PRINCIPAL.get(self.state, each) for each in self.patients] == self.keys, (
-            "locked out"
-        )
+        assert self._patients_keys() == self.keys, "locked out"
         opened = self._decrypt(self.liz.encryption_keys)
         for each in self.secrets:
             if each.patient == self.liz.principal:

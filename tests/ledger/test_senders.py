@@ -13,9 +13,18 @@ from typing import Final, NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from ledger.access.decision import Actor, Target, decide
+from gateway.keys.rights import current_name, has_epoch_ended, is_opened_by
+from ledger.access.decision import Actor, Target, decide, target_of
+from ledger.actions import Action
 from ledger.execute import execute
-from ledger.ids import OWNER_BYTES, new_consent_id, organization_owner, owner_of
+from ledger.ids import (
+    OWNER_BYTES,
+    access_id,
+    emergency_summary,
+    new_consent_id,
+    organization_owner,
+    owner_of,
+)
 from ledger.prepare import prepare
 from ledger.rules import RULES
 from ledger.schema.consent import ACCESS
@@ -26,13 +35,14 @@ from ledger.schema.identity import (
     PrincipalEntry,
     ValidKey,
 )
-from ledger.schema.record import CATEGORY, RECORD, RELEASE
+from ledger.schema.identity_change import IDENTITY_CHANGE
+from ledger.schema.record import CATEGORY, RECORD, RELEASE, CategoryOpen, CategoryRotate
 from ledger.state import decoded
-from tests.ledger.consent_harness import grant
+from tests.ledger.consent_harness import HOSPITAL_A, access, grant
 from tests.ledger.edge_cases.harness import KINDS, EdgeCaseHarness, Step
 from tests.ledger.edge_cases.scenarios import SCENARIOS, enrolled_service, founding
 from tests.ledger.edge_cases.trials import tag_of
-from tests.ledger.harness import ENCRYPTION, DictState, key, person
+from tests.ledger.harness import ENCRYPTION, GENERAL, DictState, digest, key, person, put, record_of
 
 TABLE: Final = Path(__file__).with_name("senders.txt")
 HEADER: Final = """\
@@ -200,6 +210,94 @@ def test_no_action_gives_staff_a_patients_key_or_an_unlogged_read(accepted: list
                     target = Target(patient, content.category, content.author, None, None)
                     assert decide(state, actor, target, entry.purpose, at_ms).permit, each.sender
     assert logged
+
+
+def write_next(after: EdgeCaseHarness, category: bytes) -> Target | None:
+    """Has hospital A's gateway write a record for the patient, under the epoch that the real one
+    would choose. Returns None if the patient or the category is erased."""
+    patient, gateway, state = person(PATIENT), "hospital-a-service", decoded(after.state)
+    name, seals = current_name(state, patient, category, HOSPITAL_A), digest("next seals")
+    keys: tuple[Action, ...] = (CategoryOpen(patient, category, seals),)
+    epoch = 0
+    if name is not None:
+        keys, epoch = (), name.epoch
+        is_own = is_opened_by(state, name, person(gateway))
+        if not is_own or has_epoch_ended(state, name, after.next_block.timestamp_ms):
+            epoch += 1
+            keys = (CategoryRotate(patient, category, epoch, seals),)
+    record = record_of(PATIENT, category.hex())
+    written = after.submit(gateway, *keys, replace(put(record, "next", category), epoch=epoch))
+    assert written.code in {"ok", "scope.erased"}, written
+    return target_of(decoded(after.state), record)
+
+
+def opens(each: Accepted, after: EdgeCaseHarness, target: Target) -> bool:
+    """Returns whether the sender made the key of a new record, was granted it, or chose a key to
+    which it is sealed."""
+    before, state, sender = (
+        decoded(each.before.state),
+        decoded(after.state),
+        person(each.sender.name),
+    )
+    place = (target.patient, target.category, target.author)
+    current = CATEGORY.get(state, *place)
+    assert current is not None
+    if current.opened_by == sender or RELEASE.get(state, *place, current.epoch, sender):
+        return True
+    old, new = (ORGANIZATION.get(it, "hospital-a") for it in (before, state))
+    assert old is not None
+    assert new is not None
+    # docs/privacy.md lists this under what an administrator with a wallet can do.
+    is_administrator = each.sender.kind == "administrator" and not each.sender.leased
+    if old.encryption_key != new.encryption_key and not is_administrator:
+        return True
+    changes = [
+        IDENTITY_CHANGE.decode(raw)
+        for at, raw in each.writes.items()
+        if raw and at.startswith(IDENTITY_CHANGE.prefix)
+    ]
+    by_two = any(it.approver and it.approver.principal != it.proposer.principal for it in changes)
+    return (
+        PRINCIPAL.get(before, target.patient) != PRINCIPAL.get(state, target.patient) and not by_two
+    )
+
+
+def test_next_record_reaches_a_sender_only_as_permitted_and_logged(
+    accepted: list[Accepted],
+) -> None:
+    """After each action, the sender's keys open no new record. They can fetch one only with an
+    entry in the patient's log, and if that was permitted before or they opened an emergency."""
+    patient, bases = person(PATIENT), set()
+    for each in accepted:
+        is_trusted = each.sender.member == "others" or each.sender.kind == "gateway"
+        if is_trusted or PRINCIPAL.key(patient) not in each.before.state.entries:
+            continue
+        after = copy(each.before)
+        entries = each.before.state.entries | each.writes
+        after.state = DictState({at: raw for at, raw in entries.items() if raw is not None})
+        after.timestamp_ms = each.before.next_block.timestamp_ms
+        reader = Actor(person(each.sender.name), each.sender.member)
+        for category, purpose in ((GENERAL, "TREAT"), (emergency_summary(patient), "ETREAT")):
+            if (target := write_next(after, category)) is None:
+                continue
+            assert not opens(each, after, target), (each.example, each.sender)
+            was, now = (
+                decide(decoded(it.state), reader, target, purpose, after.timestamp_ms)
+                for it in (each.before, after)
+            )
+            assert target.record is not None
+            claim = {"purpose": purpose, "basis": now.basis or "author", "cited": now.cited}
+            log = access(purpose, target.record, actor=each.sender.name, patient=PATIENT, **claim)
+            is_fetched = after.submit(each.sender.name, log).ok
+            assert is_fetched == now.permit, (each.example, each.sender)
+            if is_fetched:
+                shown = ACCESS.get(decoded(after.state), access_id(log.access, after.timestamp_ms))
+                assert shown is not None
+                assert (shown.actor, shown.records) == (reader.principal, (target.record,))
+                assert was.permit or each.example.startswith("emergency.open"), each.example
+                assert was.permit or now.basis == "emergency", each.sender
+                bases.add(now.basis)
+    assert bases == {"author", "consent", "emergency"}
 
 
 def test_no_action_of_one_person_changes_a_patients_keys(accepted: list[Accepted]) -> None:

@@ -160,6 +160,15 @@ def test_new_patient_creates_a_key_on_their_own_phone(
     reads(phone, "Okonkwo")
     go(phone, "Who looked")
     shows(phone, "Hospital A connected a first phone")
+    # The officer alone cannot lock her out.
+    press(case(officer, "First phone", wallet.principal.hex()), "Disconnect this phone")
+    shows(officer, "It works until a second person confirms")
+    desk.reload()
+    shows(desk, "has connected a phone", "One person has asked to disconnect this phone")
+    for each in (desk, officer):
+        check(each)
+    press(desk, "Disconnect this phone")
+    shows(desk, "has not connected a phone yet")
 
 
 def test_a_lost_phone_is_replaced_at_the_hospital_after_the_waiting_time(

@@ -1,5 +1,8 @@
 """Decisions that patients and proxies make in the web app take effect on the ledger."""
 
+import json
+from pathlib import Path
+
 import pytest
 from playwright.sync_api import expect
 
@@ -152,7 +155,7 @@ def test_block_revokes_permissions_that_would_override_it(patient: Patient) -> N
 
 
 def test_a_care_plan_is_read_questioned_and_accepted(
-    patient: Patient, consortium: Consortium, devices: Devices
+    patient: Patient, consortium: Consortium, devices: Devices, tmp_path: Path
 ) -> None:
     doctor = consortium.new_staff("clinician", "hospital-a")
     plan = patient.run_about(doctor, "careplan", "propose", SAMPLES / "care-plan.json")["plan"]
@@ -167,12 +170,20 @@ def test_a_care_plan_is_read_questioned_and_accepted(
     press(page, "Send the question")
     shows(page, "You asked a question")
     assert consortium.do("hospital-a", "careplan", "show", plan)["versions"][0]["note"] == note_text
-    consortium.do(doctor, "careplan", "revise", plan, SAMPLES / "care-plan.json")
+    revised = consortium.do(doctor, "careplan", "revise", plan, SAMPLES / "care-plan.json")
     press(page, "Accept the plan")
     expect(page.get_by_role("alert")).to_contain_text("changed")
     page.reload()
     press(page, "Accept the plan")
     shows(page, "Changed by Hospital A", "You accepted this plan")
+    stored = consortium.do("hospital-a", "record", "get", revised["record"])
+    labeled = stored | {"id": revised["record"], "meta": {"security": [{"code": "R"}]}}
+    entry = {"resource": labeled, "request": {"method": "PUT", "url": f"CarePlan/{labeled['id']}"}}
+    bundle = {"resourceType": "Bundle", "type": "transaction", "entry": [entry]}
+    (file := tmp_path / "labeled.json").write_text(json.dumps(bundle))
+    consortium.do(doctor, "record", "put", file)
+    page.reload()
+    shows(page, "Anticoagulation at home", "You accepted this plan")
 
 
 def test_erases_one_entry_and_then_everything_after_a_legal_hold(

@@ -12,6 +12,7 @@ from dataclasses import replace
 from functools import cache, partial
 from typing import Final
 
+from client.crypto.sealing import Random
 from gateway.fhir.http.context import RequestContext
 from gateway.fhir.index.tables import SUFFIX_BYTES
 from gateway.fhir.model.bundles import Entry
@@ -63,10 +64,12 @@ def exists(gateway: Gateway, resource_type: str, own_id: str) -> bool:
     return record is not None and _is_current(gateway, record)
 
 
-def new_record(gateway: Gateway, owner: bytes, resource_type: str, own_id: str) -> bytes:
+def new_record(
+    gateway: Gateway, owner: bytes, resource_type: str, own_id: str, random: Random
+) -> bytes:
     """Returns a record id that encodes the client-assigned id `own_id`. It is partly random,
     because a client may reuse its id after a delete, but the ledger never reuses one."""
-    fresh = gateway.submitter.random(16 - SUFFIX_BYTES)
+    fresh = random(16 - SUFFIX_BYTES)
     return new_record_id(owner, fresh + _suffix(gateway, resource_type, own_id))
 
 

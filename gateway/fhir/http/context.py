@@ -1,6 +1,7 @@
 """The context of a FHIR request, and helpers for building responses."""
 
 import gzip
+import hmac
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
@@ -11,7 +12,9 @@ from typing import Final, TypeVar
 
 from aiohttp import web
 
+from client.crypto.sealing import Random, seeded
 from client.fhir_json import Value, canonical, parse
+from client.wire import IDEMPOTENCY_HEADER
 from gateway.errors import ReadError, TooLarge, Unavailable, Unreadable
 from gateway.fhir.http import errors
 from gateway.fhir.http.limits import DOCUMENT_BYTES_MAX, GZIP_BYTES_MIN, SEARCH_FORM_BYTES_MAX
@@ -193,6 +196,16 @@ class RequestContext:
         with self.gateway.record_index.view(self.requester, only) as view:
             self.omitted.undecided |= view.row_filter.incomplete
             yield view
+
+    def random_for(self, entry: Entry, owner: bytes = b"") -> Random:
+        """Returns the source of ids for what `entry` creates. With an idempotency key, a caller who
+        repeats the entry gets the same ids, which the ledger accepts only once."""
+        key = self.request.headers.get(IDEMPOTENCY_HEADER)
+        if not key:
+            return self.gateway.submitter.random
+        parts = (self.requester.principal.hex(), key, str(entry.index), owner.hex())
+        named = ascii(parts).encode() + canonical(entry.resource)
+        return seeded(hmac.digest(self.gateway.vault.derive_for_ids(b"repeats"), named, "sha256"))
 
     def may_read(self, record: bytes) -> bool:
         """Returns whether the access decision permits reading an existing `record`. Blocking."""

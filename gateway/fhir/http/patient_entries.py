@@ -54,6 +54,7 @@ class PatientEntries:
     def __init__(self, context: RequestContext, entries: Sequence[Entry]) -> None:
         self.new: list[NewPatient] = []
         self._demo_wallets = context.prefer.demo_wallet
+        self._random_for = context.random_for
         self._may_update = context.may("u", "Patient")
         self._is_service = context.call.authenticated.kind == "service"
         self._gateway = gateway = context.gateway
@@ -127,9 +128,11 @@ class PatientEntries:
         if patient is None:
             # Each demo wallet co-signs the transaction.
             demo_wallet = self._demo_wallets and len(self.new) < APPROVALS_MAX
-            self.new.append(self._gateway.writer.new_patient(demo_wallet=demo_wallet))
-            patient = self.new[-1].principal
-            self._new.add(patient)
+            new = self._gateway.writer.new_patient(self._random_for(entry), demo_wallet=demo_wallet)
+            patient = new.principal
+            if queries.principal(self._state, patient) is None:  # Else the request is repeated.
+                self.new.append(new)
+                self._new.add(patient)
         elif patient not in self._new:
             self._check_numbers(entry, patient)
         for number in numbers:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from gateway.errors import Erased
 from gateway.fhir.http import client_ids
 from gateway.fhir.http.context import RequestContext
+from gateway.fhir.http.resources import still_cited
 from gateway.fhir.model.categories import parts_of
 from gateway.fhir.model.identity import record_id
 from gateway.fhir.model.planning import Step
@@ -114,7 +115,8 @@ class Moves:
         for to, each in self.moving:
             is_hidden = to.category == restricted_category(to.owner)
             if is_hidden and not is_held(state, to.owner, each.name.category):
-                draft.builder.reseal(each.record, each.entry, each.content, draft.key(to))
+                content = still_cited(self._context.gateway, each, each.content)
+                draft.builder.reseal(each.record, each.entry, content, draft.key(to))
 
     def _written_to(self, category: Callable[[bytes], bytes]) -> Iterator[tuple[bytes, bytes]]:
         for record, (to, content) in self._written.items():

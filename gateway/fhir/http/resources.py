@@ -9,9 +9,15 @@ from typing import Final, Literal
 from chain.errors import InvalidMessage
 from client.crypto.content import HEADER_BYTES, content_id_of, reference_of
 from client.errors import ClientError
-from client.fhir_json import Value, parse
+from client.fhir_json import Value, canonical, parse
 from gateway.errors import Unreadable
-from gateway.fhir.model.careplans import with_answer, without_ledger_extensions
+from gateway.fhir.model.careplans import (
+    citations,
+    is_same_plan,
+    with_answer,
+    with_citation,
+    without_ledger_extensions,
+)
 from gateway.fhir.model.identity import record_id
 from gateway.fhir.model.meta import with_server_elements
 from gateway.fhir.model.names import Member, Party, Principal, source_of
@@ -23,7 +29,7 @@ from ledger import queries
 from ledger.access import patient_queries
 from ledger.identity.persons import links_of
 from ledger.ids import owner_of
-from ledger.schema.care import CARE_PLAN
+from ledger.schema.care import CARE_PLAN, CarePlanEntry
 from ledger.state import StateReader, decoded
 from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
 
@@ -92,18 +98,46 @@ def to_response_resource(gateway: Gateway, opened: Opened) -> Resource:
         return with_links(resource, links_of(chain, owner_of(opened.record)))
     if resource["resourceType"] != "CarePlan":
         return resource
+    if (found := _proposal(gateway, opened, resource)) is None:
+        # An author with custom software could have sealed a forged response into the plan.
+        return without_ledger_extensions(resource)
+    plan, entry = found
+    parties = Parties(gateway.submitter.backend.store.state)
+    by = None if entry.answered_by is None else parties.party(entry.answered_by)
+    return with_answer(resource, plan, entry, by)
+
+
+def _proposal(
+    gateway: Gateway, opened: Opened, resource: Resource
+) -> tuple[bytes, CarePlanEntry] | None:
+    """Returns the id and the version of the ledger's care plan that cites a CarePlan, if any."""
     with gateway.submitter.backend.store.snapshot() as state:
         plans = CARE_PLAN.page(state, owner_of(opened.record), CARE_PLANS_MAX)
-        named = document_reference(gateway, opened) if plans else None
+        named, carried = document_reference(gateway, opened) if plans else None, citations(resource)
         for plan, current in plans:
+            is_author = current.organization == opened.entry.organization
             for version in range(current.version, 0, -1):
                 entry = patient_queries.care_plan(state, plan, version)
-                if named is None or entry is None or entry.document != named:
-                    continue
-                by = None if entry.answered_by is None else Parties(state).party(entry.answered_by)
-                return with_answer(resource, plan, entry, by)
-    # An author with custom software could have sealed a forged response into the plan.
-    return without_ledger_extensions(resource)
+                if entry and (
+                    entry.document == named or (is_author and entry.document.hex() in carried)
+                ):
+                    return plan, entry
+    return None
+
+
+def still_cited(gateway: Gateway, opened: Opened, content: bytes) -> bytes:
+    """Returns the `content` that replaces `opened`. If both are the same proposed care plan, it is
+    marked so that the patient's response still belongs to it. Does blocking I/O."""
+    if b"CarePlan" not in opened.content:
+        return content
+    try:
+        stored, new = parse(opened.content), parse(content)
+    except InvalidMessage:
+        return content
+    if not (isinstance(stored, dict) and isinstance(new, dict) and is_same_plan(stored, new)):
+        return content
+    found = _proposal(gateway, opened, stored)
+    return content if found is None else canonical(with_citation(new, found[1].document))
 
 
 def document_reference(gateway: Gateway, opened: Opened) -> bytes | None:

@@ -13,7 +13,7 @@ from typing import Final
 from chain.errors import Rejected
 from client.crypto.content import sealed_size
 from client.fhir_json import canonical
-from client.wire import PATIENT_HEADER
+from client.wire import IDEMPOTENCY_HEADER, PATIENT_HEADER
 from gateway.errors import Denied, Erased
 from gateway.fhir.http import client_ids, ledger_resources
 from gateway.fhir.http.context import RequestContext, Resource
@@ -21,6 +21,7 @@ from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.http.patient_entries import PatientEntries
 from gateway.fhir.http.recategorizing import Moves, StoredRecords
+from gateway.fhir.http.resources import still_cited
 from gateway.fhir.http.search_results import match_conditions
 from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.careplans import without_ledger_extensions
@@ -36,15 +37,19 @@ from gateway.records.record_index import IndexItem
 from gateway.records.writing import Destination, Draft
 from ledger import queries
 from ledger.access.decision import target_of
+from ledger.identity.persons import same_person
 from ledger.ids import new_record_id, owner_of
+from ledger.schema.care import CARE_PLAN
 from ledger.schema.consent import AccessRequest
 from ledger.schema.record import RecordEntry
-from ledger.state import DecodedState
+from ledger.state import DecodedState, decoded
 from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 VERSION_CONFLICT: Final = "record.version_out_of_order"
 """The ledger's rejection code for a write that lost a race with another write."""
+LOST_RACE: Final = frozenset({VERSION_CONFLICT, "record.exists", "principal.exists"})
+"""All such codes. The other write may be an earlier request with the same idempotency key."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -83,6 +88,7 @@ class TransactionWriter:
         self._gateway = context.gateway
         self._entries = tuple(map(_without_ledger_data, entries))
         self._patients = PatientEntries(context, self._entries)
+        self._is_repeatable = IDEMPOTENCY_HEADER in context.request.headers
         self._revealed: list[bytes] = []
         """The records whose type a rejection would reveal."""
 
@@ -114,6 +120,7 @@ class TransactionWriter:
             found = await match_conditions(self._exchange, conditions)
             await held.enter_async_context(self._logging_rejections())
             steps, changes, drafts = await self._exchange.in_thread(lambda: self._compose(found))
+            changes = [await self._with_citation(each) for each in changes]
             done = await self._no_op_results(changes)
             changes = [each for each in changes if each.step.entry.index not in done]
             done |= await self._commit(changes, drafts)
@@ -121,6 +128,20 @@ class TransactionWriter:
             done.get(each.entry.index) or _unwritten_result(each)
             for each in sorted(steps, key=lambda each: each.entry.index)
         ]
+
+    async def _with_citation(self, change: _Change) -> _Change:
+        """Keeps the patient's response with a CarePlan whose update changes only its metadata. The
+        comparison is authorized and logged as a read."""
+        if (change.step.type, change.step.action) != ("CarePlan", "update"):
+            return change
+        gateway, context = self._gateway, self._exchange
+        state = context.call.backend.store.state
+        if not await context.in_thread(lambda: CARE_PLAN.page(state, owner_of(change.record), 1)):
+            return change
+        (stored,) = await gateway.reader.open(context.requester, [change.record])
+        content = await context.in_thread(lambda: still_cited(gateway, stored, change.content))
+        is_unchanged = stored.content == change.content and not change.moves
+        return change if is_unchanged else replace(change, content=content)
 
     async def _no_op_results(self, changes: Sequence[_Change]) -> dict[int, StepResult]:
         """Returns the results of updates that change nothing and so need no new version."""
@@ -165,12 +186,21 @@ class TransactionWriter:
 
     def _assign(self, entry: Entry, owner: Owner) -> str:
         """Returns the record id for a new resource, which starts with its patient's or owner's
-        id."""
-        request, random = entry.request, self._gateway.submitter.random
+        id. If an earlier request with the same idempotency key has stored it, returns that id."""
+        chosen = self._owner(entry, owner)
+        if self._is_repeatable:
+            state = decoded(self._exchange.call.backend.store.state)
+            for each in same_person(state, chosen):  # The patient may have been merged since.
+                if queries.record(state, record := self._new_record(entry, each)) is not None:
+                    return record_id(record)
+        return record_id(self._new_record(entry, chosen))
+
+    def _new_record(self, entry: Entry, owner: bytes) -> bytes:
+        request, random = entry.request, self._exchange.random_for(entry, owner)
         if request is not None and request.new_client_id is not None:
             name = (request.type, request.new_client_id)
-            return record_id(client_ids.new_record(self._gateway, self._owner(entry, owner), *name))
-        return record_id(new_record_id(self._owner(entry, owner), random(16)))
+            return client_ids.new_record(self._gateway, owner, *name, random)
+        return new_record_id(owner, random(16))
 
     def _owner(self, entry: Entry, owner: Owner) -> bytes:
         match owner:
@@ -229,7 +259,9 @@ class TransactionWriter:
             if step.type in LEDGER_TYPES and step.action != "read":
                 drafts.append((step, ledger_resources.to_access_request(self._exchange, step)))
             elif step.action == "create":
-                changes.append(self._creation(step, chosen))
+                created = self._creation(step, chosen)
+                if not self._is_repeatable or queries.record(state, created.record) is None:
+                    changes.append(created)
             elif step.action == "keep":
                 self._patients.check_found(step)
             elif step.action in {"update", "delete"} and step.id is not None:
@@ -475,7 +507,7 @@ def _written_result(change: _Change, updated_ms: int) -> StepResult:
 
 def _unwritten_result(step: Step) -> StepResult:
     """Returns the result of a bundle entry that writes nothing: a conditional create that found a
-    match, a repeated delete, or a read, which is executed elsewhere."""
+    match, a repeated create or delete, or a read, which is executed elsewhere."""
     return StepResult(step, 204 if step.action == "delete" else 200, step.id)
 
 

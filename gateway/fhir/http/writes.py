@@ -21,7 +21,7 @@ from gateway.fhir.http.reads import (
     type_and_id,
 )
 from gateway.fhir.http.search_results import ATTEMPTS_MAX
-from gateway.fhir.http.transactions import VERSION_CONFLICT, StepResult, TransactionWriter
+from gateway.fhir.http.transactions import LOST_RACE, StepResult, TransactionWriter
 from gateway.fhir.model.bundles import Entry, Method, Request, SingleWrite, condition_in, location
 from gateway.fhir.model.fhirpath_patch import malformed
 from gateway.fhir.model.meta import with_server_elements
@@ -110,7 +110,7 @@ async def execute(context: RequestContext, entries: Sequence[Entry]) -> list[Ste
         try:
             return await attempt()
         except Rejected as rejection:
-            if rejection.code != VERSION_CONFLICT:
+            if rejection.code not in LOST_RACE:
                 raise
     return await attempt()
 

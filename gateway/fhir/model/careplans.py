@@ -3,16 +3,21 @@
 The resource is sealed as its author wrote it. The patient's response (accepted, declined or has
 questions) is on the chain, and is added as an extension on read. The extension is stripped on
 write, because clients send back what they read.
+
+The ledger cites a plan by a hash that depends on its encryption. If the gateway encrypts the same
+plan again, as for a later security label, it seals the original hash into that extension.
 """
 
 from typing import Final
 
-from client.fhir_json import Number, Value
+from client.bundle import objects_at
+from client.fhir_json import Number, Value, canonical
 from gateway.fhir.model.identity import case_id, instant
 from gateway.fhir.model.names import EXTENSION, Party, Resource, extensions, part, reference_to
 from ledger.schema.care import CarePlanEntry
 
 PLAN: Final = "care-plan"
+_DOCUMENT: Final = "document"
 
 
 def with_answer(
@@ -30,6 +35,31 @@ def with_answer(
         parts.append(part("answered", valueInstant=instant(entry.answered_ms)))
     if answered_by is not None:
         parts.append(part("answeredBy", valueReference=reference_to(answered_by)))
+    return _with_parts(resource, *parts)
+
+
+def with_citation(resource: Resource, document: bytes) -> Resource:
+    """Returns a CarePlan that stands for the one which the ledger cites as `document`."""
+    return _with_parts(resource, part(_DOCUMENT, valueString=document.hex()))
+
+
+def citations(resource: Resource) -> set[str]:
+    """Returns the hash, in hex, that `with_citation` added to a stored CarePlan, if any."""
+    return {
+        str(inner.get("valueString"))
+        for _, outer in objects_at(resource, ("extension",))
+        for _, inner in objects_at(outer, ("extension",))
+        if (outer.get("url"), inner.get("url")) == (EXTENSION + PLAN, _DOCUMENT)
+    }
+
+
+def is_same_plan(one: Resource, other: Resource) -> bool:
+    """Returns whether two CarePlans differ only in their id, metadata and ledger data."""
+    plans = (without_ledger_extensions(each) | {"id": None, "meta": None} for each in (one, other))
+    return len(set(map(canonical, plans))) == 1
+
+
+def _with_parts(resource: Resource, *parts: Resource) -> Resource:
     bare = without_ledger_extensions(resource)
     present = bare.get("extension")
     theirs: list[Value] = present if isinstance(present, list) else []

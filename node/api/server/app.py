@@ -46,9 +46,9 @@ ROUTES: Final = tuple(route for module in _MODULES for route in module.ROUTES)
 _CORS_PATHS: Final = ("/fhir/", "/v1/", "/readyz", DISCOVERY_PATH, TOKEN_PATH)
 _PREFLIGHT: Final = {
     "Access-Control-Allow-Methods": "GET, HEAD, POST, PUT, PATCH, DELETE",
-    "Access-Control-Allow-Headers": "Accept, Authorization, Cache-Control, Content-Type, If-Match, "
-    "If-Modified-Since, If-None-Exist, If-None-Match, Medlock-Patient, Prefer, Purpose-Of-Use, "
-    "X-Security-Context",
+    "Access-Control-Allow-Headers": "Accept, Authorization, Cache-Control, Content-Type, "
+    "Idempotency-Key, If-Match, If-Modified-Since, If-None-Exist, If-None-Match, Medlock-Patient, "
+    "Prefer, Purpose-Of-Use, X-Security-Context",
     "Access-Control-Max-Age": "600",
 }
 _EXPOSED: Final = "ETag, Last-Modified, Location, Medlock-Warning, Retry-After, WWW-Authenticate"

@@ -78,6 +78,11 @@ def test_patient_is_activated_from_two_terminals(cli: PatientCommands, home: Pat
     assert len(cli.ok("record", "list", "--as", home / "own.wallet")["records"]) == 1
     assert set(cli.path.rglob("*.wallet")) == before
     assert "patient.has_keys" in cli.fails("patient", "activate", patient, *DESK)["cause"]
+    assert "until a second person" in cli.output("identity", "cancel", change, *OFFICER)
+    assert "withdrawal requested" in cli.output("identity", "list", *OFFICER)
+    cli.ok("record", "list", "--as", home / "own.wallet")
+    assert cli.ok("identity", "cancel", change, *DESK)["status"] == "withdrawn"
+    cli.fails("record", "list", "--as", home / "own.wallet")
 
 
 def test_recovery_is_proposed_approved_canceled_overruled_and_completed(

@@ -15,10 +15,11 @@ from gateway.records.deferred import DeferredAccesses
 from gateway.records.local_log import LOG_FILE, MARK_FILE, LocalLog, LocalLogBroken
 from ledger import queries
 from ledger.access.local_log import EMPTY
-from ledger.schema.identity import OrganizationRekey, PrincipalEnroll
+from ledger.schema.identity import PRINCIPAL, OrganizationRekey, PrincipalEnroll
 from node.backend import Busy
 from tests.gateway.following import Consumers, opens
 from tests.gateway.harness import Harness
+from tests.gateway.unusual_blocks import set_entry
 
 TEXT = b'{"resourceType":"Condition"}'
 
@@ -60,6 +61,19 @@ async def test_gateway_never_writes_under_a_planted_key(
     assert entry.content.epoch == (2 if code == "ok" else 0)
     with pytest.raises(NotARecipient):
         opens(harness, insider, (await writer.key_for(owner)).name)
+
+
+async def test_gateway_does_not_write_under_another_gateways_key(harness: Harness) -> None:
+    """The ledger accepts this key from a second service on the member's card."""
+    await harness.register()
+    writer, other = Consumers(harness, harness.a).writer, await enrolled(harness, "service")
+    entry = queries.principal(harness.solo.store.state, other.principal)
+    assert entry is not None
+    on_card = PRINCIPAL.encode(replace(entry, gateway=True))
+    set_entry(harness.solo, PRINCIPAL.key(other.principal), on_card)
+    assert await plant_key(harness, other, await writer.key_for(harness.anna.principal)) == "ok"
+    with pytest.raises(NotARecipient):
+        opens(harness, other, (await writer.key_for(harness.anna.principal)).name)
 
 
 async def test_gateway_seals_nothing_to_an_organization_key_that_it_lacks(harness: Harness) -> None:

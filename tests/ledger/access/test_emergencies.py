@@ -199,6 +199,19 @@ def test_one_clinician_cannot_use_up_the_hospitals_emergencies(harness: Harness)
     assert open_many(harness, "doctor-b", 2) == ["ok", "emergency.share_used"]
 
 
+def test_closing_a_colleagues_emergencies_cannot_use_up_their_share(harness: Harness) -> None:
+    """The doctor opens access again each time that the nurse ends it, which uses the share."""
+    closings = []
+    while len(closings) < 10 and closings.count("ok") == len(closings):
+        name = f"again {len(closings)}"
+        assert harness.submit("doctor-b", emergency(name)) == OK
+        closings.append(harness.submit("nurse-b", EmergencyClose(case_of("anna", name))).code)
+    assert closings == ["ok"] * 5 + ["emergency.closed_too_many"]
+    assert decision(harness, "doctor-b", IN_SUMMARY, "ETREAT").permit
+    assert harness.submit("doctor-b", EmergencyClose(case_of("anna", "again 5"))) == OK
+    assert open_many(harness, "doctor-b", 4) == open_many(harness, "nurse-b", 4) == ["ok"] * 4
+
+
 def test_only_blocking_a_clinician_frees_the_hospitals_limit(harness: Harness) -> None:
     harness.set_policies(Policies(emergencies_max=2))
     doctor = person("doctor-b")

@@ -129,7 +129,8 @@ def test_approval_is_for_one_change_and_the_wait_follows_it(change: Change) -> N
     assert first.propose() == "ok"
     harness.pass_time(harness.parameters.recovery_wait_ms)
     change.start()
-    harness.pass_time(harness.parameters.recovery_wait_ms - 2 * BLOCK_MS)
+    assert change.approve() == "identity.not_pending", "a second approval would restart the wait"
+    harness.pass_time(harness.parameters.recovery_wait_ms - 3 * BLOCK_MS)
     assert change.send(IdentityComplete, "gateway-a") == "identity.not_due"
     assert change.send(IdentityComplete, "gateway-a") == "ok"
     assert (first.status, change.status) == ("proposed", "completed")
@@ -202,7 +203,7 @@ def test_regulator_approves_if_the_patient_denies_the_hospital(change: Change) -
 @pytest.mark.parametrize("event", ["blocked", "suspended"])
 def test_waiting_change_ends_with_its_grounds(change: Change, staff: str, event: str) -> None:
     change.start()
-    assert change.send(IdentityCancel, "nurse-a") == "identity.not_party"
+    assert change.send(IdentityCancel, "gateway-a") == "identity.not_party"
     if event == "blocked":
         block = KeyRotate(person(staff), key("nobody").public, None, 0)
         assert change.harness.submit("admin-a", block).ok
@@ -216,7 +217,9 @@ def test_waiting_change_ends_with_its_grounds(change: Change, staff: str, event:
 def test_no_clinician_can_stop_a_change_that_is_due(change: Change) -> None:
     change.start()
     change.harness.pass_time(change.harness.parameters.recovery_wait_ms)
-    assert change.send(IdentityCancel, "nurse-a") == "identity.not_party"
+    # For first keys, this is only a request, which a privacy officer would have to confirm.
+    expected = "ok" if change.kind == "first_keys" else "identity.not_party"
+    assert change.send(IdentityCancel, "nurse-a") == expected
     own = KeyRotate(person("doctor-a"), key("next").public, None, 0)
     assert change.harness.submit("doctor-a", own, approvals=[("doctor-a", key("next"))]).ok
     assert change.finish() == "ok"

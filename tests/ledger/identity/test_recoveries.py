@@ -45,6 +45,7 @@ from tests.ledger.harness import (
 NEXT = EncryptionKey(1, b"n" * 32)
 FIRST, LOST = first_keys("anna"), recovery("anna", "phone")
 COMPLETE, SIGNS = IdentityComplete(LOST.change), [("anna", key("anna"))]
+WITHDRAW = IdentityCancel(FIRST.change)
 OF_A, OF_B = record_of("anna", "a"), record_of("anna", "b")
 
 
@@ -142,19 +143,45 @@ def test_recovery_does_not_shorten_the_wait_of_first_keys(provisional: Harness) 
     )
 
 
-def test_only_an_officer_takes_back_provisional_keys(provisional: Harness) -> None:
+@pytest.mark.parametrize(("first", "second"), [("auditor-a", "doctor-a"), ("admin-a", "auditor-a")])
+def test_taking_back_provisional_keys_needs_an_officer_and_a_second_person(
+    provisional: Harness, first: str, second: str
+) -> None:
     share(provisional)
     provisional.pass_time(provisional.parameters.recovery_wait_ms)
-    for sender in ("doctor-a", "gateway-a", "anna"):
-        assert provisional.submit(sender, IdentityCancel(FIRST.change)).code == "identity.not_party"
-    assert provisional.submit("auditor-a", IdentityCancel(FIRST.change)).ok
+    assert provisional.submit(first, WITHDRAW).ok
+    assert keys(provisional) == (key("anna").public,)
+    assert provisional.submit(first, WITHDRAW).code == "identity.needs_second_person"
+    for sender in ("gateway-a", "anna", "doctor-b", "auditor-b"):
+        assert provisional.submit(sender, WITHDRAW).code == "identity.not_party"
+    assert provisional.submit(second, WITHDRAW).ok
     assert keys(provisional) == ()
     assert not any(readable(provisional, *each) for each in READERS)
 
 
+def test_request_to_take_back_keys_neither_replaces_the_officer_nor_delays_them(
+    provisional: Harness,
+) -> None:
+    assert provisional.submit("doctor-a", WITHDRAW).ok
+    assert provisional.submit("admin-a", WITHDRAW).code == "identity.needs_second_person"
+    provisional.pass_time(provisional.parameters.recovery_wait_ms)
+    assert provisional.submit("gateway-a", IdentityComplete(FIRST.change)).ok
+    assert provisional.submit("auditor-a", WITHDRAW).code == "identity.not_pending"
+    assert readable(provisional, "anna") == [HOSPITAL_A, HOSPITAL_B]
+
+
+def test_blocked_persons_request_to_take_back_keys_does_not_count(provisional: Harness) -> None:
+    assert provisional.submit("nurse-a", WITHDRAW).ok
+    assert provisional.submit("admin-a", KeyRotate(person("nurse-a"), key("x").public, None, 0)).ok
+    assert provisional.submit("auditor-a", WITHDRAW).ok
+    assert keys(provisional) == (key("anna").public,)
+    assert provisional.submit("doctor-a", WITHDRAW).ok
+    assert keys(provisional) == ()
+
+
 def test_grants_by_withdrawn_keys_do_not_return_with_later_keys(provisional: Harness) -> None:
     share(provisional)
-    assert provisional.submit("auditor-a", IdentityCancel(FIRST.change)).ok
+    assert all(provisional.submit(each, WITHDRAW).ok for each in ("doctor-a", "auditor-a"))
     genuine = replace(FIRST, change=new_change("anna", "again"), signing_key=key("phone").public)
     assert provisional.give_keys("doctor-a", genuine, "phone").ok
     assert [readable(provisional, *each) for each in READERS] == [[HOSPITAL_A], [], []]

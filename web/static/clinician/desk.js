@@ -73,6 +73,9 @@ function Connect({ session, patient }) {
       ({ change: { kind, status, signing_key, ended_ms } }) =>
         signing_key && !ended_ms && (kind === "recovery" || status === "proposed"),
     );
+    const provisional = changes.find(
+      ({ change: { kind, status } }) => kind === "first_keys" && status === "waiting",
+    );
     const state =
       home !== session.wallet.organization
         ? "elsewhere"
@@ -81,11 +84,12 @@ function Connect({ session, patient }) {
       person,
       state,
       open,
+      provisional,
       hospital: session.nameOf(home),
       due: open && dateTime(open.change.due_ms),
     };
   });
-  const { state, open } = load.data ?? {};
+  const { state, open, provisional } = load.data ?? {};
   const isPending = ["proposed", "waiting"].includes(state);
   useEffect(() => {
     if (!isPending) return;
@@ -96,8 +100,8 @@ function Connect({ session, patient }) {
 
   const invite = async () =>
     setCode((await session.post("/v1/cosignings", { purpose: type, patient })).code);
-  const withdraw = () =>
-    session.submit([{ type: "identity.cancel", change: open.id }]).then(load.reload);
+  const withdraw = (change = open.id) =>
+    session.submit([{ type: "identity.cancel", change }]).then(load.reload);
   const end = () => load.reload().then(() => setCode(""));
   /** @param {Card} card */
   const actionFor = ({ signing_key, encryption_key }) => ({
@@ -116,7 +120,7 @@ function Connect({ session, patient }) {
         done=${end}
         cancelled=${end}
       />`;
-    const withdrawal = html`<${Button} kind="danger" action=${withdraw}
+    const withdrawal = html`<${Button} kind="danger" action=${() => withdraw()}
       >${t("clinician.desk.withdraw")}<//
     >`;
     if (isPending)
@@ -136,7 +140,19 @@ function Connect({ session, patient }) {
         <${Form} submit=${t("invitation.show")} action=${invite}>
           <${Choice} label=${t("clinician.desk.checked")} name="checked" required />
         <//>
-      </section>`;
+      </section>
+      ${
+        provisional &&
+        html`<section class="card">
+          <h2>${t("clinician.desk.wrong_person")}</h2>
+          <p>
+            ${t(`clinician.desk.${provisional.change.withdrawal ? "asked_back" : "take_back_how"}`)}
+          </p>
+          <${Button} kind="secondary" action=${() => withdraw(provisional.id)}
+            >${t("clinician.desk.take_back")}<//
+          >
+        </section>`
+      }`;
   }
 
   return html`<${Page}

@@ -2,12 +2,14 @@
 
 import { Button, Field, Form, html } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
-import { entriesOf } from "./entries.js";
+import { entriesOf, openEntry } from "./entries.js";
 import { OpenedEntry } from "./entry-list.js";
 import { Note, Reveal, patientPage } from "./frame.js";
 /** @import {Entry} from "./entries.js" */
 /** @import {View} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */
+
+const ON_LEDGER = "urn:medlock:extension:care-plan";
 
 export default patientPage({
   name: "plan",
@@ -30,12 +32,31 @@ export default patientPage({
 async function load(patient) {
   const plans = await patient.list("careplans");
   const entries = plans.length ? await entriesOf(patient) : [];
+  const later = entries.filter(
+    ({ label, record }) => label.kind === "CarePlan" && record.version > 1,
+  );
+  const carried = await Promise.all(later.map((entry) => citationOf(patient, entry)));
   return plans
     .sort((a, b) => b.plan.proposed_ms - a.plan.proposed_ms)
     .map((each) => ({
       ...each,
-      entry: entries.find(({ reference }) => reference === each.plan.document),
+      entry:
+        entries.find(({ reference }) => reference === each.plan.document) ??
+        later.find(
+          ({ record }, index) =>
+            carried[index] === each.plan.document && record.organization === each.plan.organization,
+        ),
     }));
+}
+
+/**
+ * Returns the reference that a plan had before its hospital relabeled it, if it can be read.
+ * @param {Patient} patient @param {Entry} entry
+ */
+async function citationOf(patient, entry) {
+  const { resource } = await openEntry(patient, entry).catch(() => ({ resource: null }));
+  const found = [resource?.extension].flat().find((each) => each?.url === ON_LEDGER);
+  return found?.extension?.[0]?.valueString;
 }
 
 /** @param {{id: string, plan: any, entry?: Entry, view: View}} props */

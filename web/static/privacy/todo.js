@@ -160,7 +160,8 @@ function Case({ session, item, title, by, children }) {
 /** @param {CaseProps} props */
 function Change(props) {
   const { session, succeed, item } = props;
-  const { kind, status, patients, proposer, records, organization } = item.change;
+  const { kind, status, patients, proposer, records, organization, withdrawal } = item.change;
+  const hasSetKeys = kind === "first_keys" && status === "waiting";
   // Only the proposer's own gateway knows their name.
   const { data: named } = useLoad(() =>
     session
@@ -177,19 +178,20 @@ function Change(props) {
     count: records.length,
   };
   /** @param {string} step */
-  const button = (step, fields = {}) =>
+  const button = (step, fields = {}, label = step) =>
     html`<${Button}
       kind=${step === "cancel" && "secondary"}
       action=${() => session.submit([{ type: `identity.${step}`, change: item.id, ...fields }]).then(() => succeed(t("privacy.judge.done")))}
-      >${t(`privacy.changes.${step}`)}<//
+      >${t(`privacy.changes.${label}`)}<//
     >`;
   return html`<${Case} ...${props} title=${t(`privacy.changes.kinds.${kind}`)}>
     <p><span class="badge">${t(`privacy.changes.statuses.${status}`)}</span></p>
     <p>${t("privacy.changes.by", values)} ${t(`privacy.changes.checks.${kind}`, values)}</p>
     ${item.change.signing_key && html`<${Fingerprint} card=${{ ...item.change, id: patients[0] }} />`}
+    ${hasSetKeys && html`<p>${t(`privacy.changes.${withdrawal ? "asked_back" : "take_back_how"}`, { name: withdrawal && shortId(withdrawal.principal) })}</p>`}
     <div class="actions">
       ${UNAPPROVED.includes(status) && button("approve", { officer: session.wallet.principal })}
-      ${status !== "unconfirmed" && button("cancel")}
+      ${status !== "unconfirmed" && button("cancel", {}, hasSetKeys ? "take_back" : "cancel")}
     </div>
   <//>`;
 }

@@ -37,6 +37,28 @@ async def test_care_plan_shows_the_patients_response(harness: Harness) -> None:
     assert found.document["total"] == 1
 
 
+async def test_later_label_keeps_the_response_but_other_changes_do_not(harness: Harness) -> None:
+    pseudonym, wallet = await harness.liz()
+    made = (await harness.a.post("/CarePlan", plan(pseudonym))).document
+    path, case = f"/CarePlan/{made['id']}", new_case_id(pseudonym, bytes(16))
+    cited = await harness.a.get(f"{harness.a.runner.url}/v1/records/{made['id']}/reference")
+    document = bytes.fromhex(cited.document["reference"])
+    await harness.submit(harness.a.staff["clinician"], CarePlanPropose(case, document))
+    await harness.submit(wallet, CarePlanRespond(case, 1, "decline", None))
+    answered = (await harness.a.get(path)).document
+    for code, version in (("R", "2"), ("R", "2"), ("V", "3")):
+        labeled = answered | {"meta": {"security": [{"code": code}]}}
+        written = (await harness.a.put(path, labeled)).document
+        assert (written["meta"]["versionId"], "extension" in written) == (version, False)
+        for each in (path, f"{path}/_history/1"):
+            assert (await harness.a.get(each)).document["extension"] == answered["extension"]
+    claim = [{"url": "document", "valueString": document.hex()}]
+    forged = [{"url": "urn:medlock:extension:care-plan", "extension": claim}]
+    changed = await harness.a.put(path, labeled | {"title": "Surgery", "extension": forged})
+    assert changed.status == 200, changed.body
+    assert "extension" not in (await harness.a.get(path)).document
+
+
 async def test_author_cannot_forge_the_patients_response(harness: Harness) -> None:
     pseudonym, _ = await harness.liz()
     key = harness.a.gateway.vault.current_key(pseudonym)

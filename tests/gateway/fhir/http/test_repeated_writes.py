@@ -1,0 +1,115 @@
+"""A write whose outcome is unknown can be repeated, with `Idempotency-Key` or `record put`."""
+
+import asyncio
+import json
+from functools import partialmethod
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from client.api import Client
+from ledger.schema.identity import PRINCIPAL
+from ledger.schema.record import CATEGORY, RECORD
+from ledger.state import decoded
+from tests.cli.member_commands import settings
+from tests.cli.terminal import Outcome, Terminal
+from tests.gateway.http.decision_table import Person
+from tests.gateway.http.harness import Harness, Reply, observation, patient, transaction
+from tests.gateway.http.helpers import save_wallets
+
+KEY = {"Idempotency-Key": "first"}
+NUMBERLESS = {"resourceType": "Patient", "name": [{"family": "Doe"}]}
+
+
+def count(harness: Harness) -> tuple[int, ...]:
+    """Returns the numbers of principals and records on the chain."""
+    state = harness.solo.store.state
+    return len([*PRINCIPAL.scan(state, b"")]), len([*RECORD.scan(state, b"")])
+
+
+def ids(reply: Reply) -> list[str]:
+    assert reply.status == 200, reply.body
+    return [each["response"]["location"].split("/")[1] for each in reply.document["entry"]]
+
+
+def time_out(harness: Harness, patch: pytest.MonkeyPatch) -> None:
+    """Makes hospital A's node stop waiting for every transaction, whatever becomes of it."""
+
+    async def unknown(*_: Any) -> None:
+        return None
+
+    patch.setattr(harness.a.solo, "committed", unknown)
+
+
+@pytest.mark.parametrize("person", [patient("Doe"), NUMBERLESS], ids=["number", "no number"])
+@pytest.mark.parametrize("first", ["committed", "pending", "lost"])
+async def test_bundle_is_stored_once_whatever_became_of_the_first_request(
+    harness: Harness, person: Any, first: str
+) -> None:
+    node, bundle = harness.a.solo, transaction(person, observation(), observation())
+    principals, records = count(harness)
+    node.autocommit = first == "committed"
+    with pytest.MonkeyPatch.context() as patch:
+        time_out(harness, patch)
+        assert (await harness.a.post("", bundle, headers=KEY)).status == 503
+    if first == "lost":
+        node._pool.clear()
+    node.autocommit = True
+    stored = ids(await harness.a.post("", bundle, headers=KEY))
+    assert stored == ids(await harness.a.post("", bundle, headers=KEY))
+    assert count(harness) == (principals + 1, records + 3)
+    pseudonym = bytes.fromhex(stored[0])[:16]
+    wallet, state = harness.wallet(pseudonym), decoded(harness.solo.store.state)
+    (key,) = wallet.category_keys
+    assert CATEGORY.get(state, pseudonym, key.name.category, key.name.author) is not None
+    await harness.grant(wallet)
+
+
+async def test_key_covers_only_the_same_resource_from_the_same_caller(harness: Harness) -> None:
+    liz, _ = await harness.liz()
+    height = observation(f"Patient/{liz.hex()}")
+    replies = [
+        await harness.a.post("/Observation", height, headers=KEY),
+        await harness.a.post("/Observation", height, headers=KEY, who="service"),
+        await harness.a.post("/Observation", height | {"status": "amended"}, headers=KEY),
+        await harness.a.post("/Observation", height, headers={"Idempotency-Key": "second"}),
+        await harness.a.post("/Observation", height),
+    ]
+    assert [each.status for each in replies] == [201] * 5
+    assert len({each.document["id"] for each in replies}) == 5
+    again = await harness.a.post("/Observation", height, headers=KEY)
+    assert (again.status, again.document["id"]) == (200, replies[0].document["id"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("writer", ["doctor", "liz"])
+async def test_record_put_resumes_after_a_timeout(
+    harness: Harness, tmp_path: Path, capsys: pytest.CaptureFixture[str], writer: str
+) -> None:
+    harness.clock.follow_real_time()
+    liz, own = await harness.liz()
+    (path := tmp_path / "commands").mkdir()
+    wallets = {"doctor": harness.a.staff["clinician"], "liz": own}
+    save_wallets(path, harness, [Person(writer, harness.a, wallets[writer])])
+    (file := path / "height.json").write_text(json.dumps(observation(f"Patient/{liz.hex()}")))
+
+    async def put() -> Outcome:
+        harness.clock.follow_real_time()
+        whose = ("--api", harness.a.runner.url, "--as", writer, "--json")
+        return await asyncio.to_thread(Terminal(capsys).run, "record", "put", file, *whose)
+
+    _, records = count(harness)
+    with settings(path, harness.a.runner.url):
+        with pytest.MonkeyPatch.context() as patch:
+            time_out(harness, patch)
+            # A patient's command would otherwise send its transaction again for 30 seconds.
+            patch.setattr(Client, "submit", partialmethod(Client.submit, wait="none"))
+            failed = await put()
+        assert (failed.code, "again" in failed.out + failed.err) == (6, True)
+        resumed = await put()
+        assert (resumed.code, count(harness)[1]) == (0, records + 1), resumed.err
+        assert resumed.document["height"] is not None
+        fresh = await put()
+        assert (fresh.code, count(harness)[1]) == (0, records + 2), fresh.out + fresh.err
+    assert list(path.rglob("*.put-*")) == []
