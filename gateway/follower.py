@@ -323,10 +323,6 @@ class Follower:
             # The block will be delivered again in order. Retrying now could skip earlier blocks.
             await self._failures.remove(place, sender)
             return
-        if place.height > tip_height(self._backend):
-            # The node lost its copy of the chain and is still downloading it.
-            await self._failures.add(place, sender, "this node has not downloaded the block yet")
-            return
         block = await self._backend.in_thread(partial(self._blocks.read, place.height))
         same = [
             each

@@ -377,11 +377,9 @@ class Visibility:
 
     def _resume(self) -> None:
         with self._database.writing() as rows:
-            height, tip = cursors.height(rows, self.name), tip_height(self._backend)
-            # A node that lost its chain is behind the cursor, and an empty index needs no replay.
-            if height > tip or rows.one("SELECT 1 FROM grp LIMIT 1") is None:
-                height = tip
-                cursors.rewind(rows, self.name)
+            height = cursors.height(rows, self.name)
+            if rows.one("SELECT 1 FROM grp LIMIT 1") is None:  # An empty index needs no replay.
+                height = tip_height(self._backend)
                 cursors.advance(rows, self.name, height)
         self.height = self._stored = height
 

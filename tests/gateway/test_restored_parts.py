@@ -1,11 +1,11 @@
 """The chain, the attachments and the database of a node may each be of any age, or missing."""
 
 import asyncio
-import os
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import Any
@@ -46,6 +46,7 @@ from tests.gateway.following import on_disk, running, settled
 from tests.gateway.harness import Harness, Hospitals
 from tests.node.cluster import Mesh, Switchboard
 from tests.support.databases import new_database
+from tests.support.randomness import random_bytes
 from tests.support.waiting import TIMEOUT_S, async_until
 
 A, B = "hospital-a", "hospital-b"
@@ -112,7 +113,7 @@ class Pair:
             self.backend = await stack.enter_async_context(self.started(path, A, board))
             self.peer = await stack.enter_async_context(self.started(path, B, board))
             wallet = self.hospitals.staff[A]["service"]
-            submitter = Submitter(self.backend, wallet, os.urandom, SystemClock())
+            submitter = Submitter(self.backend, wallet, random_bytes, SystemClock())
             folder.mkdir(exist_ok=True)
             vault = Vault(new_database("sqlite", folder), submitter.owner)
             log = LocalLog(folder, vault.derive(b"local log"))
@@ -182,6 +183,11 @@ async def background(work: Any) -> AsyncIterator[None]:
         task.cancel()
 
 
+def lacks(path: Path, parts: list[bytes]) -> bool:
+    disk = on_disk(path)
+    return not any(each in disk for each in parts)
+
+
 async def two_days(path: Path) -> Pair:
     """Saves both nodes after each of two days. Day 2 has a new patient, an erasure that A has
     attested, and one that it has not."""
@@ -196,6 +202,9 @@ async def two_days(path: Path) -> Pair:
             await pair.erase(attested)
             await pair.settle(gateway)
         await pair.erase(unattested)
+        ends = [raw[-32:] for each in (attested, unattested) for raw in each.contents.values()]
+        for name in (A, B):  # Neither node is running a gateway.
+            await async_until(partial(lacks, live / name / "attachments" / "packs", ends))
     live.rename(path / "day 2")
     return pair
 
@@ -237,6 +246,21 @@ async def test_parts_of_any_age_end_like_an_untouched_node(
     pair = await two_days(tmp_path)
     for ages in combinations:
         await check_restored(pair, tmp_path, ages)
+
+
+async def test_attachments_continue_from_their_position_unless_it_is_reset(
+    harness: Harness,
+) -> None:
+    (record,) = await harness.register(PERSON)
+    store, attachments = harness.solo.store, harness.solo.attachments
+    tip: Any = store.header(1)
+    entry: Any = queries.record(store.state, record)
+    attachments._unlist([entry.content.ciphertext], marker=None)
+    catch_up_attachments(store, attachments, tip)
+    assert (attachments.position, attachments.awaited()) == ((1, tip.hash), [])
+    attachments.reset_position()
+    catch_up_attachments(store, attachments, tip)
+    assert attachments.awaited() == [entry.content.ciphertext]
 
 
 async def test_parts_of_another_history_are_refused(

@@ -33,6 +33,31 @@ def test_node_on_an_old_disk_image_abstains(seed: int) -> None:
         simulation.until(lambda: not simulation.is_abstaining("d"))
 
 
+def test_quorum_on_old_copies_is_noticed_by_both_histories() -> None:
+    with Simulation(seed=1, invariants=()) as simulation:
+        simulation.start()
+        _commit(simulation, 1)
+        for name in "abc":
+            simulation.back_up(name)
+        _commit(simulation, 4)
+        kept = simulation.machines["d"].tip
+        for name in "abcd":
+            simulation.crash(name)
+        for name in "abc":
+            simulation.restore_backup(name, "image")
+        simulation.start("a", "b", "c")
+        while simulation.height("a") <= kept[0]:
+            simulation.submit("a")
+            simulation.advance(3)
+        others = [simulation.machines[name].process for name in "abc"]
+        simulation.start("d")
+        with pytest.raises(Violation, match=r"OtherHistory: \[E071\]"):
+            simulation.advance(10)
+        assert simulation.machines["d"].tip == kept
+        warned = {it.code for each in others if each for it in each.node.health.warnings()}
+        assert warned == {"chain.other_history"}
+
+
 @pytest.mark.parametrize("name", "abcd")
 def test_abstention_ends_on_an_idle_chain(name: str) -> None:
     with Simulation(seed=1) as simulation:

@@ -119,9 +119,11 @@ async def test_nothing_is_attested_until_the_erasure_is_complete(consumers: Cons
         administrator = harness.hospitals.staff["hospital-a"]["administrator"]
         assert (await harness.submit(administrator, ErasureApprove(erasure))).ok
         await consumers.settled()
-        buried = [patient_queries.is_erased(harness.solo.store.state, each) for each in contents]
-        assert set(buried) == {True, False}
-        assert [not harness.solo.attachments.has(each) for each in contents] == buried
+        has_tombstone = [
+            patient_queries.is_erased(harness.solo.store.state, each) for each in contents
+        ]
+        assert set(has_tombstone) == {True, False}
+        assert [not harness.solo.attachments.has(each) for each in contents] == has_tombstone
         assert not attested(harness, erasure)
         await approve(harness, erasure)
         await async_until(lambda: attested(harness, erasure))

@@ -227,6 +227,21 @@ async def test_erased_attachments_are_not_fetched_again(tmp_path: Path) -> None:
         assert not any(map(node.parts.attachments.has, digests))
 
 
+async def test_attachment_that_is_erased_during_its_download_is_not_stored(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with cluster(tmp_path) as four:
+        digest, here = sha256(LARGE).digest(), store(four, "wholesaler")
+        store(four, "hospital-a").put(digest, LARGE)
+        writer, replication = here.writer, four.nodes["wholesaler"].node.replication
+        monkeypatch.setattr(here, "writer", lambda *it: (writer(*it), here.erase([digest]))[0])
+        replication.want_committed(here.mark_committed([digest]))
+        await async_until(lambda: here.erased(digest) and not replication._downloads.total())
+        assert (here.has(digest), list(here._files.incoming.iterdir())) == (False, [])
+        await four.nodes["wholesaler"].backend.submit(four.transaction(), ())
+        await four.height(1)
+
+
 async def test_fetches_more_attachments_than_fit_in_memory_in_few_requests(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
