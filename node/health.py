@@ -155,6 +155,12 @@ class Health:
         for warned in WARNING_CODES:
             self._metrics.warnings.labels(warned).set(sum(each.code == warned for each in warnings))
         self._metrics.rules_version.set(self._active().parameters.rules_version)
+        header = self._replica().tip.header
+        self._metrics.height.set(header.height)
+        self._metrics.block_time.set(header.timestamp_ms / 1_000)
+        self._metrics.state_entries.set(self._store.state_entries())
+        for name, height in ({} if self.gateway is None else self.gateway.heights()).items():
+            self._metrics.consumer_lag.labels(name).set(max(0, header.height - height))
         for each in warnings:
             if each not in self._warned:
                 _LOG.warning("%s; %s", each.cause, each.fix, extra={"code": each.code})

@@ -43,6 +43,22 @@ class Metrics:
         self.height = Gauge(
             "medlock_height_blocks", "Height of the last committed block", registry=self.registry
         )
+        self.block_time = Gauge(
+            "medlock_last_block_timestamp_seconds",
+            "Timestamp of the last committed block",
+            registry=self.registry,
+        )
+        self.state_entries = Gauge(
+            "medlock_state_entries",
+            "Estimated number of entries in the ledger's state",
+            registry=self.registry,
+        )
+        self.consumer_lag = Gauge(
+            "medlock_consumer_lag_blocks",
+            "Committed blocks that a block consumer has yet to process",
+            ["consumer"],
+            registry=self.registry,
+        )
         self.view = Gauge(
             "medlock_consensus_view",
             "Current view (attempt) in deciding the next block",

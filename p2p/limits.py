@@ -37,6 +37,8 @@ class Limits:
     """The time allowed to set up a connection: TLS, the HTTP upgrade and the handshake."""
     handshakes_max: int = 128
     """The most concurrent inbound handshakes. The oldest is dropped for a new one."""
+    certificate_overlap_s: float = 600.0
+    """How long a peer may keep using a certificate that it has replaced, so that it can restart."""
     close_s: float = 0.5
     tick_s: float = 0.5
     ping_s: float = 3.0

@@ -20,11 +20,13 @@ class PeerAddress:
     """A member's node as recorded on the chain.
 
     `addresses` are "host:port" strings (IPv6 hosts in brackets) and are tried in order.
+    `consensus_key` tells a node with a new certificate from a replacement of the whole node.
     """
 
     member: str
     certificate_der: bytes
     addresses: tuple[str, ...]
+    consensus_key: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,6 +56,9 @@ class _Peer:
     last_heard: float | None = None
     last_error: str | None = None
     hello: Hello | None = None
+    former_certificate: bytes | None = None
+    """A replaced certificate, accepted until `former_until_s` or the first use of the new one."""
+    former_until_s: float = 0.0
 
     def connections(self) -> Iterator[Connection]:
         return (link.connection for link in self.links.values() if link.connection is not None)
@@ -169,14 +172,10 @@ class Network:
         addresses = {peer.member: peer for peer in peers if peer.member != self.me}
         for member, peer in list(self._peers.items()):
             address = addresses.get(member)
-            if address is None or address.certificate_der != peer.address.certificate_der:
+            if address is None or not self._update(peer, address):
                 self._remove(member, forget=address is None)
-            else:
-                peer.address = address
         added = [self._add(a) for m, a in addresses.items() if m not in self._peers]
-        self._trusted = TrustedPeers(
-            self._identity, {m: peer.address.certificate_der for m, peer in self._peers.items()}
-        )
+        self._update_trust()
         for peer in added:
             peer.last_error = self._trusted.unusable.get(peer.address.member)
             if peer.last_error is not None:
@@ -248,6 +247,37 @@ class Network:
         }
         peer = self._peers[address.member] = _Peer(address, links)
         return peer
+
+    def _update(self, peer: _Peer, address: PeerAddress) -> bool:
+        """Applies a peer's new entry. Returns False if its connections must end instead."""
+        old = peer.address
+        if address.certificate_der != old.certificate_der:
+            # A node that is replaced as a whole may have been stolen, so it gets no overlap.
+            is_same_node = address.consensus_key == old.consensus_key
+            if not is_same_node or peer.former_certificate or old.member in self._trusted.unusable:
+                return False
+            peer.former_certificate = old.certificate_der
+            peer.former_until_s = self._clock() + self._limits.certificate_overlap_s
+            for link in peer.links.values():
+                link.dial_now.set()
+        elif address.consensus_key != old.consensus_key:
+            self._end_overlap(peer)
+        peer.address = address
+        return True
+
+    def _end_overlap(self, peer: _Peer) -> None:
+        if peer.former_certificate is not None:
+            peer.former_certificate = None
+            self._update_trust()
+            self._disconnect(peer, "the peer has replaced its certificate")
+
+    def _update_trust(self) -> None:
+        peers = self._peers.items()
+        self._trusted = TrustedPeers(
+            self._identity,
+            {member: peer.address.certificate_der for member, peer in peers},
+            [(member, it.former_certificate) for member, it in peers if it.former_certificate],
+        )
 
     def _remove(self, member: str, *, forget: bool) -> None:
         peer = self._peers[member]
@@ -322,11 +352,15 @@ class Network:
             or dialer < old.dialer
         )
 
-    def _adopt(self, connection: Connection) -> bool:
+    def _adopt(self, connection: Connection, certificate: bytes | None) -> bool:
         """Makes `connection` the active one for its peer and channel. Returns whether it did."""
         peer = self._peers.get(connection.member)
         if peer is None or self._rejection_code(connection.member):
             return False
+        if certificate == peer.address.certificate_der:
+            self._end_overlap(peer)
+        elif certificate != peer.former_certificate:
+            return False  # The certificate was withdrawn during the handshake.
         link = peer.links[connection.channel]
         old = link.connection
         if old is not None:
@@ -435,7 +469,7 @@ class Network:
         connection = self._connection(
             socket, hello, version, dialer=member, address=arrival.address
         )
-        if not self._adopt(connection):
+        if not self._adopt(connection, arrival.certificate_der):
             return None
         return lambda: self._serve(connection)
 
@@ -523,13 +557,15 @@ class Network:
         hello = await self._read_hello(socket, member, link.channel)
         version = agree(ours, hello)
         connection = self._connection(socket, hello, version, dialer=self.me, address=address)
-        return connection if self._adopt(connection) else None
+        return connection if self._adopt(connection, certificate) else None
 
     async def _tick(self) -> None:
         while True:
             await asyncio.sleep(self._limits.tick_s)
             self._refresh_all()
             for peer in self._peers.values():
+                if self._clock() >= peer.former_until_s:
+                    self._end_overlap(peer)
                 for connection in list(peer.connections()):
                     connection.tick()
 

@@ -6,7 +6,7 @@ byte for byte with the members', so one that a member issued to someone else is 
 
 import os
 import ssl
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from hashlib import sha256
 from hmac import compare_digest
@@ -43,15 +43,21 @@ class Identity:
 class TrustedPeers:
     """The TLS contexts for one set of members. Create a new instance when the members change."""
 
-    def __init__(self, identity: Identity, certificates: Mapping[str, bytes]) -> None:
-        """`certificates` maps the other members' IDs to their DER certificates."""
+    def __init__(
+        self,
+        identity: Identity,
+        certificates: Mapping[str, bytes],
+        former: Iterable[tuple[str, bytes]] = (),
+    ) -> None:
+        """`certificates` maps the other members' IDs to their DER certificates. `former` has the
+        members and replaced certificates that are still accepted."""
         self.server = _context(ssl.PROTOCOL_TLS_SERVER, identity)
         self.client = _context(ssl.PROTOCOL_TLS_CLIENT, identity)
         self.unusable: dict[str, str] = {}
         """The members that cannot connect because their certificate is unusable, with the
         reason."""
         self._fingerprints: list[tuple[bytes, str]] = []
-        for member, der in certificates.items():
+        for member, der in (*certificates.items(), *former):
             error = (
                 self._trust(der)
                 if der != identity.certificate_der

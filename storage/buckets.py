@@ -100,8 +100,9 @@ class Buckets:
 
     @property
     def entries(self) -> int:
-        """The approximate number of state entries: those in the current bucket file."""
-        return 0 if self._file is None else self._file.size // PAIR_BYTES
+        """The approximate number of state entries: those in the current bucket file or, until the
+        first one is complete, the changes so far."""
+        return self._journal_changes if self._file is None else self._file.size // PAIR_BYTES
 
     def fingerprint(self, height: int) -> bytes:
         """Identifies the bucket file and the journal up to `height`. It differs once the next file

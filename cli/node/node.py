@@ -137,7 +137,7 @@ def rotate_certificate(path: Path) -> None:
     """Generate a new transport key and certificate for a node.
 
     Keep the node running, announce it, and only then restart it. Peers reject the new certificate
-    until it is on the chain, and the old one from then on.
+    until it is on the chain, and accept the old one for up to ten more minutes.
     """
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config
@@ -145,8 +145,8 @@ def rotate_certificate(path: Path) -> None:
     update_node_keys(directory.keys_path, keys, directory.passphrase(config), os.urandom)
     print_document(
         {"org": keys.member, "transport_key": keys.transport.key.public.hex()},
-        f"created a new certificate\nnext: medlock node announce --dir {path} --api URL with "
-        "another member's node, then restart this node",
+        f"created a new certificate\nnext: medlock node announce --dir {path}, then restart "
+        "this node within ten minutes",
     )
 
 

@@ -64,7 +64,8 @@ def status(*, options: ConnectionOptions, wait: bool) -> int:
         if public["ready"]:  # The node has caught up, so the wallet really is unknown.
             raise
         return _print_public(public)
-    _print_status({"ready": not document["reasons"], **document})
+    genesis = fingerprint(bytes.fromhex(document["genesis_hash"]))
+    _print_status({"ready": not document["reasons"], "genesis_fingerprint": genesis, **document})
     return Exit.OK
 
 

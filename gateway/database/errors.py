@@ -15,7 +15,7 @@ PROBLEMS: Final = {
     ),
     "database.no_driver": (
         "uses PostgreSQL, but the driver is not installed",
-        "run `pip install 'medlock[postgresql]'`, then restart the node",
+        "run `pip install 'psycopg[binary]'`, then restart the node",
     ),
     "database.wrong_key": (
         "was created with a different key, or its header is damaged",

@@ -26,6 +26,7 @@ def peer_addresses(
             member.id,
             member.node.transport_certificate,
             (addresses[member.id],) if member.id in addresses else member.node.addresses,
+            member.node.consensus_key,
         )
         for member in known
         if member.node is not None and member.id != me

@@ -321,6 +321,13 @@ class NodeConfig:
         str | None,
         Setting("api.web_app_url", public_url, "the consortium's web app, which invitations open"),
     ] = None
+    metrics_listen: Annotated[
+        str | None, Setting("metrics.listen", _address, "address at which Prometheus can scrape")
+    ] = None
+    metrics_token_file: Annotated[
+        Path | None,
+        Setting("metrics.token_file", _path, "file with the scraper's bearer token, mode 0600"),
+    ] = None
     p2p_listen: Annotated[
         str, Setting("p2p.listen", _address, "address for peer connections (mutual TLS)")
     ] = "0.0.0.0:7071"
@@ -647,6 +654,13 @@ def _check_together(config: NodeConfig, origins: Mapping[str, str]) -> None:
         raise InvalidSetting("api.tls_certificate and api.tls_key must be set together")
     if config.api_tls_certificate is None and not _is_loopback(split_address(config.api_listen)[0]):
         raise TlsRequired(f"api.listen is {config.api_listen}, but TLS is not configured")
+    metrics, is_protected = config.metrics_listen, config.api_tls_key and config.metrics_token_file
+    if metrics is not None and not is_protected and not _is_loopback(split_address(metrics)[0]):
+        raise TlsRequired(
+            f"metrics.listen is {metrics}, but TLS and a token are not both configured",
+            why="anyone on the network could read the node's metrics",
+            fix="use 127.0.0.1, or set metrics.token_file, api.tls_certificate and api.tls_key",
+        )
 
 
 def _is_loopback(host: str) -> bool:

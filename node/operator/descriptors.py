@@ -44,13 +44,15 @@ def raise_limit() -> int:
     return SOFT_LIMIT_MAX if soft == resource.RLIM_INFINITY else soft
 
 
-def allocate_descriptors(limit: int, peers: int) -> ConnectionLimits:
-    """Returns the connection limits that fit in `limit` file descriptors, given the peer count."""
-    least = OWN_MAX + peers * PEER_MAX + HANDSHAKES_MIN + CONNECTIONS_MIN * FILES_PER_CONNECTION
+def allocate_descriptors(limit: int, peers: int, others: int = 0) -> ConnectionLimits:
+    """Returns the connection limits that fit in `limit` file descriptors, given the peer count and
+    the number of descriptors that `others`, such as the metrics port, may use."""
+    reserved = OWN_MAX + peers * PEER_MAX + others
+    least = reserved + HANDSHAKES_MIN + CONNECTIONS_MIN * FILES_PER_CONNECTION
     if limit < least:
         raise FileLimitTooLow(f"the open file limit is {limit}, but at least {least} are needed")
     growth = min(NEW_PEERS_MAX * PEER_MAX, (limit - least) // 2)
-    left = limit - OWN_MAX - peers * PEER_MAX - growth
+    left = limit - reserved - growth
     handshakes = max(HANDSHAKES_MIN, min(HANDSHAKES_MAX, left // 4))
     connections = (left - handshakes) // FILES_PER_CONNECTION
     return ConnectionLimits(handshakes, min(CONNECTIONS_MAX, connections))

@@ -98,8 +98,8 @@ class InvalidGenesis(OperatorError):
     cause = "the genesis file is missing or invalid"
     why = "every node in a network must start from the same genesis file"
     fix = (
-        "copy the consortium's genesis.json into the directory, or run medlock genesis create. A "
-        "network from an earlier development version must be recreated"
+        "get genesis.json from a member, copy it into the directory, and compare the fingerprint "
+        "that medlock genesis show prints with theirs"
     )
 
 
@@ -135,7 +135,7 @@ class CannotListen(OperatorError):
     code, exit_code = "E011", Exit.CONFIG
     cause = "cannot listen on the address"
     why = "another process is using the port, or the address does not belong to this machine"
-    fix = "stop that process, or choose another port in node.toml (api.listen, p2p.listen)"
+    fix = "stop that process, or choose another port for that `listen` setting in node.toml"
 
 
 class TlsRequired(OperatorError):

@@ -1,4 +1,4 @@
-"""The signals that stop a node or reload its configuration.
+"""The signals that stop a node or reload its configuration, and its messages to systemd.
 
 Service managers, log rotation and terminals send signals other than SIGTERM, and the default action
 for nearly all of them would kill the process without a clean shutdown.
@@ -8,6 +8,7 @@ import asyncio
 import logging
 import os
 import signal
+import socket
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -52,6 +53,19 @@ def handle(stop: Callable[[], object], reload: Callable[[], object]) -> None:
     # A thread receives these signals, because the event loop itself may be what hangs.
     signal.pthread_sigmask(signal.SIG_BLOCK, STOP)
     threading.Thread(target=await_stop, daemon=True).start()
+
+
+def notify(state: str) -> None:
+    """Sends `state` to the service manager, if it asked for notifications (see sd_notify(3))."""
+    if not (address := os.environ.get("NOTIFY_SOCKET")):
+        return
+    if address.startswith("@"):  # A name in the abstract namespace.
+        address = f"\0{address[1:]}"
+    try:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+            manager.sendto(state.encode(), socket.MSG_DONTWAIT, address)
+    except OSError as error:
+        _LOG.warning("cannot notify the service manager at NOTIFY_SOCKET: %s", error)
 
 
 def limit_stop() -> None:

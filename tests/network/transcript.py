@@ -80,6 +80,7 @@ class Shell:
     folder: Path
     path: str
     variables: dict[str, str] = field(default_factory=dict)
+    timeout_s: float = TIMEOUT_S
     testnet: Testnet | None = None
     """If set, each command first waits for these nodes to agree, as they do while a reader
     types."""
@@ -108,7 +109,7 @@ class Shell:
             env=ours | self.variables | {"PATH": self.path},
             cwd=self.folder,
             check=False,
-            timeout=TIMEOUT_S,
+            timeout=self.timeout_s,
         )
         text = done.stdout.decode()
         return text if not text or text.endswith("\n") else text + "\n"

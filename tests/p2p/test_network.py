@@ -174,6 +174,42 @@ async def test_changed_certificate_applies_immediately(harness, identity):
     await async_until(lambda: alice.sees("bob") == BOTH)
 
 
+@pytest.mark.parametrize("ending", ["time", "new certificate", "new key", "second change"])
+async def test_replaced_certificate_is_accepted_until_the_overlap_ends(harness, identity, ending):
+    alice = await harness.node("alice", clock="fake", limits={"certificate_overlap_s": 0.01})
+    bob, fresh = await harness.node("bob"), identity("the next of bob")
+    alice.network.set_members([replace(bob.card, addresses=())])
+    bob.network.set_members([alice.card])
+    await async_until(lambda: alice.sees("bob") == BOTH)
+    announced = PeerAddress("bob", fresh.certificate_der, ())
+    alice.network.set_members([announced])
+    assert alice.sees("bob") == BOTH, "the node must get the block with its own announcement"
+    bob.network.cut(["alice"])
+    await async_until(lambda: alice.sees("bob") == ())
+    bob.network.heal()
+    await async_until(lambda: alice.sees("bob") == bob.sees("alice") == BOTH)
+
+    if ending == "time":
+        alice.now_s = 0.01
+    elif ending == "new certificate":
+        renewed = await harness.node("bob", identity=fresh)
+        renewed.network.set_members([alice.card])
+    elif ending == "new key":
+        alice.network.set_members([replace(announced, consensus_key=b"new")])
+    else:
+        alice.network.set_members(
+            [replace(announced, certificate_der=identity("x").certificate_der)]
+        )
+    refused = alice.network.refused_count
+    await async_until(lambda: alice.network.refused_count > refused and bob.sees("alice") == ())
+
+
+async def test_node_that_is_replaced_as_a_whole_gets_no_overlap(harness, identity):
+    alice, _ = await harness.mesh("alice", "bob")
+    alice.network.set_members([PeerAddress("bob", identity("x").certificate_der, (), b"new key")])
+    assert alice.sees("bob") == ()
+
+
 async def test_unusable_certificate_does_not_affect_other_peers(harness):
     alice, bob = await harness.mesh("alice", "bob")
     broken = PeerAddress("carol", b"no certificate", ("127.0.0.1:1",))

@@ -21,6 +21,7 @@ import pytest
 from gateway.database import Database, Keys
 from gateway.database.engines import PostgresqlDatabase, open_database
 from gateway.database.sqlite import SqliteDatabase, in_memory
+from tests.support.programs import require_program
 from tests.support.waiting import TIMEOUT_S, until
 
 KEY: Final = b"vault key of".ljust(32, b".")
@@ -32,8 +33,7 @@ class Server:
 
     def __init__(self) -> None:
         found = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
-        initdb = found[-1] if found else shutil.which("initdb")
-        assert initdb is not None, "these tests need PostgreSQL: apt-get install postgresql"
+        initdb = found[-1] if found else require_program("initdb", "postgresql")
         self._programs = Path(initdb).parent
         # Not in TMPDIR, because another user needs access and socket paths must be short.
         self._folder = Path(tempfile.mkdtemp(prefix="medlock-postgresql-", dir="/tmp"))

@@ -6,8 +6,8 @@ import functools
 import logging
 import socket as sockets
 import ssl
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
@@ -49,24 +49,58 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """A loaded TLS certificate with its key. `names` are the hosts for which it is valid."""
+    """A loaded TLS certificate with its key. `names` are the hosts for which it is valid, and
+    `expires_s` is the Unix time at which it expires."""
 
     context: ssl.SSLContext
     names: Sequence[str]
+    expires_s: float
 
 
 class Runner:
     """A running HTTP server. `url` has the host and the actual port that it listens on."""
 
-    def __init__(self, web_runner: web.AppRunner, limiter: ConnectionLimiter, url: str) -> None:
+    def __init__(
+        self,
+        web_runner: web.AppRunner,
+        limiter: ConnectionLimiter,
+        url: str,
+        certificate: Certificate | None,
+    ) -> None:
         self._web_runner = web_runner
         self._limiter = limiter
+        self._encrypted_ports = [limiter]
         self.url = url
+        self.certificate = certificate
+
+    def add_port(
+        self,
+        listen: str,
+        respond: Callable[[web.BaseRequest], Awaitable[web.Response]],
+        connections_max: int,
+    ) -> Coroutine[Any, Any, None]:
+        """Opens another port, which uses the API's certificate unless it is on loopback. Returns a
+        coroutine that serves it until canceled. Raises `OperatorError` (E011)."""
+        host, port = _split(listen)
+        connect = functools.partial(_make_connection, web.Server(respond))
+        limiter = ConnectionLimiter(_listen(host, port), connect, None, connections_max)
+        if not _is_loopback(host):
+            assert self.certificate is not None, "the configuration must require TLS for this port"
+            limiter.context = self.certificate.context
+            self._encrypted_ports.append(limiter)
+
+        async def run() -> None:
+            with closing(limiter):
+                await limiter.run()
+
+        return run()
 
     def renew(self, certificate: Certificate) -> None:
         """Uses `certificate` for new connections. Existing connections stay open."""
         assert self._limiter.context is not None, "enabling or disabling TLS requires a restart"
-        self._limiter.context = certificate.context
+        self.certificate = certificate
+        for limiter in self._encrypted_ports:
+            limiter.context = certificate.context
         port = int(self.url.rpartition(":")[2])
         self._web_runner.app[API].origins = _origins("https", certificate.names, port)
 
@@ -117,7 +151,7 @@ async def serve(
         app[API].trusted_proxies,
     )
     app[API].backend.tables.add(limiter.usage)
-    return Runner(web_runner, limiter, f"{scheme}://{_bracketed(host)}:{bound_port}")
+    return Runner(web_runner, limiter, f"{scheme}://{_bracketed(host)}:{bound_port}", certificate)
 
 
 def _listen(host: str, port: int) -> sockets.socket:
@@ -221,7 +255,7 @@ def load_certificate(tls: TlsFiles) -> Certificate:
             fix="use PEM files, and the key that belongs to the certificate",
         ) from None
     _check_dates(leaf)
-    return Certificate(context, _names(leaf))
+    return Certificate(context, _names(leaf), leaf.not_valid_after_utc.timestamp())
 
 
 def _check_dates(certificate: x509.Certificate) -> None:

@@ -6,7 +6,6 @@ Responses never echo the request, and invalid input never causes a 5xx. An unexp
 
 import logging
 import secrets
-import traceback
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
@@ -270,17 +269,13 @@ def _of_http(error: web.HTTPException | web.RequestPayloadError) -> Problem:
 
 def _incident(error: Exception) -> Problem:
     incident = secrets.token_hex(8)
-    frames = traceback.extract_tb(error.__traceback__)
     LOG.error(
         (
             "unexpected error while handling a request; this is a bug in Medlock, please report "
             "it with this log entry"
         ),
-        extra={
-            "incident": incident,
-            "exception": type(error).__name__,
-            "places": [f"{each.filename}:{each.lineno} {each.name}" for each in frames],
-        },
+        exc_info=error,
+        extra={"incident": incident},
     )
     return Problem(
         500,

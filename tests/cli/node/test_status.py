@@ -95,6 +95,7 @@ def test_full_status_includes_readiness(
     save_wallets(Path(), staffed_consortium)
     shown = watched.status("--api", watched.url, "--dir", ".", "--as", "regulator")
     assert shown.out.split()[:2] == ["ready", "yes"]
+    assert fingerprint(watched.node.genesis.hash) in shown.out
 
 
 def test_wait_returns_when_ready_or_reports_the_reason(watched: WatchedNode) -> None:

@@ -21,5 +21,4 @@ def no_unexpected_errors(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
     yield
     for when in ("setup", "call"):
         for record in caplog.get_records(when):  # type: ignore[arg-type]
-            places = getattr(record, "places", None)
-            assert places is None, "\n".join((str(vars(record)["exception"]), *places))
+            assert not hasattr(record, "incident"), caplog.handler.format(record)

@@ -58,6 +58,7 @@ async def test_restored_member_reads_its_old_records_and_the_thief_is_locked_out
 
     # This network also serves to test a new certificate, because starting one is expensive.
     await consortium.run_as(WHOLESALER, "node", "rotate-certificate")
-    made = await consortium.run_as(WHOLESALER, "node", "announce", "--api", consortium.bases[B])
-    await consortium.restart(WHOLESALER, OLD_VERSION)
+    made = await consortium.run_as(WHOLESALER, "node", "announce")
     await consortium.wait_for_height(made["height"], WHOLESALER)
+    await consortium.restart(WHOLESALER, OLD_VERSION)
+    await consortium.wait_until_ready(WHOLESALER)

@@ -4,6 +4,7 @@ Requires access to the package indexes.
 """
 
 import asyncio
+import json
 import os
 import re
 import shutil
@@ -22,7 +23,7 @@ from node.operator.directory import Directory
 from testnet.plan import free_ports
 from testnet.processes import stop
 from tests.network.transcript import ROOT, Shell, console_blocks
-from tests.support.waiting import until
+from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 GUIDE = (ROOT / "docs" / "operating.md").read_text("utf-8").partition("\n## Runbooks\n")[0]
@@ -79,7 +80,8 @@ def shell(tmp_path: Path) -> Iterator[OperatorShell]:
     # Python compiles the modules that it imports, so pip need not compile all of them.
     setup = "unset PYTHONPATH PYTHONDONTWRITEBYTECODE VIRTUAL_ENV; export PIP_COMPILE=0; cd clone"
     (tmp_path / "shell").write_text(setup, "utf-8")
-    made = OperatorShell(tmp_path, f"{tmp_path / 'bin'}:{os.defpath}")
+    # Building a release downloads several tools.
+    made = OperatorShell(tmp_path, f"{tmp_path / 'bin'}:{os.defpath}", timeout_s=5 * TIMEOUT_S)
     try:
         yield made
     finally:
@@ -94,3 +96,16 @@ def test_the_operators_guide_prints_the_documented_output(shell: OperatorShell) 
     for block in blocks:
         shell.check(block)
     assert shell.nodes() == []
+
+    assert "FAILED" not in shell.run(
+        "cd ../clone/dist && sha256sum --check SHA256SUMS || echo FAILED"
+    )
+    release = shell.folder / "clone" / "dist"
+    locked = set(re.findall(r"(?m)^(\S+)==(\S+)", (release / "requirements.txt").read_text()))
+    assert {"plyvel", "psycopg"} <= dict(locked).keys()
+    assert "pytest" not in dict(locked)
+    assert locked <= set(re.findall(r"(?m)^(\S+)==(\S+)", (ROOT / "constraints.txt").read_text()))
+    components = json.loads((release / "sbom.json").read_bytes())["components"]
+    listed = {(each["name"], each["version"]) for each in components}
+    assert locked < listed
+    assert "preact" in dict(listed)

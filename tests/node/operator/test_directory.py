@@ -223,6 +223,8 @@ def test_rejects_malformed_genesis_files_and_cards(tmp_path: Path) -> None:
     with pytest.raises(OperatorError) as missing:
         read_genesis(path)
     assert code_of(missing) == "E006"
+    assert "from a member" in missing.value.fix
+    assert "genesis create" not in missing.value.fix, "that would found another network"
     save_genesis(path, genesis_of(organization()))
     text = path.read_text("utf-8")
     for broken in ("", "[]", "{", text.replace('"chain_id"', '"chain"'), "[" * 100_000):

@@ -2,6 +2,7 @@
 node keeps running."""
 
 import io
+import json
 from typing import Any
 
 import pytest
@@ -14,6 +15,7 @@ from ledger.execute import defect_error
 from node.api.server.app import ROUTES
 from node.api.server.parameters import Parameter
 from node.backend import Busy
+from node.operator.logs import JsonLines, RedactingFilter
 from tests.node.api.conftest import Node
 
 MARK = "tellmenot"
@@ -296,9 +298,13 @@ async def test_unexpected_error_is_an_incident_without_request_data(
     assert (reply.status, reply.code) == (500, "node.unexpected")
     assert MARK not in reply.body.decode()
     (record,) = [each for each in caplog.records if each.name == "medlock.api"]
-    assert vars(record)["incident"] == reply.document["incident"]
-    assert vars(record)["exception"] == "RuntimeError"
-    assert MARK not in str(vars(record))
+    assert RedactingFilter().filter(record)
+    line = JsonLines().format(record)
+    logged = json.loads(line)
+    assert logged["incident"] == reply.document["incident"]
+    assert logged["exception"].startswith("RuntimeError\n")
+    assert "transactions.py:" in logged["exception"], "a report needs the error's location"
+    assert MARK not in line
 
 
 @pytest.mark.parametrize(
