@@ -1,5 +1,6 @@
 """Commit certificates: the votes that make a block final, in a form anyone can verify."""
 
+from collections.abc import Container
 from typing import Annotated, Final
 
 from msgspec import Meta
@@ -9,6 +10,10 @@ from chain.errors import InvalidMessage
 from chain.keys import Domain, payload, verify
 from chain.types import Hash, Height, MemberId, Signature, Unsigned
 from chain.validators import VALIDATORS_MAX, ValidatorSet
+
+RECOVERY_VIEW: Final = 2**32 + 1
+"""Marks a certificate that comes from a recovery statement. No replica votes in this view."""
+NEEDS_STATEMENT: Final = "certificate.needs_statement"
 
 
 class Commit(Record, frozen=True, tag="commit"):
@@ -39,6 +44,11 @@ class Certificate(Record, frozen=True):
         """The IDs of the validators that signed."""
         return tuple(seal.validator for seal in self.seals)
 
+    @property
+    def is_recovery(self) -> bool:
+        """Whether the survivors of a lost quorum signed the block offline, instead of voting."""
+        return self.view == RECOVERY_VIEW
+
 
 COMMIT: Final = Codec[Commit](Commit, name="commit", bytes_max=128)
 CERTIFICATE: Final = Codec[Certificate](Certificate, name="certificate", bytes_max=16_384)
@@ -55,22 +65,30 @@ def check_certificate_shape(certificate: Certificate, validators: ValidatorSet) 
             raise InvalidMessage(
                 "certificate.unknown_validator", f"certificate.seals[{index}].validator"
             )
-    if len(names) < validators.quorum:
+    needed = validators.half if certificate.is_recovery else validators.quorum
+    if len(names) < needed:
         raise InvalidMessage(
             "certificate.no_quorum",
             "certificate.seals",
-            f"{len(names)} of {validators.n} validators signed; {validators.quorum} are required",
+            f"{len(names)} of {validators.n} validators signed; {needed} are required",
         )
 
 
 def check_certificate(
-    certificate: Certificate, validators: ValidatorSet, genesis_hash: bytes
+    certificate: Certificate,
+    validators: ValidatorSet,
+    genesis_hash: bytes,
+    recovered: Container[bytes] = (),
 ) -> None:
-    """Raises `InvalidMessage` unless a quorum of `validators` signed and all signatures verify."""
+    """Raises `InvalidMessage` unless a quorum of `validators` signed and all signatures verify.
+
+    A recovery certificate needs only half of them, so it is valid only for the block hashes in
+    `recovered`, which must come from a trusted checkpoint and never from the network.
+    """
     check_certificate_shape(certificate, validators)
     signed = payload(
         genesis_hash,
-        Domain.COMMIT,
+        Domain.RECOVERY if certificate.is_recovery else Domain.COMMIT,
         COMMIT.encode(Commit(certificate.height, certificate.view, certificate.block_hash)),
     )
     for index, seal in enumerate(certificate.seals):
@@ -80,3 +98,10 @@ def check_certificate(
             raise InvalidMessage(
                 "certificate.wrong_signature", f"certificate.seals[{index}].signature"
             )
+    if certificate.is_recovery and certificate.block_hash not in recovered:
+        cause = (
+            f"block {certificate.height} was signed after a loss of quorum, and is valid only with "
+            f"the recovery statement; get it from an operator of {' or '.join(certificate.signers)}"
+            ", and use it as the checkpoint"
+        )
+        raise InvalidMessage(NEEDS_STATEMENT, "certificate", cause)

@@ -45,6 +45,7 @@ class Domain(Enum):
     READINESS = b"readiness"
     CARD = b"card"
     TRANSPORT_OWNER = b"transport-owner"
+    RECOVERY = b"recovery"
 
 
 class Suite(Enum):

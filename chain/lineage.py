@@ -5,7 +5,8 @@ known. The lineage lists every later change, each signed by the previous validat
 does not trust the node that supplied the proof, and needs no clock or network.
 
 Former validators still have their keys, and can sign a history in which they were never replaced.
-Only a `Checkpoint` from a trusted source exposes such a history.
+Only a `Checkpoint` from a trusted source exposes such a history. Only a checkpoint can also vouch
+for a `Recovery`, after which the chain continues without a quorum of the previous validators.
 """
 
 from bisect import bisect_left
@@ -19,8 +20,10 @@ from chain.certificate import Certificate, check_certificate
 from chain.codec import Record
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
-from chain.types import Hash
-from chain.validators import ValidatorSet
+from chain.keys import Domain, payload, verify
+from chain.transaction import Approval
+from chain.types import Hash, MemberId
+from chain.validators import VALIDATORS_MAX, ValidatorSet
 
 LINEAGE_MAX: Final = 10_000
 """The most changes to the validator set in a network's lifetime. The ledger rejects any further
@@ -40,6 +43,23 @@ class LineageStep(Record, frozen=True):
 Lineage = Annotated[tuple[LineageStep, ...], Meta(max_length=LINEAGE_MAX)]
 
 
+class Recovery(Record, frozen=True):
+    """A recovery statement (ADR 0056). The empty block `header` makes the `survivors` the only
+    validators, and declares the others permanently gone. `approvals` has the signature of one
+    administrator of each survivor over the block's hash."""
+
+    header: Header
+    survivors: Annotated[tuple[MemberId, ...], Meta(min_length=1, max_length=VALIDATORS_MAX)]
+    approvals: Annotated[tuple[Approval, ...], Meta(max_length=VALIDATORS_MAX)]
+
+    def is_signed(self, genesis_hash: bytes) -> bool:
+        """Returns whether there are enough valid signatures. The ledger checks whose they are."""
+        signed = payload(genesis_hash, Domain.RECOVERY, self.header.hash)
+        return len(self.approvals) == len(self.survivors) and all(
+            verify(each.public_key, each.signature, signed) for each in self.approvals
+        )
+
+
 class Checkpoint(Record, frozen=True):
     """A block that is known to be on the chain, with all validator set changes before it.
 
@@ -51,6 +71,7 @@ class Checkpoint(Record, frozen=True):
     header: Header
     certificate: Certificate
     lineage: Lineage
+    recoveries: Annotated[tuple[Recovery, ...], Meta(max_length=LINEAGE_MAX)] = ()
 
     def verify(self, genesis: Genesis) -> None:
         """Raises `InvalidMessage` unless the lineage leads from `genesis` to this block."""
@@ -58,8 +79,11 @@ class Checkpoint(Record, frozen=True):
             raise InvalidMessage(
                 "checkpoint.other_network", "", "the checkpoint is for another genesis file"
             )
+        if not all(each.is_signed(genesis.hash) for each in self.recoveries):
+            cause = "a survivor has not signed the recovery statement, or a signature is invalid"
+            raise InvalidMessage("checkpoint.unsigned_recovery", "recoveries", cause)
         try:
-            check_certified(self.header, self.certificate, self.lineage, genesis)
+            _check_lineage(self.header, self.certificate, self.lineage, genesis, recovered(self))
         except InvalidMessage as error:
             cause = (
                 f"the checkpoint's lineage does not lead from genesis to its block: {error.code}"
@@ -108,6 +132,13 @@ class Checkpoint(Record, frozen=True):
         return InvalidMessage("checkpoint.contradicted", "", cause)
 
 
+def recovered(checkpoint: Checkpoint | None) -> frozenset[bytes]:
+    """Returns the hashes of the blocks that may have a recovery certificate: the block of each of
+    the checkpoint's statements, and its parent, which may have been adopted."""
+    headers = () if checkpoint is None else [each.header for each in checkpoint.recoveries]
+    return frozenset(named for each in headers for named in (each.hash, each.parent_hash))
+
+
 def _can_precede(earlier: Header, later: Header) -> bool:
     """Returns whether one chain can contain both blocks in this order."""
     if later.height == earlier.height + 1 and later.parent_hash != earlier.hash:
@@ -127,19 +158,30 @@ def check_certified(
     `lineage` lists the validator set changes since genesis. Raises `InvalidMessage` (`lineage.*`,
     `certificate.*`, `checkpoint.*`) if verification fails.
     """
+    validators = _check_lineage(header, certificate, lineage, genesis, recovered(checkpoint))
+    if checkpoint is not None:
+        checkpoint.check_history(header, lineage)
+    return validators
+
+
+def _check_lineage(
+    header: Header,
+    certificate: Certificate,
+    lineage: Sequence[LineageStep],
+    genesis: Genesis,
+    vouched: frozenset[bytes],
+) -> ValidatorSet:
     validators, height = genesis.validators, 0
     for index, step in enumerate(lineage):
         field = f"lineage[{index}]"
         if not height < step.header.height < header.height:
             raise InvalidMessage("lineage.order", f"{field}.header.height")
-        check_step(step.header, step.certificate, validators, genesis, f"{field}.")
+        check_step(step.header, step.certificate, validators, genesis, vouched, f"{field}.")
         following = ValidatorSet.decode(step.validators)
         if following.hash != step.header.next_validators_hash or following == validators:
             raise InvalidMessage("lineage.validators", f"{field}.validators")
         validators, height = following, step.header.height
-    check_step(header, certificate, validators, genesis, "")
-    if checkpoint is not None:
-        checkpoint.check_history(header, lineage)
+    check_step(header, certificate, validators, genesis, vouched, "")
     return validators
 
 
@@ -148,6 +190,7 @@ def check_step(
     certificate: Certificate,
     validators: ValidatorSet,
     genesis: Genesis,
+    vouched: frozenset[bytes],
     prefix: str,
 ) -> None:
     if header.chain_id != genesis.chain_id:
@@ -162,4 +205,4 @@ def check_step(
             f"{prefix}header.validators_hash",
             "does not match the lineage",
         )
-    check_certificate(certificate, validators, genesis.hash)
+    check_certificate(certificate, validators, genesis.hash, vouched)

@@ -73,6 +73,11 @@ class ValidatorSet:
         """The number of votes that a certificate requires."""
         return quorum(self.n)
 
+    @property
+    def half(self) -> int:
+        """The number of signers that a recovery statement requires. They overlap every quorum."""
+        return (self.n + 1) // 2
+
     @cached_property
     def members(self) -> tuple[str, ...]:
         return tuple(validator.member for validator in self.validators)

@@ -235,7 +235,8 @@ class Client:
         Raises `NotVerified` unless that block follows from `genesis` and the `known` checkpoint.
         """
         tip = await self.state(VALIDATOR_SET.key(), genesis, known)
-        checkpoint = Checkpoint(genesis.hash, tip.header, tip.certificate, tip.lineage)
+        recoveries = () if known is None else known.recoveries
+        checkpoint = Checkpoint(genesis.hash, tip.header, tip.certificate, tip.lineage, recoveries)
         return MemberList(checkpoint, await self.members())
 
     async def value(self, key: bytes, codec: Codec[T]) -> T | None:

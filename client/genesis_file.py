@@ -22,10 +22,12 @@ T = TypeVar("T")
 
 
 class MemberList(Record, frozen=True):
-    """The members and their nodes at `checkpoint` or later, as reported by a node."""
+    """The members and their nodes at `checkpoint` or later, as reported by a node. In a recovery
+    statement, `adopted` is the encoded block that a survivor had prepared, if any."""
 
     checkpoint: Checkpoint
     members: tuple[OrganizationEntry, ...]
+    adopted: bytes | None = None
 
 
 def save_genesis(path: Path, genesis: Genesis) -> None:
@@ -54,9 +56,14 @@ def load_card(path: Path) -> Card:
 
 def load_members(path: Path, genesis: Genesis) -> MemberList:
     """Reads a member list and verifies its checkpoint. Raises `InvalidMessage` or `OSError`."""
-    found = _load(path, MemberList, PROOF_BYTES_MAX * 2)  # The file is indented.
+    found = load_draft(path)
     found.checkpoint.verify(genesis)
     return found
+
+
+def load_draft(path: Path) -> MemberList:
+    """Reads a member list without verifying it, such as a statement that is still being signed."""
+    return _load(path, MemberList, PROOF_BYTES_MAX * 2)  # The file is indented.
 
 
 def write_document(path: Path, document: Any) -> None:

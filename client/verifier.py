@@ -5,7 +5,7 @@ from hashlib import sha256
 from typing import Final, TypeVar
 
 from chain.block import Header
-from chain.certificate import Certificate
+from chain.certificate import NEEDS_STATEMENT, Certificate
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from chain.lineage import Checkpoint, LineageStep, check_certified
@@ -24,6 +24,7 @@ _FIXES: Final = {
         "checkpoint with another member, and tell the network's operators"
     ),
     "checkpoint.later": "wait until the node has caught up, or ask another node",
+    NEEDS_STATEMENT: "pass the statement as --checkpoint, or run medlock quorum install for a node",
 }
 
 

@@ -93,6 +93,14 @@ class Ballots:
             if isinstance(signed.message, ViewChange) and signed.message.view == view
         )
 
+    def prepared_view(self, member: str) -> int | None:
+        """Returns the highest view in which the stored votes of `member` show it as prepared."""
+        commit, change = self.vote(Commit, member), self.vote(ViewChange, member)
+        views = [] if commit is None else [_view(commit)]
+        if change and isinstance(change.message, ViewChange) and change.message.prepared:
+            views.append(change.message.prepared.view)
+        return max(views, default=None)
+
     def prepared_hashes(self) -> frozenset[bytes]:
         """Returns the hashes of the blocks that stored ViewChange messages report as prepared."""
         return frozenset(

@@ -62,6 +62,8 @@ class Voter:
     vote: VoteName | None
     vote_view: int | None
     hears: tuple[str, ...] | None
+    prepared_view: int | None = None
+    """The highest view in which its votes show that it prepared a block at this height."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,6 +182,7 @@ def _voter(member: str, state: HeightState, peers: Peers) -> Voter:
         vote=vote,
         vote_view=vote_view,
         hears=hears,
+        prepared_view=state.ballots.prepared_view(member),
     )
 
 

@@ -47,8 +47,8 @@ def _prepares_of(
 
 
 def sealed_by(member: str, certificate: Certificate) -> Iterator[Commit]:
-    """Yields the Commit vote of `member` if it is one of the certificate's signers."""
-    if any(seal.validator == member for seal in certificate.seals):
+    """Yields the Commit vote of `member` if the certificate contains one."""
+    if member in certificate.signers and not certificate.is_recovery:
         yield Commit(certificate.height, certificate.view, certificate.block_hash)
 
 

@@ -1,5 +1,6 @@
 """Assembles a runnable node from its parts. The daemon and the simulator both use this."""
 
+import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -18,8 +19,9 @@ from consensus.votes import VOTE_RECORD
 from ledger.genesis import genesis_writes
 from ledger.queries import validators as validators_of
 from node.active_parameters import ActiveParameters
-from node.blocks.engine import Engine
+from node.blocks.engine import Certified, Engine
 from node.blocks.overrides import latest
+from node.lost_quorum import Survivor
 from node.member import MemberNode, Parts
 from node.validator_sets import check_store
 from storage.protocols import Store
@@ -54,7 +56,7 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
     If the vote record is lost, the node abstains until voting is safe. Raises `OperatorError` if
     the next block requires a newer software version, or if the store contradicts the checkpoint.
     """
-    checkpoint = None if parts.later_members is None else parts.later_members.checkpoint
+    checkpoint = parts.checkpoint
     if checkpoint is not None:
         check_store(parts.store, checkpoint)
     active = ActiveParameters(parts.store, parts.software)
@@ -115,4 +117,8 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
         evidence=EvidenceLog(),
         checkpoint=checkpoint,
     )
+    if parts.later_members is not None:
+        survivor = Survivor(parts.me, parts.genesis, parts.store, stored)
+        if blocks := survivor.blocks_of(parts.later_members):
+            node.engine.offer(Certified(blocks, parts.me, asyncio.Event()))
     return node

@@ -19,6 +19,7 @@ Code = Literal[
     "votes.lost",
     "votes.unknown",
     "quorum.out_of_reach",
+    "quorum.recovered",
     "chain.behind",
     "transactions.stalled",
     "clock.differs",
@@ -31,7 +32,13 @@ Code = Literal[
 ]
 CODES: Final[tuple[Code, ...]] = get_args(Code)
 CUT_OFF: Final = frozenset[Code](
-    ("member.not_admitted", "member.former", "quorum.out_of_reach", "chain.behind")
+    (
+        "member.not_admitted",
+        "member.former",
+        "quorum.out_of_reach",
+        "quorum.recovered",
+        "chain.behind",
+    )
 )
 """The reasons for not being ready that keep this node's transactions from being committed."""
 SILENT: Final = CUT_OFF | {"votes.lost", "votes.unknown"}
@@ -130,6 +137,7 @@ class Facts:
     in_reach: int
     is_admitted: bool = True
     is_former: bool = False
+    needs_statement: str | None = None
     behind_s: float | None = None
     vote_record: Condition = "ok"
     abstains_until: int | None = None
@@ -201,7 +209,10 @@ def _participation_problems(facts: Facts, behind_s: float) -> Iterator[Reason]:
             yield Reason(
                 "votes.lost", "this node is abstaining because it lost its vote record", fix
             )
-    if facts.in_reach < facts.quorum:
+    if facts.needs_statement is not None:
+        fix = "check the statement with its signers, then run medlock quorum install FILE --dir DIR"
+        yield Reason("quorum.recovered", facts.needs_statement, fix)
+    elif facts.in_reach < facts.quorum:
         yield Reason(
             "quorum.out_of_reach",
             (

@@ -79,6 +79,7 @@ class Health:
         replica: Callable[[], Replica],
         vote_record: Callable[[], Condition],
         syncing: Callable[[], bool],
+        needs_statement: Callable[[], str | None],
         active: Callable[[], ActiveParameters],
         genesis_hash: bytes,
     ) -> None:
@@ -91,6 +92,7 @@ class Health:
         self._replica = replica
         self._vote_record = vote_record
         self._syncing = syncing
+        self._needs_statement = needs_statement
         self._active = active
         self._genesis_hash = genesis_hash
         self.gateway: GatewayReport | None = None
@@ -222,6 +224,7 @@ class Health:
             is_admitted=any(peer.channels for peer in peers)
             or organization(self._store.state, replica.me) is not None,
             is_former=former_member(decoded(self._store.state), replica.me) is not None,
+            needs_statement=self._needs_statement(),
             behind_s=behind_s,
             vote_record=self._vote_record(),
             abstains_until=replica.abstains_until,

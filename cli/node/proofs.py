@@ -126,9 +126,11 @@ def save_checkpoint(options: ConnectionOptions, output: Path) -> None:
     With a checkpoint, verifiers and new nodes reject histories in which former validators were
     never replaced. Use a node that you trust, or compare the block hash with other members.
     """
+    saved = None if options.directory is None else Directory(options.directory).members()
 
     async def fetch(api: Client) -> MemberList:
-        return await api.member_list(await api.get(endpoints.GENESIS))
+        known = None if saved is None else saved.checkpoint
+        return await api.member_list(await api.get(endpoints.GENESIS), known)
 
     found = resolve(options).call(fetch)
     write_document(output, to_document(found))

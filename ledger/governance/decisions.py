@@ -33,7 +33,7 @@ from ledger.schema.consortium import (
     VoteEntry,
     concerned,
 )
-from ledger.state import EntryReader
+from ledger.state import EntryReader, Overlay
 
 OVERTAKEN_BY: Final[Mapping[type[Record], tuple[type[Record], ...]]] = {
     OrganizationAdmit: (),
@@ -52,13 +52,13 @@ OVERTAKEN_BY: Final[Mapping[type[Record], tuple[type[Record], ...]]] = {
 parameter. A decision of the proposal's own type always ends it."""
 
 
-def record_decision(request: Request, subject: Subject) -> None:
+def record_decision(state: Overlay, subject: Subject, now_ms: int) -> None:
     """Records that a proposal on `subject` has passed, which ends open ones on the same matter."""
     kind = _tag(type(subject))
     for name in _names(subject):
-        before = DECISION.get(request.state, kind, name)
-        entry = DecisionEntry(1 if before is None else before.count + 1, request.block.timestamp_ms)
-        DECISION.put(request.state, kind, name, entry=entry)
+        before = DECISION.get(state, kind, name)
+        entry = DecisionEntry(1 if before is None else before.count + 1, now_ms)
+        DECISION.put(state, kind, name, entry=entry)
 
 
 def count_decisions(state: EntryReader, subject: Subject) -> int:

@@ -29,7 +29,7 @@ from ledger.schema.consortium import (
     ValidatorRemove,
 )
 from ledger.schema.identity import ORGANIZATION, VALIDATOR_SET
-from ledger.state import EntryReader, EntryScanner
+from ledger.state import EntryReader, EntryScanner, Overlay
 
 READY_HEIGHTS_MAX: Final = 1_000
 """The maximum number of blocks that a node may lag behind and still count as ready to vote."""
@@ -64,8 +64,8 @@ def announce(request: Request, action: NodeAnnounce) -> None:
         if _count_changes(request.state) >= LINEAGE_MAX - CHANGES_RESERVED:
             raise Rejected("node.changes_reserved", "node.consensus_key")
         KEY_CHANGES.count(request, "node.consensus_key")
-        _set_validators(
-            request, _without(validators, member), Validator(member, node.consensus_key)
+        set_validators(
+            request.state, _without(validators, member), Validator(member, node.consensus_key)
         )
 
 
@@ -125,7 +125,7 @@ def admit(request: Request, subject: ValidatorAdmit, ready: int) -> None:
     if not ready:
         raise Rejected("validator.not_ready", "readiness")
     current = _validators(request.state).validators
-    _set_validators(request, current, Validator(subject.organization, node.consensus_key))
+    set_validators(request.state, current, Validator(subject.organization, node.consensus_key))
 
 
 def remove(request: Request, subject: ValidatorRemove, ready: int) -> None:
@@ -133,7 +133,7 @@ def remove(request: Request, subject: ValidatorRemove, ready: int) -> None:
     remaining = _without(_validators(request.state), subject.organization)
     if not subject.forced and ready < quorum(len(remaining)):
         raise Rejected("validator.not_ready", "readiness")
-    _set_validators(request, remaining)
+    set_validators(request.state, remaining)
 
 
 def check_upgraded(request: Request, subject: RulesActivate, ready: int) -> None:
@@ -207,11 +207,11 @@ def _count_changes(state: EntryReader) -> int:
     return 0 if found is None else found.count
 
 
-def _set_validators(request: Request, current: Sequence[Validator], *more: Validator) -> None:
+def set_validators(state: Overlay, current: Sequence[Validator], *more: Validator) -> None:
     """Changes the validator set, unless the change would make later receipts undecodable."""
-    changes = _count_changes(request.state) + 1
+    changes = _count_changes(state) + 1
     if changes > LINEAGE_MAX:
         raise Rejected("validator.too_many_changes", "proposal")
-    VALIDATOR_CHANGES.put(request.state, entry=ValidatorChangesEntry(changes))
+    VALIDATOR_CHANGES.put(state, entry=ValidatorChangesEntry(changes))
     validators = ValidatorSet((*current, *more)).validators
-    VALIDATOR_SET.put(request.state, entry=Validators(validators))
+    VALIDATOR_SET.put(state, entry=Validators(validators))

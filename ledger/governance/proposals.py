@@ -44,7 +44,7 @@ from ledger.schema.consortium import (
 from ledger.schema.fields import ProposalStatus
 from ledger.schema.identity import ORGANIZATION, OWNER, SUSPENSION, SuspensionEntry
 from ledger.schema.policies import voting_rules
-from ledger.schema.succession import ADMISSION, FORMER_MEMBER, AdmissionEntry, HandoverAccept
+from ledger.schema.succession import ADMISSION, FORMER_MEMBER, GONE, AdmissionEntry, HandoverAccept
 from ledger.schema.table import Table
 from ledger.state import Overlay
 
@@ -143,7 +143,7 @@ def _decide(
         status, entry = "approved", replace(entry, expires_ms=expires_ms)
     elif status == "enacted":
         _apply(request, proposal, entry.subject, ready)
-        decisions.record_decision(request, entry.subject)
+        decisions.record_decision(request.state, entry.subject, now_ms)
     decided = replace(entry, status=status, decided_ms=now_ms)
     PROPOSAL.put(request.state, proposal, entry=decided)
 
@@ -157,10 +157,10 @@ def count_votes(state: Overlay, proposal: bytes, subject: Subject) -> Count:
 
 
 def _members(state: Overlay) -> list[bytes]:
-    """Returns the owner ids of the current members."""
-    former = set(_ids(state, FORMER_MEMBER))
+    """Returns the owner ids of the current members, except those declared permanently gone."""
+    absent = {*_ids(state, FORMER_MEMBER), *_ids(state, GONE)}
     known = _ids(state, OWNER)
-    return [each for each in known if each not in former]
+    return [each for each in known if each not in absent]
 
 
 def _barred(state: Overlay, subject: Subject, members: list[bytes]) -> set[bytes]:
@@ -233,12 +233,12 @@ def _apply(request: Request, proposal: bytes, subject: Subject, ready: int) -> N
             departures.depart(request, proposal, subject)
         case OrganizationSuspend():
             since = SuspensionEntry(request.block.timestamp_ms)
-            _set_suspension(request, subject.organization, since)
+            set_suspension(request.state, subject.organization, since)
         case OrganizationReinstate():
-            _set_suspension(request, subject.organization, None)
+            set_suspension(request.state, subject.organization, None)
         case OrganizationRestore():
             organizations.restore(request, subject)
-            _set_suspension(request, subject.organization, None)
+            set_suspension(request.state, subject.organization, None)
         case OrganizationPrefixes():
             organizations.set_prefixes(request.state, subject)
         case ValidatorAdmit():
@@ -256,6 +256,9 @@ def _apply(request: Request, proposal: bytes, subject: Subject, ready: int) -> N
             assert_never(subject)
 
 
-def _set_suspension(request: Request, member: str, entry: SuspensionEntry | None) -> None:
-    key = SUSPENSION.key(organization_owner(member))
-    request.state.write_rare(SUSPENSION.prefix, key, SUSPENSION, entry)
+def set_suspension(state: Overlay, member: str, entry: SuspensionEntry | None) -> None:
+    """Suspends a member, or ends its suspension and counts it in votes again."""
+    owner = organization_owner(member)
+    state.write_rare(SUSPENSION.prefix, SUSPENSION.key(owner), SUSPENSION, entry)
+    if entry is None and GONE.get(state, owner) is not None:
+        GONE.put(state, owner, entry=None)

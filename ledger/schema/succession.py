@@ -6,6 +6,7 @@ from msgspec import Meta
 
 from chain.codec import Record
 from chain.types import Hash, MemberId, Milliseconds, Unsigned
+from chain.validators import VALIDATORS_MAX
 from ledger.schema.fields import ProposalId
 from ledger.schema.record import KeyRelease
 from ledger.schema.recovery import KeyReseal
@@ -89,6 +90,16 @@ class FormerMemberEntry(Record, frozen=True):
     loss: Loss
 
 
+class GoneEntry(Record, frozen=True):
+    """A member that the recovery statement in block `height` declared permanently gone.
+    `declared_by` lists the members that signed it."""
+
+    height: Unsigned
+    declared_by: Annotated[tuple[MemberId, ...], Meta(max_length=VALIDATORS_MAX)]
+
+
+GONE: Final = Table("gone/", GoneEntry, binary("organization"))
+"""Members that were declared permanently gone. They count in no vote until they are reinstated."""
 ADMISSION: Final = Table("admission/", AdmissionEntry, binary("organization"))
 """The time at which each organization was admitted by vote."""
 HANDOVER: Final = Table("handover/", HandoverEntry, binary("proposal"))

@@ -60,6 +60,18 @@ def check_signature(signed: Signed, validators: ValidatorSet, genesis_hash: byte
     _verify(validators, signed.sender, signed.signature, covered)
 
 
+def check_prepared(
+    block: Block, prepared: PreparedCertificate, validators: ValidatorSet, genesis_hash: bytes
+) -> None:
+    """Raises `InvalidMessage` unless a quorum of `validators` sent a Prepare for `block`."""
+    senders = {each.sender for each in prepared.prepares}
+    if prepared.block_hash != block.header.hash or len(senders) < validators.quorum:
+        raise InvalidMessage("consensus.not_prepared", "prepared")
+    check_body(block)
+    for check in _prepared(block.header.height, prepared, genesis_hash):
+        _verify(validators, *check)
+
+
 def _verify(validators: ValidatorSet, member: str, signature: bytes, covered: bytes) -> None:
     public_key = validators.key(member)
     if public_key is None:

@@ -33,10 +33,10 @@ from functools import partial
 from typing import Protocol, assert_never
 
 from chain.block import BLOCK, Block
-from chain.certificate import Certificate, check_certificate
+from chain.certificate import NEEDS_STATEMENT, Certificate, check_certificate
 from chain.codec import Value
 from chain.errors import InvalidMessage
-from chain.lineage import Checkpoint
+from chain.lineage import Checkpoint, recovered
 from consensus.effects import (
     Broadcast,
     CatchUp,
@@ -82,6 +82,8 @@ INLINE_CHECKS_MAX = 8
 in a thread. They take under half a millisecond, about as long as a handoff to a thread."""
 VALIDATED_BLOCKS_MAX = 8
 """How many executed proposals are cached for one height. Each view can add one."""
+STATEMENT_PAUSE_S = 5.0
+"""The pause before fetching blocks again that need a recovery statement."""
 FLUSH_S = 1.0
 """How long the high-water marks of the vote store and the store may stay unsynced."""
 
@@ -243,6 +245,9 @@ class Engine:
         self._relay = relay
         self.evidence = evidence
         self._checkpoint = checkpoint
+        self._recovered = recovered(checkpoint)
+        self.needs_statement: str | None = None
+        """Why the next block was refused, if it needs a recovery statement that this node lacks."""
         self._inputs: deque[Input] = deque()
         self._packets: FairQueue[str, PacketReceived] = FairQueue(PACKET_BYTES_MEMBER_MAX)
         self._sleep: asyncio.Future[None] | None = None
@@ -378,7 +383,10 @@ class Engine:
                 return self.replica.fetched(block, now)
             case Certified():
                 await self._on_certified(item, tasks)
-                item.done.set()
+                if self.needs_statement is None:
+                    item.done.set()
+                else:
+                    asyncio.get_running_loop().call_later(STATEMENT_PAUSE_S, item.done.set)
                 return []
             case PeerConnected(member=member):
                 self._relay.connected(member)
@@ -429,9 +437,16 @@ class Engine:
             else:
                 await self._workers.run(check)
         except InvalidMessage as error:
-            self._host.penalize(author, error.code)
+            self._refuse(author, error)
             return False
         return True
+
+    def _refuse(self, source: str, error: InvalidMessage) -> None:
+        """Handles an invalid certificate. Peers that have recovered a quorum are not at fault."""
+        if error.code == NEEDS_STATEMENT:
+            self.needs_statement = error.cause
+        else:
+            self._host.penalize(source, error.code)
 
     def _deliver(self, item: PacketReceived, *, is_known: bool) -> list[Effect]:
         packet, sender, now = item.packet, item.packet.signed.sender, self._clock.monotonic_s()
@@ -478,7 +493,7 @@ class Engine:
             try:
                 await self._workers.run(partial(self._check_certificate, block, certificate))
             except InvalidMessage as error:
-                self._host.penalize(item.source, error.code)
+                self._refuse(item.source, error)
                 return
             await self._commit(await self._replay(block, certificate), certificate, tasks)
 
@@ -505,7 +520,7 @@ class Engine:
     def _check_certificate(self, block: Block, certificate: Certificate) -> None:
         if certificate.block_hash != block.header.hash:
             raise InvalidMessage("sync.other_block", "certificate.block_hash")
-        check_certificate(certificate, self.tip.validators, self._genesis_hash)
+        check_certificate(certificate, self.tip.validators, self._genesis_hash, self._recovered)
         if self._checkpoint is not None:
             self._checkpoint.check_header(block.header)
         # A wrong body under a valid header is the sender's fault, not a local divergence.
@@ -589,6 +604,7 @@ class Engine:
             self._validators_since = _validators_since(self.tip)
             self.evidence.forget_from(self._validators_since)
         self._executed.clear()
+        self.needs_statement = None
         self._building = None
         now = self._clock.monotonic_s()
         self._flush_s = min(self._flush_s, now + FLUSH_S)

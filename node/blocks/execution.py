@@ -3,20 +3,22 @@
 Execution runs in worker threads on top of the tip, and changes nothing until `Store.commit`.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from chain.block import Block, Header, Result, result_root
-from chain.errors import InvalidMessage
+from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Genesis
+from chain.lineage import Checkpoint, Recovery
 from chain.merkle import MerkleTree
 from chain.transaction import merkle_leaf
 from chain.validators import ValidatorSet
 from ledger.execute import Execution, ExecutionFailed, admissible, execute, execute_admissible
+from ledger.governance import lost_quorum
 from ledger.prepare import Prepared
 from ledger.request import BlockContext
 from ledger.schema.identity import VALIDATOR_SET
-from ledger.state import DecodedState, decoded
+from ledger.state import DecodedState, Overlay, StateReader, decoded
 from node.blocks.mempool import Entry
 from node.containment import contained, transaction_failed
 from node.metrics import Metrics
@@ -45,13 +47,37 @@ class InvalidBlock(Exception):  # noqa: N818 - named like `InvalidMessage`
         self.cause = cause
 
 
+class _Changed:
+    """A state with the writes of a block that is not committed yet."""
+
+    def __init__(self, state: StateReader, writes: Mapping[bytes, bytes | None]) -> None:
+        self._state = state
+        self._writes = writes
+
+    def get(self, key: bytes) -> bytes | None:
+        return self._writes[key] if key in self._writes else self._state.get(key)
+
+    def scan(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        written = (key for key in self._writes if key.startswith(prefix) and key > after)
+        keys = sorted({*written, *(key for key, _ in self._state.scan(prefix, after))})
+        return ((key, value) for key in keys if (value := self.get(key)) is not None)
+
+
 class Executor:
     """Executes blocks on top of the store's tip without modifying the store."""
 
-    def __init__(self, genesis: Genesis, store: Store, metrics: Metrics | None = None) -> None:
+    def __init__(
+        self,
+        genesis: Genesis,
+        store: Store,
+        metrics: Metrics | None = None,
+        checkpoint: Checkpoint | None = None,
+    ) -> None:
+        """`checkpoint` supplies the recovery statements, without which their blocks are invalid."""
         self._genesis = genesis
         self._store = store
         self._metrics = metrics or Metrics()
+        self._recoveries = () if checkpoint is None else checkpoint.recoveries
 
     def build(
         self,
@@ -125,6 +151,13 @@ class Executor:
     ) -> Executed:
         """Executes a certified block. The quorum has already verified its signatures."""
         self.check_header(tip, validators, block)
+        for recovery in self._recoveries:
+            if Block(recovery.header, ()) == block:
+                try:
+                    executed = self.recover(tip, validators, recovery, {})
+                except InvalidMessage as error:
+                    raise InvalidBlock("block.inadmissible", str(error)) from error
+                return self._compare_roots(block.header, executed, block)
         context = BlockContext(block.header.height, block.header.timestamp_ms)
         try:
             execution = execute(self._store.state, context, prepared)
@@ -136,6 +169,33 @@ class Executor:
             tip, validators, context, block.header.proposer, prepared, execution
         )
         return self._compare_roots(block.header, executed, block)
+
+    def recover(
+        self,
+        parent: Header,
+        validators: ValidatorSet,
+        recovery: Recovery,
+        earlier: Mapping[bytes, bytes | None],
+    ) -> Executed:
+        """Builds the block of a recovery statement, taking only the time from its header. `earlier`
+        has the writes of `parent` if that block is not committed yet. Raises `InvalidMessage`."""
+        survivors, at_ms = recovery.survivors, recovery.header.timestamp_ms
+        known = tuple(each for each in validators.members if each in survivors)
+        if known != survivors or len(known) < validators.half:
+            cause = f"at least {validators.half} of {', '.join(validators.members)} must survive"
+            raise InvalidMessage("statement.too_few_survivors", "survivors", cause)
+        state = Overlay(decoded(_Changed(self._store.state, earlier)))
+        members = {lost_quorum.member_of(state, each, at_ms) for each in recovery.approvals}
+        if len(members.intersection(survivors)) != len(recovery.approvals):
+            cause = "each signer must be an active administrator of a different survivor"
+            raise InvalidMessage("statement.other_signer", "approvals", cause)
+        context = BlockContext(parent.height + 1, max(at_ms, parent.timestamp_ms + 1))
+        try:
+            lost_quorum.recover(state, context, validators, survivors)
+        except Rejected as error:
+            raise InvalidMessage(error.code, "survivors") from None
+        execution = Execution((), {**earlier, **state.encoded()})
+        return self._assemble(parent, validators, context, survivors[0], (), execution)
 
     def check_header(self, tip: Header, validators: ValidatorSet, block: Block) -> None:
         """Raises `InvalidBlock` unless the block follows `tip` and names this validator set."""
@@ -233,6 +293,7 @@ class Executor:
             "result_root",
             "state_root",
             "next_validators_hash",
+            "proposer",
         ):
             if getattr(header, root) != getattr(ours, root):
                 raise InvalidBlock("block.other_root", root)

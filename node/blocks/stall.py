@@ -201,5 +201,6 @@ def _voter(voter: Voter, now: float) -> dict[str, Any]:
         "phase": voter.phase,
         "vote": voter.vote,
         "vote_view": voter.vote_view,
+        "prepared_view": voter.prepared_view,
         "hears": voter.hears,
     }

@@ -20,7 +20,7 @@ from chain.certificate import Certificate, check_certificate
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
-from chain.lineage import Checkpoint
+from chain.lineage import Checkpoint, recovered
 from chain.signatures import Claim, verdicts
 from chain.transaction import signing_payload
 from chain.types import ChainId, Hash, Height
@@ -240,11 +240,11 @@ def _replay(
     trusted: tuple[int, bytes] | None,
     checkpoint: Checkpoint | None,
 ) -> VerifiedChain:
-    executor = Executor(genesis, store)
+    executor = Executor(genesis, store, checkpoint=checkpoint)
     transactions = rejected = 0
     for height, entry in reader.blocks():
         try:
-            executed = _check_block(entry, genesis, store, executor)
+            executed = _check_block(entry, genesis, store, executor, recovered(checkpoint))
             if checkpoint is not None:
                 checkpoint.check_header(entry.block.header)
         except InvalidMessage as error:
@@ -283,7 +283,11 @@ def _replay(
 
 
 def _check_block(
-    entry: ChainEntry, genesis: Genesis, store: LedgerStore, executor: Executor
+    entry: ChainEntry,
+    genesis: Genesis,
+    store: LedgerStore,
+    executor: Executor,
+    vouched: frozenset[bytes],
 ) -> Executed:
     header = entry.block.header
     tip = store.tip()
@@ -292,7 +296,7 @@ def _check_block(
     executor.check_header(tip.header, validators, entry.block)
     if entry.certificate.block_hash != header.hash or entry.certificate.height != header.height:
         raise InvalidMessage("chain.other_certificate", "certificate")
-    check_certificate(entry.certificate, validators, genesis.hash)
+    check_certificate(entry.certificate, validators, genesis.hash, vouched)
     if result_tree(entry.results).root != header.result_root:
         raise InvalidMessage("chain.other_results", "results")
     parameters = parameters_of(store.state)

@@ -10,7 +10,7 @@ from functools import partial
 from chain.block import result_root
 from chain.errors import InvalidMessage
 from chain.genesis import GENESIS
-from chain.lineage import check_step
+from chain.lineage import check_step, recovered
 from chain.merkle import MerkleTree
 from chain.transaction import SIGNED, merkle_leaf
 from chain.validators import ValidatorSet
@@ -34,6 +34,7 @@ class ChainImport:
         if directory.data_path.exists():
             raise ChainExists(f"{directory.data_path} already exists")
         self._genesis, self._members = directory.genesis(), directory.members()
+        self._recovered = recovered(None if self._members is None else self._members.checkpoint)
         self._trusted = trusted
         self._store = UnfinishedStore(
             directory.data_path,
@@ -88,7 +89,7 @@ class ChainImport:
         header, validators = block.header, self._validators
         if (header.height, header.parent_hash) != (self.tip.height + 1, self.tip.hash):
             raise InvalidMessage("block.other_parent", "header")
-        check_step(header, entry.certificate, validators, self._genesis, "")
+        check_step(header, entry.certificate, validators, self._genesis, self._recovered, "")
         if self._members is not None:
             self._members.checkpoint.check_header(header)
         if following is not None:

@@ -507,6 +507,26 @@ class InternalError(OperatorError):
     fix = f"run again with {DEBUG_VARIABLE}=1 to get a traceback, and report it"
 
 
+class RecoveryRefused(OperatorError):
+    code, exit_code = "E084", Exit.CHECK_FAILED
+    cause = "this node cannot take part in the recovery"
+    why = "the recovery could fork the chain, or lose a block that may have been acknowledged"
+    fix = (
+        "let the surviving nodes run until they are at the same height, then sign a new statement, "
+        "starting on the node that has prepared the latest block"
+    )
+
+
+class InvalidStatement(OperatorError):
+    code, exit_code = "E085", Exit.CONFIG
+    cause = "the recovery statement cannot be used"
+    why = (
+        "a statement must follow from this network's chain, and be signed by the administrators "
+        "of all survivors, who must be at least half of the validators"
+    )
+    fix = "get the statement again from its signers, or sign a new one with medlock quorum sign"
+
+
 ERRORS: Final = {error.code: error for error in OperatorError.__subclasses__()}
 """Every error class by its code."""
 assert len(ERRORS) == len(OperatorError.__subclasses__()), "two errors have the same code"

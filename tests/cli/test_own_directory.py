@@ -33,6 +33,8 @@ BY_ADMINISTRATORS = {
         "legal-hold lift",
         "gateway allow-sign-in",
         "node announce",
+        "quorum install",
+        "quorum sign",
     ),
     *("principal block", "principal enroll", "principal list", "principal rotate-key"),
     *("consortium organization rotate-key", "consortium proposal vote"),
@@ -65,7 +67,7 @@ BY_PERSONS = {
 }
 """Commands for patients, proxies, clinicians and auditors, whose wallets a node does not have."""
 WITHOUT_DIRECTORY = {"bench", "wallet cosign", "genesis create", "recovery restore", "simulate"}
-OFFLINE = {"wallet export", "wallet forget", "wallet show"}
+OFFLINE = {"quorum install", "wallet export", "wallet forget", "wallet show"}
 WITH_WALLET = {name for name in COMMANDS if "--as" in options_of(name)}
 
 ID, LONG_ID, PACK = "ab" * 16, "ab" * 32, "urn:epc:id:sgtin:0614141.107346.2017"
@@ -106,6 +108,7 @@ ARGUMENTS = {
     "consortium rules cancel": ["2"],
     "careplan propose": [PLAN, "--patient", ID],
     "careplan revise": [LONG_ID, PLAN],
+    "quorum sign": ["statement.json", "--gone", "hospital-b"],
     "supply capture": ["event.json"],
 }
 """The full arguments of the commands for which `VALUES` is not enough."""

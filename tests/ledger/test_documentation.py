@@ -12,6 +12,9 @@ import pytest
 
 from ledger.access.patient_queries import local_log
 from ledger.actions import Action
+from ledger.governance.lost_quorum import recover
+from ledger.queries import validators
+from ledger.request import BlockContext
 from ledger.rules import RULES, TABLES
 from ledger.schema.goods import PartyRegister, ProductShare
 from ledger.schema.identity import KeyRotate
@@ -100,6 +103,11 @@ def test_every_table_is_used_with_its_entry_type(monkeypatch: pytest.MonkeyPatch
     agree(changing, joining("in", card_of("clinic")), "clinic")
     leave(changing, "hospital-a", "clinic")
     assert decide(Harness(), change("terms", term_blocks=5), ("admin-a", "admin-b", "admin-w")).ok
+    lost = Harness()
+    survivors = ("hospital-a", "hospital-b")
+    recover(
+        Overlay(DecodedState(lost.state)), BlockContext(1, 1), validators(lost.state), survivors
+    )
     assert seen == {each.prefix: {each.shape} for each in TABLES.values()}, (
         "use each new table in tests/ledger/care_scenario.py, or in supply_scenario below"
     )

@@ -19,11 +19,13 @@ from node.blocks.admission import Admission, Admitted, Offered, Outcome
 from node.blocks.execution import Executed, Executor
 from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
+from node.lost_quorum import Survivor
 from node.metrics import Metrics
 from node.operator.chain_file import export_chain
 from storage.attachments import AttachmentStore
 from storage.memory import MemoryKeyValues, memory_store
 from storage.protocols import Store
+from storage.votes import StoredVotes
 from tests.ledger.governance_harness import (
     admission,
     announcement,
@@ -213,3 +215,23 @@ FORGERIES = {
 }
 """Other histories, each with the heights of its forged blocks that a checkpoint at the end of
 `REAL` cannot expose: they have the validators and a plausible time for their height."""
+
+
+def recover(chain: Chain, *survivors: str, saved: MemberList | None = None) -> MemberList:
+    """Signs and commits a recovery statement in which all but the `survivors` are gone."""
+    gone, now_ms = set(chain.validators.members) - set(survivors), chain.next_block.timestamp_ms
+    nodes = [
+        Survivor(it, GENESIS, chain.stores[0], StoredVotes(None, {}, "ok")) for it in survivors
+    ]
+    statement = nodes[0].draft(gone, saved, now_ms)
+    for member, node in zip(survivors, nodes, strict=True):
+        name = f"admin-{member.removeprefix('hospital-')[0]}"
+        statement = node.sign(statement, [chain.keys[member]], (person(name), key(name)), now_ms)
+    ((block, certificate),) = nodes[0].blocks_of(statement)
+    tip, validators = chain.stores[0].header(chain.height), chain.validators
+    assert tip is not None
+    for store in chain.stores:
+        executor = Executor(GENESIS, store, checkpoint=statement.checkpoint)
+        done = executor.replay(tip, validators, block, ())
+        store.commit(block, certificate, (), done.writes, done.staged, done.validators.encode())
+    return statement

@@ -53,6 +53,11 @@ TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
         "quorum.out_of_reach",
         "2 validators are connected",
     ),
+    "no statement": (
+        replace(HEALTHY, in_reach=2, needs_statement="get it from a"),
+        "quorum.recovered",
+        "get it from a",
+    ),
     "behind": (replace(HEALTHY, behind_s=BEHIND_S), "chain.behind", "catching up"),
     "stalled": (replace(HEALTHY, stalled_s=20.0), "transactions.stalled", "for 20 s"),
     "clock behind": (replace(HEALTHY, clock_ms=10_001), "clock.differs", "10 s behind the others'"),

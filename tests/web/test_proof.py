@@ -29,6 +29,7 @@ from tests.node.chain_builder import (
     History,
     admit_regulator,
     plain,
+    recover,
 )
 from tests.web.checks import check, loaded
 from tests.web.harness import Consortium, Devices
@@ -215,3 +216,19 @@ def test_explains_what_a_checkpoint_shows_and_why_one_is_unusable(
     choose(page, real.receipts[1], "receipt is genuine")
     expect(page.get_by_text("used their old keys later")).to_be_visible()
     expect(page.get_by_text("The checkpoint confirms")).to_be_visible()
+
+
+def test_what_follows_a_recovery_needs_its_statement(page: Page, chain: Chain) -> None:
+    early = five_receipts(chain)[0]
+    statement = recover(chain, "hospital-a", "hospital-b")
+    late = five_receipts(chain)[0]
+    files = [early, late, chain.export().read()]
+    assert valid_among(page, files) == 1
+    assert valid_among(page, files, statement) == 3
+    assert valid_among(page, tampered(late), statement) == 0
+    choose(page, late, "another network")
+    choose(page, GENESIS_FILE.encode(), "for the recovery statement", "Your own genesis file")
+    unsigned = to_document(statement)
+    unsigned["checkpoint"]["recoveries"][0]["approvals"].pop()
+    choose(page, json.dumps(unsigned).encode(), "do not lead back", "Checkpoint")
+    choose(page, json.dumps(to_document(statement)).encode(), "receipt is genuine", "Checkpoint")

@@ -82,8 +82,9 @@ async def get_consensus(call: Call) -> web.Response:
 
     `height` is the latest block and `next_height` the one being decided. Each of the `validators`
     has its latest `height`, its last `vote`, and the validators that it reports it `hears` directly
-    (null while it is unreachable). `explanation` has sentences in English, and `statements` has the
-    same as `code` and `values` for translation. `reasons` lists why this node is not ready.
+    (null while it is unreachable). `prepared_view` is the highest view in which it is known to have
+    prepared the next block. `explanation` has sentences in English, and `statements` has the same
+    as `code` and `values` for translation. `reasons` lists why this node is not ready.
     """
     return call.reply(call.backend.consensus())
 

@@ -27,7 +27,7 @@ from storage.leveldb import LevelKeyValues
 from tests.cli.member_commands import FAST, StaffedConsortium, serve_node
 from tests.cli.terminal import Outcome, Terminal
 from tests.ledger.governance_harness import vote
-from tests.node.chain_builder import GENESIS, History, plain
+from tests.node.chain_builder import GENESIS, History, plain, recover
 from tests.support.randomness import random_bytes
 
 SCRIPT = ".a.b."
@@ -266,4 +266,20 @@ def test_download_that_breaks_or_stalls_continues_after_its_last_block(
         assert not directory.data_path.exists()
         assert medlock.run(*command).code == 0
     assert requested == [1, 3, 5]
+    assert_equals_replay(directory, chain)
+
+
+def test_import_continues_past_a_recovery_only_with_its_statement(
+    medlock: Terminal, directory: Directory, tmp_path: Path
+) -> None:
+    chain = History(tmp_path, ".")
+    write_document(Path("statement"), to_document(recover(chain, "hospital-a", "hospital-b")))
+    chain.commit(plain(chain))
+    refused = run(medlock, directory, chain.export().read())
+    assert "get it from an operator of hospital-a or hospital-b" in refused.error["cause"]
+    install = ("quorum", "install", "statement", "--dir", directory.path, "--json")
+    assert medlock.run(*install).error["fix"] == "add --yes"
+    assert not directory.members_path.exists()
+    assert medlock.run(*install, "--yes").document["gone"] == ["wholesaler"]
+    assert run(medlock, directory, chain.export().read()).document["height"] == 3
     assert_equals_replay(directory, chain)

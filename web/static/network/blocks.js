@@ -2,6 +2,7 @@
 
 import { Details, Page, href, html, useLoad } from "../lib/ui.js";
 import { date, dateTime, listed, t } from "../lib/i18n.js";
+import { RECOVERY_VIEW } from "../privacy/verifier.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
@@ -45,7 +46,7 @@ function Block({ session, block: { hash, header, view, signers, transactions, re
       >${date(header.timestamp_ms, { dateStyle: "medium", timeStyle: "medium" })}</span
     >
     <p>${t(header.height ? "network.blocks.proposed" : "network.blocks.genesis", values)}</p>
-    ${view > 0 && html`<p>${t("network.blocks.attempts", { attempts: view + 1 })}</p>`}
+    ${view > 0 && html`<p>${view === RECOVERY_VIEW ? t("network.blocks.recovery") : t("network.blocks.attempts", { attempts: view + 1 })}</p>`}
     ${header.height > 0 && header.validators_hash !== header.next_validators_hash && html`<p>${t("network.blocks.new_voters")}</p>`}
     ${rejected.map((each) => html`<p><span class="badge warning">${t("network.blocks.rejected", each)}</span> <code>${each.code}</code></p>`)}
     <${Details}><code>${hash}</code><//>

@@ -12,7 +12,7 @@ import { Reasons } from "./reasons.js";
 const CONDITION_EVERY_MS = 500;
 const BLOCKS_EVERY_MS = 2000;
 const BLOCKS_SHOWN = 40;
-const STOPPED = ["quorum.out_of_reach", "transactions.stalled"];
+const STOPPED = ["quorum.out_of_reach", "quorum.recovered", "transactions.stalled"];
 /** A node that hangs must not leave "the network works" on the screen for long. */
 const TIMEOUT_MS = 5000;
 

@@ -13,9 +13,16 @@ import { Problem } from "../lib/problems.js";
 /** @import {Bytes} from "../lib/bytes.js" */
 
 /** @typedef {{keys: Map<string, Bytes>, hash: Bytes}} Validators */
-/** @typedef {{chainId: string, hash: string, timeMs: number, validators: Validators}} Genesis */
+/**
+ * @typedef {{chainId: string, hash: string, timeMs: number, validators: Validators,
+ *   recovered?: string[]}} Genesis `recovered` has the hashes of the blocks for which a
+ *   checkpoint's recovery statements vouch.
+ */
 /** @typedef {Awaited<ReturnType<typeof certified>>} Block */
-/** @typedef {Block[]} Checkpoint Its lineage, then its own block. Empty if there is none. */
+/**
+ * @typedef {Block[] & {recovered?: string[]}} Checkpoint Its lineage, then its own block. Empty if
+ *   there is none.
+ */
 /**
  * @typedef {object} Verified The result of verifying a file.
  * @property {Block} block The receipt's block, or the export's last.
@@ -24,6 +31,8 @@ import { Problem } from "../lib/problems.js";
  * @property {{transactions: number, rejected: number}} [chain]
  */
 
+/** Marks a certificate from a recovery statement, as in `chain/certificate.py`. */
+export const RECOVERY_VIEW = 2 ** 32 + 1;
 const GENESIS_BYTES_MAX = 8 << 20;
 const RECEIPT_BYTES_MAX = 256 << 20;
 const ENTRY_BYTES_MAX = 48 << 20;
@@ -67,9 +76,26 @@ export async function readCheckpoint(file, genesis) {
   try {
     if (file.size > 2 * RECEIPT_BYTES_MAX) throw new RangeError("too large");
     const { checkpoint } = JSON.parse(await file.text());
-    const [genesisHash, header, certificate, lineage] = toFields(schema, checkpoint, "checkpoint");
+    const [genesisHash, header, certificate, lineage, recoveries] = toFields(
+      schema,
+      { recoveries: [], ...checkpoint },
+      "checkpoint",
+    );
     network = hex(genesisHash);
-    if (network === genesis.hash) return await history(header, certificate, lineage, genesis);
+    const recovered = [];
+    for (const [block, survivors, approvals] of recoveries) {
+      const hash = await sha256(encode(block));
+      need(approvals.length === survivors.length, "proof.unsigned", "recovery");
+      for (const [, key, signature] of approvals) {
+        const isValid = await verify(key, signature, payload(network, "recovery", hash));
+        need(isValid, "proof.unsigned", "recovery");
+      }
+      recovered.push(hex(hash), hex(block[2]));
+    }
+    if (network === genesis.hash) {
+      const blocks = await history(header, certificate, lineage, { ...genesis, recovered });
+      return Object.assign(blocks, { recovered });
+    }
   } catch (cause) {
     throw new Problem(network ? "proof.broken_checkpoint" : "proof.no_checkpoint", { cause });
   }
@@ -93,12 +119,13 @@ export function hasReplaced(checkpoint, block) {
  * @returns {Promise<Verified>}
  */
 export async function verifyFile(file, genesis, onProgress, checkpoint = []) {
+  const trusted = { ...genesis, recovered: checkpoint.recovered };
   try {
     const [marker] = await read(file, 0, 1);
     if (LENGTH_BYTES.has(marker))
-      return await verifyChain(frames(file, onProgress), genesis, checkpoint);
+      return await verifyChain(frames(file, onProgress), trusted, checkpoint);
     need(file.size <= RECEIPT_BYTES_MAX, "proof.malformed", "size");
-    return await verifyReceipt(await read(file, 0, file.size), genesis, checkpoint);
+    return await verifyReceipt(await read(file, 0, file.size), trusted, checkpoint);
   } catch (cause) {
     throw cause instanceof Problem ? cause : new Problem("proof.malformed", { cause });
   }
@@ -255,7 +282,9 @@ async function certified(header, certificate, validators, genesis) {
   );
   need(chainId === genesis.chainId, "proof.other_network", place);
   need(equal(bytes(voters), validators.hash), "proof.unsigned", `${place}: validators`);
-  const message = payload(genesis.hash, "commit", encode(["commit", height, view, hash]));
+  const isRecovery = view === RECOVERY_VIEW;
+  const domain = isRecovery ? "recovery" : "commit";
+  const message = payload(genesis.hash, domain, encode(["commit", height, view, hash]));
   /** @type {string[]} */
   const signers = [];
   for (const seal of array(seals)) {
@@ -270,7 +299,9 @@ async function certified(header, certificate, validators, genesis) {
     signers.push(member);
   }
   const validatorCount = validators.keys.size;
-  need(signers.length >= quorum(validatorCount), "proof.unsigned", `${place}: quorum`);
+  const needed = isRecovery ? validatorCount / 2 : quorum(validatorCount);
+  need(signers.length >= needed, "proof.unsigned", `${place}: quorum`);
+  need(!isRecovery || genesis.recovered?.includes(hex(hash)), "proof.needs_statement", place);
   return {
     hash,
     height,

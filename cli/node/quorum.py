@@ -1,0 +1,174 @@
+"""`medlock quorum`: signs and installs the statement that recovers from a lost quorum."""
+
+import asyncio
+import contextlib
+import os
+import time
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from chain.document import to_document
+from chain.errors import InvalidMessage
+from chain.genesis import Genesis
+from chain.validators import ValidatorSet
+from cli.arguments import EXISTING_FILE
+from cli.connection import ConnectionOptions, base_url, connection_options, own_address, resolve
+from cli.node.status import public_status
+from cli.output import format_time, json_option, print_document, print_progress, wants_json
+from client.genesis_file import MemberList, load_draft, write_document
+from node.lost_quorum import Survivor, adopted_by, check_peers
+from node.operator.directory import Directory, describe_invalid, read_members
+from node.operator.errors import InvalidArgument, InvalidStatement
+from storage.integrity import open_store
+from storage.votes import VoteStore
+from testnet.processes import stop as stop_process
+
+RISK: Final = (
+    "A recovery can lose blocks that were acknowledged to clients. If a member that is declared\n"
+    "gone still runs its validator, the chain forks, and the two histories can never be merged."
+)
+
+_administrator_options = partial(connection_options, default_wallet="administrator")
+quorum = click.Group("quorum")
+_yes = click.option("--yes", is_flag=True, help="Skip the confirmation.")
+
+
+@quorum.command()
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@click.option("--gone", multiple=True, help="Start a new statement that declares this member gone.")
+@_yes
+@_administrator_options
+@json_option
+def sign(options: ConnectionOptions, file: Path, gone: tuple[str, ...], *, yes: bool) -> None:
+    """Sign the recovery statement in FILE as a survivor, and stop the node in --dir.
+
+    The first survivor creates FILE by passing --gone for each lost validator. The node must be
+    running, so that it can report which validators it still reaches. Keep it stopped afterward,
+    until the statement is installed.
+    """
+    directory = _directory(options)
+    if bool(gone) == file.exists():
+        raise InvalidArgument(f"pass --gone if, and only if, {file} does not exist yet")
+    draft = None if gone else _read_draft(file)
+    endpoint, genesis = resolve(options), directory.genesis()
+    seen = endpoint.call(lambda api: api.get_json("/v1/consensus"))
+    keys = directory.load_keys(directory.load_config({}, os.environ).config)
+    check_peers(seen, keys.member, draft, gone)
+    wallet, now_ms = endpoint.unlocked.wallet, time.time_ns() // 1_000_000
+    with _stopped(directory), _opened(directory, genesis) as survivor:
+        draft = draft or survivor.draft(gone, directory.members(), now_ms)
+        signed = survivor.sign(
+            draft, keys.consensus, (wallet.principal, wallet.signing_key), now_ms
+        )
+        document = _confirm(signed, genesis, "Sign this statement?", confirmed=yes)
+        write_document(file, to_document(signed))
+    missing = sorted(set(document["survivors"]) - set(signed.checkpoint.certificate.signers))
+    step = f"pass it on to {', '.join(missing)}" if missing else "every operator can now install it"
+    print_document({**document, "missing": missing}, f"signed {file}; {step}")
+
+
+@quorum.command()
+@click.argument("file", type=EXISTING_FILE)
+@_yes
+@_administrator_options
+@json_option
+def install(options: ConnectionOptions, file: Path, *, yes: bool) -> None:
+    """Install the recovery statement in FILE, and stop the node in --dir if it is running.
+
+    Every node needs the statement, including observers and nodes that join later. Get it from its
+    signers, and compare its hash with them by another channel.
+    """
+    directory = _directory(options)
+    genesis, saved = directory.genesis(), directory.members()
+    statement = read_members(file, genesis)
+    checkpoint = statement.checkpoint
+    if not checkpoint.recoveries:
+        raise InvalidStatement(f"{file} is a checkpoint without a recovery statement")
+    if saved is not None and saved.checkpoint.header.height > checkpoint.header.height:
+        raise InvalidStatement(f"the node already has a later checkpoint, {directory.members_path}")
+    if directory.running() is not None and not _is_left_behind(directory, options.timeout_s):
+        seen = resolve(options).call(lambda api: api.get_json("/v1/consensus"))
+        check_peers(seen, directory.card().id, statement)
+    document = _confirm(statement, genesis, "Install this statement?", confirmed=yes)
+    with _stopped(directory):
+        if directory.data_path.exists():
+            with _opened(directory, genesis) as survivor:
+                survivor.check_history(checkpoint)
+                survivor.blocks_of(statement)
+        write_document(directory.members_path, to_document(statement))
+    print_document(document, "installed the statement; start the node with medlock run")
+
+
+def _directory(options: ConnectionOptions) -> Directory:
+    if options.directory is None or options.api is not None:
+        raise InvalidArgument("this command works on your own node", fix="pass --dir, not --api")
+    return Directory(options.directory)
+
+
+def _is_left_behind(directory: Directory, timeout_s: float) -> bool:
+    """Returns whether the running node has seen the survivors move on, or is not a member yet. Its
+    view of the validators is then obsolete, and it may not even know its own wallets."""
+    address = own_address(directory, directory.load_config({}, os.environ).config, timeout_s)
+    reasons = asyncio.run(public_status(address))["reasons"]
+    return any(each["code"] in {"quorum.recovered", "member.not_admitted"} for each in reasons)
+
+
+def _read_draft(file: Path) -> MemberList:
+    try:
+        draft = load_draft(file)
+    except InvalidMessage as error:
+        raise InvalidStatement(f"{file}: {describe_invalid(error)}") from None
+    if not draft.checkpoint.recoveries:
+        raise InvalidStatement(f"{file} is a checkpoint without a recovery statement")
+    return draft
+
+
+@contextlib.contextmanager
+def _stopped(directory: Directory) -> Iterator[None]:
+    """Stops the node and locks its directory, so that it casts no vote after the checks."""
+    if stop_process(directory):
+        print_progress("Stopped the node.")
+    with directory.lock(base_url(directory.load_config({}, os.environ).config)):
+        yield
+
+
+@contextlib.contextmanager
+def _opened(directory: Directory, genesis: Genesis) -> Iterator[Survivor]:
+    with (
+        contextlib.closing(open_store(directory.data_path, genesis.hash)) as store,
+        contextlib.closing(VoteStore(directory.votes_path)) as votes,
+    ):
+        yield Survivor(directory.card().id, genesis, store, votes.load())
+
+
+def _confirm(
+    statement: MemberList, genesis: Genesis, question: str, *, confirmed: bool
+) -> dict[str, Any]:
+    """Explains the file's latest statement and asks for confirmation. Returns its facts as JSON."""
+    checkpoint, adopted = statement.checkpoint, adopted_by(statement)
+    header, survivors = checkpoint.recoveries[-1].header, checkpoint.recoveries[-1].survivors
+    steps = [each for each in checkpoint.lineage if each.header.height < header.height]
+    before = ValidatorSet.decode(steps[-1].validators) if steps else genesis.validators
+    gone = [each for each in before.members if each not in survivors]
+    certificates = (*(each.certificate for each in checkpoint.lineage), checkpoint.certificate)
+    signers = [
+        name for each in certificates if each.block_hash == header.hash for name in each.signers
+    ]
+    print_progress(
+        f"Statement {header.height}:{header.hash.hex()} of {format_time(header.timestamp_ms)}\n"
+        f"Signed by: {', '.join(signers)}\n"
+        f"Last block: {header.height - 1}:{header.parent_hash.hex()}"
+        f"{'' if adopted is None else ' (prepared, and now adopted)'}\n"
+        f"Validators from now on: {', '.join(survivors)}\n"
+        f"Declared permanently gone, and suspended: {', '.join(gone)}\n{RISK}"
+    )
+    if not confirmed:
+        if wants_json():
+            raise InvalidArgument("cannot prompt for confirmation with --json", fix="add --yes")
+        click.confirm(question, abort=True, err=True)
+    block = {"height": header.height, "block_hash": header.hash.hex()}
+    return {**block, "survivors": survivors, "gone": gone, "adopted": adopted is not None}

@@ -1,0 +1,50 @@
+"""The effect of a recovery statement, which continues the chain after a quorum is permanently lost
+(ADR 0056). It fills a block of its own, because no transaction can be committed without a quorum.
+"""
+
+from collections.abc import Sequence
+
+from chain.transaction import Approval
+from chain.validators import ValidatorSet
+from ledger.authority import is_organization_suspended
+from ledger.governance.decisions import record_decision
+from ledger.governance.membership import set_validators
+from ledger.governance.proposals import set_suspension
+from ledger.ids import organization_owner
+from ledger.request import BlockContext, valid_keys
+from ledger.schema.consortium import OrganizationSuspend, ValidatorRemove
+from ledger.schema.identity import PRINCIPAL, SUSPENSION, SuspensionEntry
+from ledger.schema.succession import GONE, GoneEntry
+from ledger.state import EntryReader, Overlay
+
+
+def recover(
+    state: Overlay, block: BlockContext, validators: ValidatorSet, survivors: Sequence[str]
+) -> None:
+    """Removes and suspends all `validators` but the `survivors`, and stops counting them in votes.
+
+    Raises `Rejected` if the validator set has changed too often.
+    """
+    remaining = ValidatorSet(tuple(each for each in validators if each.member in survivors))
+    set_validators(state, remaining.validators)
+    for member in validators.members:
+        if member in remaining:
+            continue
+        set_suspension(state, member, SuspensionEntry(block.timestamp_ms))
+        entry = GoneEntry(block.height, remaining.members)
+        GONE.put(state, organization_owner(member), entry=entry)
+        for subject in (OrganizationSuspend(member), ValidatorRemove(member, forced=True)):
+            record_decision(state, subject, block.timestamp_ms)
+    state.keep()
+
+
+def member_of(state: EntryReader, approval: Approval, at_ms: int) -> str | None:
+    """Returns the member that `approval` speaks for, or None unless its key is a valid key of an
+    administrator, and neither that administrator nor the member is suspended."""
+    entry = PRINCIPAL.get(state, approval.principal)
+    if entry is None or entry.kind != "administrator":
+        return None
+    is_suspended = SUSPENSION.get(state, approval.principal) is not None
+    if is_suspended or is_organization_suspended(state, entry.organization):
+        return None
+    return entry.organization if approval.public_key in valid_keys(state, entry, at_ms) else None

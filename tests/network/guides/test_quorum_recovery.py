@@ -1,0 +1,149 @@
+"""Plays the runbook for a lost quorum on real processes."""
+
+import json
+import os
+import shutil
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from testnet.plan import free_ports
+from tests.network.transcript import Command, Shell, runbook
+from tests.support import zygote
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.network, pytest.mark.long]
+SURVIVORS, GONE, NEW = (
+    ("hospital-a", "hospital-b"),
+    ("manufacturer", "wholesaler"),
+    ("new-a", "new-b"),
+)
+A, B = SURVIVORS
+
+
+@pytest.fixture
+def shell(tmp_path: Path) -> Iterator[Shell]:
+    path = f"{zygote.program().parent}:{os.environ['PATH']}"
+    made = Shell(tmp_path, path, {"MEDLOCK_STORAGE_RESERVE_BYTES": "0"})
+    yield made
+    for org in (*SURVIVORS, *GONE, *NEW):
+        made.run(f"medlock stop --dir {org}")
+
+
+def medlock(shell: Shell, command: str) -> Any:
+    """Runs a command that must succeed, and returns its JSON output."""
+    printed = shell.run(f"medlock {command} --json 2> errors || cat errors")
+    document = json.loads(printed)
+    assert "error" not in document, printed
+    return document
+
+
+def play(shell: Shell, block: list[Command], *orgs: str) -> None:
+    """Runs a block of the runbook for each of `orgs`, and confirms its questions."""
+    confirmed = [
+        replace(it, command=f"{it.command} --yes") if " quorum " in it.command else it
+        for it in block
+    ]
+    for org in orgs:
+        shell.variables["DIR"] = org
+        shell.check(confirmed)
+
+
+def start(shell: Shell, *orgs: str) -> None:
+    for org in orgs:
+        shell.run(f"medlock run --dir {org} >> {org}.log 2>&1 &")
+
+
+def await_status(shell: Shell, org: str, text: str) -> None:
+    until(lambda: text in shell.run(f"medlock status --dir {org}"), f"{org} to report {text}")
+
+
+def decide(shell: Shell, subject: str, voters: tuple[str, ...], options: str = "") -> None:
+    proposal = medlock(shell, f"consortium {subject} --dir {A}")["proposal"]
+    for org in voters:
+        await_status(shell, org, " yes\n")
+        until(
+            lambda org=org: (
+                "needed" in shell.run(f"medlock consortium proposal show {proposal} --dir {org}")
+            ),
+            f"{org} to see the proposal",
+        )
+        voted = medlock(shell, f"consortium proposal vote {proposal} for --dir {org} {options}")
+    assert voted["status"] == "enacted"
+
+
+def test_two_of_four_recover_commit_and_admit_two_new_validators(shell: Shell) -> None:
+    compare, create, countersign, install, finish = runbook("Recover from a lost quorum")
+    ports, api = iter(free_ports(12)), {}
+
+    def init(org: str, options: str = "") -> Any:
+        api[org] = f"127.0.0.1:{next(ports)}"
+        listen = f"--api-listen {api[org]} --p2p-listen 127.0.0.1:{next(ports)}"
+        return medlock(shell, f"init --org {org} --role hospital --dir {org} {listen} {options}")
+
+    founders = (*SURVIVORS, *GONE)
+    for org in founders:
+        init(org)
+    cards = " ".join(f"{org}/card.json" for org in founders)
+    fingerprint = medlock(shell, f"genesis create {cards} -o genesis.json")["fingerprint"]
+    for org in founders:
+        shutil.copy(shell.folder / "genesis.json", shell.folder / org)
+    start(shell, *founders)
+    for org in founders:
+        medlock(shell, f"status --dir {org} --wait --timeout 90")
+    decide(shell, "parameters propose term_blocks=500", founders[:3])
+    refused = shell.run(f"{create[0].command.replace('$DIR', A)} --yes")
+    assert "error[E084] this node can reach a quorum" in refused
+
+    for org in GONE:
+        medlock(shell, f"stop --dir {org}")
+        shutil.rmtree(shell.folder / org)
+    for org in SURVIVORS:
+        await_status(shell, org, "only 2 validators")
+    until(
+        lambda: (
+            len(
+                {
+                    shell.run(f"medlock status --dir {it} | grep ^height").split()[1]
+                    for it in SURVIVORS
+                }
+            )
+            == 1
+        ),
+        "the same height",
+    )
+    play(shell, compare, A, B)
+    play(shell, create, A)
+    assert "has not signed" in shell.run(f"medlock quorum install statement.json --dir {A} --yes")
+    play(shell, countersign, B)
+    play(shell, install, A, B)
+    play(shell, finish, A, B)
+
+    validators = SURVIVORS
+    for org in NEW:
+        card = init(org, f"--genesis genesis.json --fingerprint {fingerprint}")["card_fingerprint"]
+        decide(shell, f"organization admit {org}/card.json --fingerprint {card}", validators)
+        if org == NEW[0]:
+            start(shell, org)
+            await_status(shell, org, "quorum.recovered")
+            assert "Stopped the node" in shell.run(
+                f"medlock quorum install statement.json --dir {org} --yes"
+            )
+        else:
+            medlock(shell, f"quorum install checkpoint.json --dir {org} --yes")
+        start(shell, org)
+        medlock(shell, f"status --dir {org} --wait --timeout 90")
+        decide(shell, f"validator admit {org}", validators, f"--ask http://{api[org]}")
+        validators += (org,)
+
+    # Without one survivor, a block needs the votes of both new validators.
+    await_status(shell, NEW[1], ", ".join(validators))
+    medlock(shell, f"stop --dir {B}")
+    decide(shell, "parameters propose term_blocks=600", (A, *NEW))
+    medlock(shell, f"chain export -o chain.bin --dir {NEW[1]}")
+    verify = "chain verify chain.bin --genesis genesis.json"
+    assert "get it from an operator of hospital-a or hospital-b" in shell.run(f"medlock {verify}")
+    assert medlock(shell, f"{verify} --checkpoint checkpoint.json")["signers"] == [A, *NEW]

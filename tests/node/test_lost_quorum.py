@@ -1,0 +1,393 @@
+"""Recovery after a quorum is permanently lost (ADR 0056)."""
+
+import io
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import msgpack
+import pytest
+from msgspec.structs import replace
+
+from chain.block import Block
+from chain.certificate import Commit
+from chain.codec import Codec
+from chain.errors import InvalidMessage
+from chain.keys import Domain, SigningKey
+from chain.lineage import Checkpoint
+from chain.transaction import SIGNED, Approval
+from client.genesis_file import MemberList
+from client.verifier import NotVerified, verify_receipt, verify_state
+from consensus.messages import Prepare
+from ledger import queries
+from ledger.governance.queries import count_on, proposal, suspended_members
+from ledger.schema.consortium import (
+    OrganizationReinstate,
+    OrganizationSuspend,
+    ProposalOpen,
+    ProposalVote,
+)
+from ledger.schema.identity import VALIDATOR_SET
+from node.blocks.receipts import ReceiptWriter
+from node.lost_quorum import Adopted, Survivor, adopted_by, check_peers
+from node.operator.chain_file import ChainEntry, verify_chain
+from node.operator.errors import (
+    InvalidStatement,
+    OperatorError,
+    RecoveryRefused,
+    VerificationFailed,
+)
+from node.validator_sets import check_store
+from simulator.checks.invariants import INVARIANTS, Certified
+from simulator.simulation import Simulation
+from tests.node.chain_builder import GENESIS, Chain, admit_regulator, plain, recover
+
+_ADOPTED = Codec[Adopted](Adopted, name="adopted", bytes_max=1 << 20)
+_ENTRY = Codec[ChainEntry](ChainEntry, name="entry", bytes_max=1 << 20)
+
+
+@pytest.fixture
+def network() -> Iterator[Simulation]:
+    """Four validators at height 1. Every invariant holds, except that a quorum signs each block."""
+    with Simulation(4, invariants=[it for it in INVARIANTS if it is not Certified]) as simulation:
+        simulation.start()
+        commit(simulation, "a", *"abcd")
+        yield simulation
+
+
+def commit(network: Simulation, at: str, *waited_for: str, raw: bytes | None = None) -> bytes:
+    """Commits a transaction through the node `at`, and returns its ID."""
+    transaction_id = SIGNED.decode(network.submit(at, raw=raw).raw).id
+    stores = [network.machines[each].process.store for each in (at, *waited_for)]
+    network.until(lambda: all(each.find_transaction(transaction_id) for each in stores))
+    return transaction_id
+
+
+def lose(network: Simulation, names: str = "cd") -> None:
+    for name in names:
+        network.crash(name)
+    network.heal()
+    network.advance(8)
+
+
+def survivor(network: Simulation, name: str) -> Survivor:
+    machine = network.machines[name]
+    votes = machine.vote_store(machine.device).load()
+    return Survivor(name, network.genesis, machine.process.store, votes)
+
+
+def administrator(name: str) -> tuple[bytes, SigningKey]:
+    return name.encode().ljust(16, b"."), SigningKey(name.encode().ljust(32, b"a"))
+
+
+def sign(network: Simulation, name: str, draft: MemberList, signer: str = "") -> MemberList:
+    keys, now_ms = network.machines[name].keyring.held, network.signing_ms(name)
+    return survivor(network, name).sign(draft, keys, administrator(signer or name), now_ms)
+
+
+def statement_of(network: Simulation, signers: str = "ab", gone: str = "cd") -> MemberList:
+    made = survivor(network, signers[0]).draft(gone, None, network.signing_ms(signers[0]))
+    for name in signers:
+        made = sign(network, name, made)
+    return made
+
+
+def check(network: Simulation, name: str, statement: MemberList) -> None:
+    """Runs the checks that a node runs at its start."""
+    statement.checkpoint.verify(network.genesis)
+    check_store(network.machines[name].process.store, statement.checkpoint)
+    survivor(network, name).blocks_of(statement)
+
+
+def install(network: Simulation, statement: MemberList, names: str = "ab") -> None:
+    for name in names:
+        check(network, name, statement)
+        network.crash(name)
+        network.machines[name].later_members = statement
+        network.start(name)
+    height = statement.checkpoint.header.height
+    network.until(lambda: all(network.height(each) >= height for each in names))
+
+
+def seen_by(network: Simulation, name: str) -> dict[str, object]:
+    return network.machines[name].process.backend.consensus()
+
+
+def reasons(network: Simulation, name: str) -> dict[str, str]:
+    return {it.code: it.cause for it in network.machines[name].process.node.health.reasons()}
+
+
+def test_survivors_commit_and_decide_proposals_again(network: Simulation) -> None:
+    lose(network)
+    network.submit("b")  # Both survivors vote at the height that the statement then fills.
+    network.advance(5)
+    install(network, statement_of(network))
+    commit(network, "a", "b")
+    state = network.machines["b"].process.store.state
+    assert queries.validators(state).members == ("a", "b")
+    assert suspended_members(state) == ("c", "d")
+    assert not reasons(network, "a")
+
+    def propose(name: bytes, subject: OrganizationReinstate | OrganizationSuspend) -> None:
+        actions = (ProposalOpen(name, subject), ProposalVote(name, "for", ()))
+        raw = network.consortium.transaction("a", network.signing_ms("a"), *actions)
+        commit(network, "a", "b", raw=raw)
+
+    back, again = b"c is back".ljust(16), b"d is back".ljust(16)
+    propose(back, OrganizationReinstate("c"))
+    assert proposal(state, back).status == "open", "one survivor is not a majority"
+    raw = network.consortium.transaction(
+        "b", network.signing_ms("b"), ProposalVote(back, "for", ())
+    )
+    commit(network, "b", raw=raw)
+    assert proposal(state, back).status == "enacted"
+    propose(again, OrganizationReinstate("d"))
+    counted = count_on(state, again, proposal(state, again))
+    assert (counted.voters, counted.needed) == (3, 3), "a reinstated member counts again"
+
+
+@pytest.mark.parametrize("changes_validators", [False, True])
+def test_block_that_only_a_lost_validator_committed_is_adopted(
+    network: Simulation, *, changes_validators: bool
+) -> None:
+    if changes_validators:
+        network.membership.rotate("a")
+    else:
+        network.submit("a", attachment_bytes=100)
+
+    def is_lost(frame: object, packet: object) -> bool:
+        """Only "b", "c" and "d" prepare the block, and only "c" learns that it is decided."""
+        message = packet and packet.signed.message
+        if frame.source == "c" and network.height("c") == 2:
+            return True
+        if isinstance(message, Prepare):
+            return frame.target == "a"
+        return isinstance(message, Commit) and frame.target != "c"
+
+    network.drop(is_lost)
+    network.until(lambda: network.height("c") == 2)
+    acknowledged = network.machines["c"].process.store.block(2)
+    lose(network)
+    assert (network.height("a"), network.height("b")) == (1, 1)
+
+    with pytest.raises(RecoveryRefused, match="b has prepared block 2 in view 0"):
+        check_peers(seen_by(network, "a"), "a", None, "cd")
+    with pytest.raises(RecoveryRefused, match="this node has prepared block 2 in view 0"):
+        statement_of(network, "ab")
+    statement = statement_of(network, "ba")
+    check_peers(seen_by(network, "a"), "a", statement)
+    adopted = adopted_by(statement)
+    few = replace(adopted.prepared, prepares=adopted.prepared.prepares[:2])
+    weak = replace(adopted.certificate, seals=adopted.certificate.seals[:1])
+    for forged in (
+        replace(adopted, prepared=few),
+        replace(adopted, prepared=replace(adopted.prepared, view=1)),
+        replace(adopted, block=Block(adopted.block.header, ())),
+        replace(adopted, certificate=weak),
+        replace(adopted, certificate=statement.checkpoint.certificate),
+    ):
+        with pytest.raises(InvalidStatement, match="the adopted block"):
+            check(network, "a", replace(statement, adopted=_ADOPTED.encode(forged)))
+
+    install(network, statement)
+    commit(network, "a", "b")
+    store = network.machines["a"].process.store
+    assert store.block(2) == acknowledged
+    receipt = ReceiptWriter(store).write(SIGNED.decode(acknowledged.transactions[0]).id)
+    assert verify_receipt(receipt, network.genesis, checkpoint=statement.checkpoint).result.ok
+    assert not reasons(network, "a")
+
+
+def test_refuses_while_the_declaration_is_visibly_false(network: Simulation) -> None:
+    lose(network, "d")
+    with pytest.raises(RecoveryRefused, match="can reach a quorum: a, b, c"):
+        check_peers(seen_by(network, "a"), "a", None, "cd")
+    early = statement_of(network)
+    commit(network, "a", "b", "c")
+    lose(network, "b")
+    with pytest.raises(RecoveryRefused, match="c is not gone"):
+        check_peers(seen_by(network, "a"), "a", None, "cd")
+    network.start("b")
+    lose(network, "c")
+    with pytest.raises(RecoveryRefused, match="has committed a block after block 1"):
+        check_peers(seen_by(network, "a"), "a", early)
+    with pytest.raises(RecoveryRefused, match="this node's last block is 2"):
+        sign(network, "a", early)
+    with pytest.raises(OperatorError, match="contradicts the checkpoint"):
+        check(network, "a", early)
+
+
+@pytest.mark.parametrize(
+    ("lost", "cause"), [("votes", "is missing"), ("data", "voted at height 2")]
+)
+def test_survivor_that_cannot_know_what_it_prepared_does_not_sign(
+    network: Simulation, lost: str, cause: str
+) -> None:
+    commit(network, "a", *"bcd")
+    lose(network, "abcd")
+    network.wipe("a", lost)
+    network.start("a")
+    with pytest.raises(RecoveryRefused, match=cause):
+        statement_of(network, "a")
+
+
+def test_forged_or_weak_statement_changes_nothing(network: Simulation) -> None:
+    lose(network)
+    good, half = statement_of(network), statement_of(network, "a")
+    checkpoint, (recovery,) = good.checkpoint, good.checkpoint.recoveries
+    seals, header = checkpoint.certificate.seals, checkpoint.header
+
+    def approved_by(principal: bytes, key: SigningKey) -> Checkpoint:
+        signature = key.sign(network.genesis.hash, Domain.RECOVERY, header.hash)
+        approvals = (recovery.approvals[0], Approval(principal, key.public, signature))
+        return replace(checkpoint, recoveries=(replace(recovery, approvals=approvals),))
+
+    unsigned = replace(recovery.approvals[1], signature=bytes(64))
+    forgeries = [
+        half.checkpoint,
+        replace(checkpoint, recoveries=half.checkpoint.recoveries),
+        replace(checkpoint, recoveries=()),
+        replace(checkpoint, genesis_hash=bytes(32)),
+        replace(checkpoint, header=replace(header, state_root=bytes(32))),
+        *(
+            replace(checkpoint, certificate=replace(checkpoint.certificate, **changed))
+            for changed in (
+                {"seals": seals[:1]},
+                {"seals": (seals[0], replace(seals[0], validator="b"))},
+                {"view": 0},
+            )
+        ),
+        *(
+            replace(checkpoint, recoveries=(replace(recovery, **changed),))
+            for changed in (
+                {"approvals": (recovery.approvals[0], unsigned)},
+                {"survivors": ("a",), "approvals": recovery.approvals[:1]},
+                {"survivors": ("b", "a")},
+            )
+        ),
+        approved_by(*administrator("a")),
+        approved_by(*administrator("c")),
+        approved_by(administrator("b")[0], SigningKey(bytes(32))),
+    ]
+    for forged in forgeries:
+        with pytest.raises((InvalidMessage, InvalidStatement)):
+            check(network, "a", replace(good, checkpoint=forged))
+    with pytest.raises(InvalidMessage, match=r"checkpoint\.other_network"):
+        checkpoint.verify(replace(network.genesis, chain_id="other"))
+
+    future = survivor(network, "a").draft("cd", None, network.signing_ms("a") + 3_600_000)
+    refused: dict[str, Callable[[], object]] = {
+        "at least 2 of a, b, c, d": lambda: statement_of(network, "a", "bcd"),
+        "not a validator: e": lambda: statement_of(network, "a", "cde"),
+        "does not name a": lambda: statement_of(network, "a", "ad"),
+        "active administrator": lambda: sign(network, "b", half, signer="d"),
+        "dated later": lambda: sign(network, "b", future),
+    }
+    for cause, attempt in refused.items():
+        with pytest.raises(InvalidStatement, match=cause):
+            attempt()
+    network.advance(10)
+    assert (network.height("a"), network.height("b")) == (1, 1)
+    install(network, good)
+
+
+def test_node_never_accepts_the_statement_from_the_network(network: Simulation) -> None:
+    lose(network)
+    statement = statement_of(network)
+    install(network, statement, "a")
+    network.advance(20)
+    assert network.height("b") == 1
+    assert "get it from an operator of a or b" in reasons(network, "b")["quorum.recovered"]
+    install(network, statement, "b")
+    commit(network, "a", "b")
+
+    network.wipe("c", "data")
+    network.start("c")
+    network.advance(20)
+    assert network.height("c") == 1
+    assert "quorum.recovered" in reasons(network, "c")
+    network.crash("c")
+    network.wipe("c", "data")
+    network.machines["c"].later_members = statement
+    network.start("c")
+    commit(network, "a", "c")
+    assert network.machines["c"].process.node.engine.replica.phase == "observing"
+
+
+def test_lost_validator_that_returns_with_another_history_is_reported() -> None:
+    with Simulation(4, invariants=()) as network:
+        network.start()
+        commit(network, "a", *"bcd")
+        statement = statement_of(network)
+        for name in "ab":
+            network.back_up(name)
+        commit(network, "a", *"bcd")
+        for name in "abcd":
+            network.crash(name)
+        for name in "ab":
+            network.restore_backup(name, "image")
+            network.machines[name].later_members = statement
+        network.start("a", "b")
+        commit(network, "a", "b")
+        network.start("c")
+        network.advance(10)
+        warnings = network.machines["a"].process.node.health.warnings()
+        assert "chain.other_history" in [each.code for each in warnings]
+        commit(network, "a", "b")
+        assert network.height("c") == 2
+        with pytest.raises(RecoveryRefused, match="contradicts the statement"):
+            survivor(network, "c").check_history(statement.checkpoint)
+
+
+def test_survivor_that_lost_its_vote_record_since_still_starts_and_abstains(
+    network: Simulation,
+) -> None:
+    lose(network)
+    statement = statement_of(network)
+    network.crash("a")
+    network.wipe("a", "votes")
+    network.machines["a"].later_members = statement
+    network.start("a")
+    network.until(lambda: network.height("a") == 2)
+    assert "votes.lost" in reasons(network, "a")
+
+
+def test_verifiers_need_the_statement_only_for_what_follows(tmp_path: Path) -> None:
+    chain = Chain(tmp_path)
+    admit_regulator(chain)
+    chain.commit(early := plain(chain))
+    first = recover(chain, "hospital-a", "hospital-b")
+    chain.commit(between := plain(chain))
+    with pytest.raises(InvalidStatement, match="omits an earlier recovery"):
+        recover(chain, "hospital-a")
+    second = recover(chain, "hospital-a", saved=first)
+    chain.commit(late := plain(chain))
+    second.checkpoint.verify(GENESIS)
+    store = chain.stores[0]
+    header, value, proof = store.prove(VALIDATOR_SET.key())
+
+    def state(checkpoint: Checkpoint | None) -> None:
+        certified = {"header": header, "certificate": store.certificate(header.height)}
+        entry = {"key": VALIDATOR_SET.key(), "value": value, "proof": proof}
+        lineage = store.lineage_steps(header.height)
+        verify_state(**entry, **certified, lineage=lineage, genesis=GENESIS, checkpoint=checkpoint)
+
+    verifiers: list[Callable[[Checkpoint | None], object]] = [
+        state,
+        lambda known: verify_receipt(chain.receipt(late), GENESIS, checkpoint=known),
+        lambda known: verify_chain(chain.export(), GENESIS, bool, checkpoint=known),
+    ]
+    for verify in verifiers:
+        verify(second.checkpoint)
+        for known in (None, first.checkpoint):
+            with pytest.raises((NotVerified, VerificationFailed), match="operator of hospital-a"):
+                verify(known)
+    verify_receipt(chain.receipt(between), GENESIS, checkpoint=first.checkpoint)
+    for known in (None, first.checkpoint, second.checkpoint):
+        assert verify_receipt(chain.receipt(early), GENESIS, checkpoint=known).height == 5
+
+    frames = list(msgpack.Unpacker(chain.export()))
+    entry = _ENTRY.decode(frames[6])
+    frames[6] = _ENTRY.encode(replace(entry, block=Block(entry.block.header, (late,))))
+    stuffed = io.BytesIO(b"".join(map(msgpack.packb, frames)))
+    with pytest.raises(VerificationFailed, match="block 6"):
+        verify_chain(stuffed, GENESIS, bool, checkpoint=second.checkpoint)
