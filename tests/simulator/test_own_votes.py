@@ -3,6 +3,7 @@
 import pytest
 
 from chain.certificate import Commit
+from node.backend import NotReady
 from simulator.cluster import Violation
 from simulator.runtime.machine import OldVotes
 from simulator.simulation import Simulation
@@ -72,6 +73,21 @@ def test_abstention_ends_on_an_idle_chain(name: str) -> None:
         height = simulation.height(name)
         simulation.advance(60)
         assert simulation.height(name) == height, "the chain should be idle again"
+
+
+def test_restored_observer_is_ready_on_an_idle_chain_but_unfit_for_a_seat() -> None:
+    with Simulation(seed=1, standbys=1) as simulation:
+        simulation.start()
+        _commit(simulation, 1)
+        simulation.crash("e")
+        simulation.wipe("e")
+        simulation.start("e")
+        simulation.advance(10)
+        process = simulation.machines["e"].process
+        assert process is not None
+        assert process.backend.reasons() == ()
+        with pytest.raises(NotReady, match="lost its vote record"):
+            process.node.health.check_voting()
 
 
 def restore_after(effects: int, name: str, restore: OldVotes | None) -> bool:
