@@ -35,7 +35,7 @@ nav:
       - Supply chain tutorial: supply.md
       - python-api.md
   - Guides:
-      - Operators: [operating.md, membership.md, gateway.md]
+      - Operators: [operating.md, membership.md, gateway.md, regions.md]
       - Administrators: [keys.md, sign-in.md]
       - Integrators: [fhir.md, epcis.md, patient-api.md, testing-on-medlock.md]
       - Patients and staff: [web-app.md]

@@ -20,6 +20,7 @@ from testnet.bench.measures import (
     catch_up,
     failover_s,
     growth,
+    join_s,
     latency_ms,
     load,
     status_of,
@@ -118,6 +119,7 @@ async def measure(
             figures += await _latency(testnet, author, scale, progress)
             figures += await _gateway(testnet, scale, progress)
             figures += await _throughput(testnet, author, scale, aim, progress)
+            figures += await _joining(testnet, progress)
             progress("measuring latency under increasing load")
             each = max(2, int(20 * scale))
             curves["latency"] = [await under_load(testnet, author, it, each) for it in CLIENTS]
@@ -247,6 +249,14 @@ async def _throughput(
         Figure("disk, 1 action", one.bytes_per_transaction, "B/transaction"),
         Figure(f"disk, {MANY_ACTIONS} actions", fifty.bytes_per_transaction, "B/transaction"),
         Figure("memory of the largest node", memory, "MB", MEMORY_MB, at_most=True),
+    ]
+
+
+async def _joining(testnet: Testnet, progress: Progress) -> list[Figure]:
+    progress("measuring the time to join")
+    return [
+        Figure("time to join by replay", await join_s(testnet, by_import=False), "s"),
+        Figure("time to join by import", await join_s(testnet, by_import=True), "s"),
     ]
 
 

@@ -1,6 +1,9 @@
 """Throughput, latency and recovery benchmarks. Each needs a test network with no other load."""
 
 import asyncio
+import shutil
+import subprocess
+import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
@@ -235,6 +238,27 @@ async def catch_up(testnet: Testnet, author: Author, count: int) -> tuple[float,
     await _until_height(testnet, away, height)
     behind = (count - already) / (time.perf_counter() - started)
     return network, behind
+
+
+async def join_s(testnet: Testnet, *, by_import: bool) -> float:
+    """Deletes one node's chain, and returns the seconds until the node has it again. The time
+    includes the start of each process. The node keeps its attachments."""
+    source, joining = testnet.nodes[0], testnet.nodes[-1]
+    directory, height = testnet.directory(joining.name), await height_of(testnet, source.name)
+    processes.stop(directory)
+    shutil.rmtree(directory.data_path)
+    started = time.perf_counter()
+    if by_import:
+        command = [sys.executable, "-P", "-m", "medlock", "chain", "import", "--api", source.api]
+        command += ["--dir", str(directory.path)]
+        await asyncio.to_thread(subprocess.run, command, check=True, stdout=subprocess.DEVNULL)
+    start(testnet, [joining.name])
+    await _first_height(testnet, joining.name)
+    await _until_height(testnet, joining.name, height)
+    elapsed = time.perf_counter() - started
+    await await_agreement(testnet, 1, lambda _: None, WAIT_S)
+    await _until_idle(testnet)
+    return elapsed
 
 
 async def committed(testnet: Testnet, name: str) -> int:
