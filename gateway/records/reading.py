@@ -29,7 +29,7 @@ from ledger.access.accesses import DEFERRABLE, REPEAT_MS, repeatable
 from ledger.access.decision import Actor, Decision
 from ledger.ids import owner_of
 from ledger.schema.consent import AccessedContent, LocalLogEntry
-from ledger.schema.fields import ACCESSED_RECORDS_MAX
+from ledger.schema.fields import ACCESSED_RECORDS_MAX, RESEARCH
 from ledger.schema.record import RecordEntry
 from ledger.state import decoded
 from limits.table import FairTable
@@ -428,7 +428,9 @@ class AuditedReader:
         no_quorum = Unavailable(NO_QUORUM, "too few validators are connected to log the access")
         lines: list[tuple[AccessClaim, Sequence[ReadPlan]]] = []
         for claim, plans in claims:
-            if claim.basis in DEFERRABLE and await self._has_keys(plans):
+            # Even the author's research rests on a consent, which may have been revoked unseen.
+            is_deferrable = claim.basis in DEFERRABLE and claim.purpose != RESEARCH
+            if is_deferrable and await self._has_keys(plans):
                 lines.append((claim, plans))
             else:
                 settled |= dict.fromkeys(plans, no_quorum)

@@ -20,7 +20,7 @@ from chain.errors import InvalidMessage
 from chain.genesis import NodeEntry
 from chain.keys import EncryptionKey, SigningKey, Suite
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
-from chain.transport import transport_certificate
+from chain.transport import sign_transport_owner, transport_certificate
 from client.builder import BuiltTransaction, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient, seal_category_key
 from client.crypto.content import content_id_of, seal_content
@@ -34,6 +34,7 @@ from ledger.request import valid_keys
 from ledger.rules import RULES, attachments_of
 from ledger.schema.care import EMERGENCY
 from ledger.schema.consent import ACCESS, CONSENT
+from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.identity import PRINCIPAL
 from ledger.schema.identity_change import CHANGE_HISTORY
 from ledger.schema.record import CATEGORY, RECORD, RECORD_VERSION
@@ -114,6 +115,10 @@ class Forger:
         action = next(self._well_formed(kind, aim), None)
         assert action is not None, f"cannot forge {kind.__name__}: add its fields to _plausible"
         builder = self.harness.builder(aim.sender)
+        if isinstance(action, NodeAnnounce):
+            owner = (builder.network.genesis_hash, action.readiness.readiness.member)
+            signature = sign_transport_owner(SigningKey(self.extra_seed), *owner)
+            action = replace(action, transport_signature=signature)
         action = self._with_attachments(action, aim, builder)
         builder.add(action)
         extra, owners = SigningKey(self.extra_seed), ("principal", "proxy", "officer", "change")

@@ -2,6 +2,7 @@
 
 import pytest
 
+from client.builder import Provision
 from client.wallets.wallet import recipient
 from gateway.errors import Unavailable
 from ledger.access import patient_queries
@@ -60,6 +61,21 @@ async def test_commit_timeout_falls_back_to_the_local_log(
     assert opened.access is None
     hospital.local_log.close()
     harness.solo.commit()
+
+
+async def test_author_does_no_research_without_a_quorum(harness: Harness) -> None:
+    """A node that is cut off, or restored from a backup, may have missed the revocation."""
+    (record,) = await harness.register(TEXT)
+    builder = harness.builder(harness.anna)
+    research = Provision(purposes=("HRESCH",))
+    builder.grant_consent(harness.anna.principal, harness.a.submitter.owner, research)
+    assert (await harness.finish(builder)).ok
+    await harness.a.reader.open(harness.a.requester("HRESCH"), [record])
+    harness.solo.is_ready = False
+    with pytest.raises(Unavailable) as refused:
+        await harness.a.reader.open(harness.a.requester("HRESCH"), [record])
+    assert refused.value.code == "network.no_quorum"
+    await harness.a.reader.open(harness.a.requester(), [record])
 
 
 async def test_consent_is_not_enough_without_a_quorum(harness: Harness) -> None:
