@@ -32,7 +32,14 @@ from storage.disk import RealDisk
 
 NAMESPACES: Final = (STAFF_NAMESPACE, QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE)
 _KIND: Final = "medlock-backup"
-_PUBLIC_FILES: Final = ("genesis.json", "card.json", "address", "members.json", STAFF_FILE)
+_PUBLIC_FILES: Final = (
+    "genesis.json",
+    "card.json",
+    "address",
+    "members.json",
+    "objects",
+    STAFF_FILE,
+)
 
 
 class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

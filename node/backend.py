@@ -1,6 +1,7 @@
 """The interface through which the HTTP API and the gateway use a node."""
 
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Any, Protocol, TypeVar
 
@@ -111,6 +112,14 @@ class Backend(Protocol):
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Runs blocking storage or cryptographic work in a worker thread."""
+
+    def reading(self, hashes: Iterable[bytes]) -> AbstractContextManager[None]:
+        """Returns a context in which `in_thread` may read these attachments. If they are in the
+        object store, it uses threads that no other work waits for."""
+
+    async def finish_erasures(self) -> None:
+        """Returns once this node has no copy of an erased attachment, on disk or in its object
+        store. Raises `Busy` if the object store cannot confirm that."""
 
     def status(self) -> NodeStatus:
         """Returns the response body of `GET /v1/status`."""

@@ -151,6 +151,11 @@ class Metrics:
         self.rules_version = Gauge(
             "medlock_rules_version", "The active version of the rules", registry=self.registry
         )
+        self.objects_backlog = Gauge(
+            "medlock_objects_backlog",
+            "Attachments on the local disk that are waiting to move to the object store",
+            registry=self.registry,
+        )
         self.attachments_missing = Gauge(
             "medlock_attachments_missing",
             "Committed attachments that are still to be fetched",

@@ -1,6 +1,7 @@
 """Implements `node.backend.Backend`, where the methods are documented, on a running node."""
 
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, Final, TypeVar, cast
 
@@ -20,7 +21,7 @@ from node.blocks.stall import explain_stall
 from node.condition import Reason
 from node.member import MemberNode
 from node.validator_sets import RemovalStatus
-from node.workers import CHOSEN, run_sized
+from node.workers import CHOSEN, run_sized, using
 from p2p.mesh import Channel
 
 T = TypeVar("T")
@@ -179,6 +180,16 @@ class NodeBackend:
     async def in_thread(self, work: Callable[[], T]) -> T:
         return await CHOSEN.get(self._node.parts.api_workers).run(work)
 
+    def reading(self, hashes: Iterable[bytes]) -> AbstractContextManager[None]:
+        objects = self._node.parts.objects
+        readers = None if objects is None else objects.readers_for(hashes)
+        return nullcontext() if readers is None else using(readers)
+
+    async def finish_erasures(self) -> None:
+        await self.in_thread(self.attachments.finish_erasures)
+        if (objects := self._node.parts.objects) is not None:
+            await objects.finish_erasures()
+
     # Status.
 
     def status(self) -> NodeStatus:
@@ -206,6 +217,7 @@ class NodeBackend:
             "equivocators": list(node.evidence_pool.authors),
             "vote_override": None if node.vote_override is None else node.vote_override.document(),
             "attachments_missing": node.replication.missing,
+            "objects_backlog": 0 if node.parts.objects is None else node.parts.objects.backlog,
             "disk": self._disk(self.me),
             "syncing": node.sync.active,
             "validator_removal": self._removal.document(replica),

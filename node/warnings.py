@@ -21,6 +21,7 @@ WarningCode = Literal[
     "backup.outdated",
     "disk.scarce",
     "disk.low",
+    "objects.failing",
     "gateway.failures",
     "gateway.local_log",
     "gateway.service_key",

@@ -20,6 +20,7 @@ from storage.errors import (
     AttachmentErased,
     AttachmentMismatch,
     AttachmentMissing,
+    ObjectStoreProblem,
     StoreDamaged,
 )
 from storage.leveldb import Compression, LevelKeyValues
@@ -27,6 +28,7 @@ from storage.packs import (
     CHUNK_BYTES,
     LARGE_BYTES_MIN,
     OWN_FILE,
+    OWN_OBJECT,
     PACK_BYTES_MAX,
     Location,
     PackFiles,
@@ -92,6 +94,9 @@ class AttachmentStore:
         self._incoming = 0
         self._packs: dict[int, _Pack] = {}
         self._failed = False
+        self.read_object: Callable[[bytes, int, int], bytes] | None = None
+        """Reads a range of an attachment from the object store, if the node has one. Every method
+        that reads content may therefore raise `ObjectStoreProblem`."""
         raw = pairs.get(keyspace.POSITION) or b""
         self.position = Position(int.from_bytes(raw[:8], "big"), raw[8:])
         """The last block whose attachments are marked as committed or erased."""
@@ -184,14 +189,17 @@ class AttachmentStore:
         """Returns an attachment's content after verifying its hash. Raises `AttachmentMissing`,
         `AttachmentErased` or `AttachmentDamaged`."""
         location = self._location(digest)
-        raw = self._files.read(location, 0, location.size)
+        raw = self._read(location, 0, location.size)
         if sha256(raw).digest() != digest:
             raise self._unreadable(digest, location)
         return raw
 
     def read_range(self, digest: bytes, start: int, size: int) -> bytes:
         """Returns part of an attachment, unverified. The receiving peer verifies the whole."""
-        return self._files.read(self._location(digest), start, size)
+        location = self._location(digest)
+        if location.pack == OWN_OBJECT and start == 0 and size >= location.size:
+            return self.read(digest)  # A peer would blame this node for the object store's fault.
+        return self._read(location, start, size)
 
     def stream(self, digest: bytes, chunk_bytes: int = CHUNK_BYTES) -> Iterator[bytes]:
         """Yields an attachment in chunks. The hash is verified before the last chunk, so corrupt
@@ -199,7 +207,8 @@ class AttachmentStore:
         location = self._location(digest)
         running = sha256()
         held: bytes | None = None
-        for chunk in self._files.chunks(location, chunk_bytes):
+        for start in range(0, location.size, chunk_bytes):
+            chunk = self._read(location, start, chunk_bytes)
             if held is not None:
                 yield held
             running.update(chunk)
@@ -405,6 +414,50 @@ class AttachmentStore:
                 # This can take seconds. It needs no lock, because nothing can store them again.
                 self._overwrite(locations)
 
+    def is_moved(self, digest: bytes) -> bool:
+        """Returns whether reading the attachment means waiting for the object store."""
+        return self._index.get(keyspace.OBJECT + digest) is not None
+
+    def moved(self) -> Iterator[bytes]:
+        """Yields the hashes of the attachments that are in the object store, in sorted order."""
+        return (digest for digest, _ in self._scan(keyspace.OBJECT))
+
+    def movable(self) -> list[bytes]:
+        """Lists the committed attachments that have a file, without the lock of `is_movable`."""
+        return self._pending.others(map(bytes.fromhex, self._disk.names(self._files.large)))
+
+    def is_movable(self, digest: bytes) -> bool:
+        """Returns whether a large attachment is committed and on the local disk."""
+        with self.lock:
+            return digest not in self._pending and self._holds(digest) and not self.is_moved(digest)
+
+    def mark_moved(self, digest: bytes, size: int) -> None:
+        """Durably records that the object store has an intact copy of a committed attachment, and
+        overwrites its file. Does nothing if the attachment was erased meanwhile."""
+        with self.lock:
+            self.sync()
+            changes: Changes = [
+                (keyspace.ATTACHMENT + digest, Location(OWN_OBJECT, 0, size, digest).encode()),
+                (keyspace.OBJECT + digest, b""),
+            ]
+            if self.is_awaited(digest):
+                changes.append((keyspace.AWAITED + digest, None))
+                self._missing -= 1
+            elif self.is_movable(digest):
+                changes.append((keyspace.DOOMED + self._location(digest).encode(), b""))
+            else:
+                return
+            self._index.write_batch(changes)
+        self.finish_erasures()
+
+    def erased_objects(self) -> list[bytes]:
+        """Returns some of the erased attachments that the object store may still have."""
+        return [key for key, _ in islice(self._scan(keyspace.ERASED_OBJECT), ERASED_BATCH_MAX)]
+
+    def mark_objects_deleted(self, hashes: Iterable[bytes]) -> None:
+        """Records that the object store no longer has these erased attachments."""
+        self._index.write_batch([(keyspace.ERASED_OBJECT + each, None) for each in hashes])
+
     def close(self) -> None:
         """Syncs, closes the files and releases the lock."""
         with self.lock:
@@ -435,6 +488,23 @@ class AttachmentStore:
         if raw == _ERASED:
             raise AttachmentErased(digest.hex())
         return Location.decode(raw)
+
+    def _read(self, location: Location, start: int, size: int) -> bytes:
+        """Reads a range of the attachment that was at `location`, even if it moves meanwhile."""
+        if location.pack != OWN_OBJECT:
+            raw = self._files.read(location, start, size)
+            # A move overwrites the file only after it has changed the index.
+            if location.pack != OWN_FILE or not self.is_moved(location.hash):
+                return raw
+        if self.read_object is None:
+            raise ObjectStoreProblem("objects.left", "storage.objects is not set")
+        size = max(min(size, location.size - start), 0)
+        raw = self.read_object(location.hash, start, size)
+        if len(raw) != size or self.erased(location.hash):
+            raise self._unreadable(
+                location.hash, Location(OWN_OBJECT, 0, location.size, location.hash)
+            )
+        return raw
 
     def _await_missing(self, named: Iterable[bytes]) -> Changes:
         changes: Changes = []
@@ -535,9 +605,16 @@ class AttachmentStore:
         locations: list[Location] = []
         for digest in hashes:
             raw = self._index.get(keyspace.ATTACHMENT + digest)
-            if raw:
-                locations.append(Location.decode(raw))
-                changes.append((keyspace.DOOMED + raw, b""))
+            location = Location.decode(raw) if raw else None
+            if location is not None and location.pack == OWN_OBJECT:
+                changes.append((keyspace.OBJECT + digest, None))
+            elif location is not None:
+                locations.append(location)
+                changes.append((keyspace.DOOMED + location.encode(), b""))
+            # The index may be older than an upload, so only a pack rules out an object.
+            may_be_object = location is None or location.pack in {OWN_FILE, OWN_OBJECT}
+            if marker == _ERASED and may_be_object and self.read_object is not None:
+                changes.append((keyspace.ERASED_OBJECT + digest, b""))
             self._missing -= self.is_awaited(digest)
             changes.append((keyspace.ATTACHMENT + digest, marker))
             changes.append((keyspace.AWAITED + digest, None))
@@ -613,7 +690,8 @@ class AttachmentStore:
         for name in self._disk.names(self._files.incoming):
             self._disk.remove(self._files.incoming / name)
         for name in self._disk.names(self._files.large):
-            if not self._index.get(keyspace.ATTACHMENT + bytes.fromhex(name)):
+            digest = bytes.fromhex(name)
+            if not self._holds(digest) or self.is_moved(digest):
                 self._disk.remove(self._files.large / name)
         found = self._files.numbers()
         self._check_packs(found)

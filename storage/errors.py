@@ -55,3 +55,13 @@ class AttachmentDamaged(Exception):  # noqa: N818 - reads better without the suf
 
 class QuotaExceeded(Exception):  # noqa: N818 - reads better without the suffix
     """The quota for uncommitted attachments, or this owner's share of it, is used up."""
+
+
+class ObjectStoreProblem(AttachmentMissing):
+    """The object store failed or must not be used. `code` is stable, and `what` describes the
+    cause. A reader may treat the attachment as one that has not arrived yet."""
+
+    def __init__(self, code: str, what: str) -> None:
+        super().__init__(f"{code}: {what}")
+        self.code = code
+        self.what = what

@@ -44,6 +44,10 @@ POSITION: Final = b"m/position"
 PACK: Final = b"p"
 DOOMED: Final = b"d"
 """The key prefix for the locations of attachment content that must still be overwritten."""
+OBJECT: Final = b"o"
+"""The key prefix for the attachments that are in the object store, by hash."""
+ERASED_OBJECT: Final = b"x"
+"""The key prefix for erased attachments that the object store may still have, by hash."""
 
 
 def at_height(prefix: bytes, height: int) -> bytes:

@@ -5,7 +5,7 @@ overwriting it in place.
 """
 
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
@@ -20,6 +20,8 @@ LARGE_BYTES_MIN: Final = 256 << 10
 CHUNK_BYTES: Final = 1 << 20
 OWN_FILE: Final = 0
 """The pack file number that marks an attachment as stored in a file of its own."""
+OWN_OBJECT: Final = 0xFFFF_FFFF
+"""The pack file number that marks an attachment as stored in the object store."""
 _MAGIC: Final = b"MLA\1"
 _HEAD: Final = struct.Struct(">4s32sQ")
 _HEAD_BYTES: Final = _HEAD.size + 4
@@ -27,7 +29,7 @@ _LOCATION: Final = struct.Struct(">IQQ32s")
 
 
 class Location(Value, frozen=True):
-    """Where an attachment is stored: at `offset` in a shared pack file, or in its own file."""
+    """Where an attachment is stored: at `offset` in a shared pack, or in its own file or object."""
 
     pack: int
     offset: int
@@ -140,11 +142,6 @@ class PackFiles:
             return file.read_at(location.offset + start, min(size, location.size - start))
         finally:
             file.close()
-
-    def chunks(self, location: Location, chunk_bytes: int) -> Iterator[bytes]:
-        """Yields an attachment in unverified chunks, with bytes missing if its file is cut off."""
-        for start in range(0, location.size, chunk_bytes):
-            yield self.read(location, start, chunk_bytes)
 
     def overwrite(self, locations: list[Location]) -> None:
         """Durably overwrites the content with zeros, and removes single-attachment files.

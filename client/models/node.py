@@ -113,6 +113,7 @@ class NodeStatus(TypedDict):
     equivocators: list[str]
     vote_override: dict[str, Any] | None
     attachments_missing: int
+    objects_backlog: int
     disk: DiskStatus | None
     syncing: bool
     validator_removal: dict[str, Any] | None

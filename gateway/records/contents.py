@@ -109,5 +109,6 @@ class Contents:
 
 def _missing() -> Unavailable:
     return Unavailable(
-        "attachment.missing", "this node has not downloaded the record's content yet"
+        "attachment.missing",
+        "this node has not downloaded the record's content yet, or its object store is unavailable",
     )

@@ -69,7 +69,7 @@ class Eraser:
         )
         await self._backend.in_thread(self._database.purge)
         # The attachments were marked as erased before their tombstones entered the state.
-        await self._backend.in_thread(self._backend.attachments.finish_erasures)
+        await self._backend.finish_erasures()
         await self._attest(erasure)
 
     def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:

@@ -249,7 +249,8 @@ class AuditedReader:
     async def _chunks(self, sealed: Sealed) -> AsyncIterator[bytes]:
         chunks = self._contents.chunks(sealed)
         while True:
-            plaintext = await self._backend.in_thread(lambda: _join_chunks(chunks))
+            with self._backend.reading([sealed.content.ciphertext]):
+                plaintext = await self._backend.in_thread(lambda: _join_chunks(chunks))
             if not plaintext:
                 return
             yield plaintext
@@ -283,10 +284,14 @@ class AuditedReader:
             keys = self._awaited_keys.at_hand(each.name for each in wanted)
             return [finish(keys)] if all(each.name in keys for each in wanted) else []
 
-        if finished := await self._backend.in_thread(finish_if_possible):
-            return finished[0]
+        contents = [it.plan.entry.content for it in logged if isinstance(it, _Permitted)]
+        hashes = [each.ciphertext for each in contents if each is not None]
+        with self._backend.reading(hashes):
+            if finished := await self._backend.in_thread(finish_if_possible):
+                return finished[0]
         granted = await self._awaited_keys.keys(wanted)
-        return await self._backend.in_thread(lambda: finish(granted))
+        with self._backend.reading(hashes):
+            return await self._backend.in_thread(lambda: finish(granted))
 
     def _apply_size_limit(
         self, plans: Sequence[ReadPlan | ReadError]

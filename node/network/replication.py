@@ -23,12 +23,14 @@ from itertools import islice
 from typing import Final, NamedTuple
 from zlib import crc32
 
+from limits.queue import FairQueue
 from limits.usage import Producer, Usage
 from node.blocks.admission import account_of
 from node.blocks.execution import InvalidBlock
 from node.network.requests import Requests
 from node.network.source import HOLDINGS_MEMBER_MAX, Source, Subject
 from node.network.wanted import COMMITTED, VOTE, Wanted
+from node.objects import ObjectMover
 from node.workers import Workers
 from p2p.mesh import Channel, Mesh
 from p2p.wire import (
@@ -41,7 +43,13 @@ from p2p.wire import (
     encode,
 )
 from storage.attachments import AttachmentStore
-from storage.errors import AttachmentErased, AttachmentMismatch, AttachmentMissing, QuotaExceeded
+from storage.errors import (
+    AttachmentDamaged,
+    AttachmentErased,
+    AttachmentMismatch,
+    AttachmentMissing,
+    QuotaExceeded,
+)
 from storage.pending import NOBODY
 
 WANTED_OWNER_MAX: Final = 16_384
@@ -56,6 +64,9 @@ FLOOD_POINTS: Final = 10
 FAULT_POINTS: Final = 20
 DOWNLOADS_OWNER_MAX: Final = 4
 """The most concurrent multi-chunk downloads for one member, so that it cannot block others."""
+OBJECT_SERVERS: Final = 4
+OBJECT_READS_MEMBER_MAX: Final = 8
+"""The most requests from one peer that wait for the object store. Excess ones are dropped."""
 POLL_S: Final = 0.1
 """How often to check whether a request for a missing attachment should be repeated."""
 ROUND_S_MIN: Final = 0.5
@@ -94,6 +105,7 @@ class Replication:
         requests: Requests,
         workers: Workers,
         serving: Workers,
+        objects: ObjectMover | None,
         arrived: Callable[[Sequence[bytes]], None],
         bytes_max: Callable[[], int],
     ) -> None:
@@ -106,6 +118,12 @@ class Replication:
         self._requests = requests
         self._workers = workers
         self._serving = serving
+        self._objects = objects
+        self._object_reads: FairQueue[str, tuple[AttachmentRequest, Workers]] = FairQueue(
+            OBJECT_READS_MEMBER_MAX
+        )
+        """The peers' requests that must wait for the object store."""
+        self._object_wanted = asyncio.Event()
         self._arrived = arrived
         self._bytes_max = bytes_max
         self._wanted = Wanted(WANTED_OWNER_MAX)
@@ -278,7 +296,25 @@ class Replication:
 
     async def serve(self, member: str, request: AttachmentRequest) -> None:
         """Sends a peer the attachments that it requested, up to the requested number of bytes."""
-        response = await self._serving.run(lambda: self._read_response(request))
+        objects = self._objects
+        if objects and (
+            readers := await self._serving.run(lambda: objects.readers_for(request.hashes))
+        ):
+            # The caller also serves what votes need, so it must not wait for the object store.
+            self._object_reads.put(member, (request, readers))
+            self._object_wanted.set()
+        else:
+            await self._respond(member, request, self._serving)
+
+    async def _serve_objects(self) -> None:
+        while True:
+            await self._object_wanted.wait()
+            self._object_wanted.clear()
+            while (turn := self._object_reads.take()) is not None:
+                await self._respond(turn[0], *turn[1])
+
+    async def _respond(self, member: str, request: AttachmentRequest, workers: Workers) -> None:
+        response = await workers.run(lambda: self._read_response(request))
         self._mesh.send(member, Channel.BULK, *encode(response))
 
     def _read_response(self, request: AttachmentRequest) -> AttachmentChunk:
@@ -288,7 +324,7 @@ class Replication:
             try:
                 size = self._attachments.size(each)
                 content = self._attachments.read_range(each, offset, remaining)
-            except (AttachmentErased, AttachmentMissing):
+            except (AttachmentErased, AttachmentMissing, AttachmentDamaged):
                 parts.append(AttachmentPart(None, b""))
             else:
                 parts.append(AttachmentPart(size, content))
@@ -303,13 +339,17 @@ class Replication:
     async def run(self) -> None:
         """Fetches attachments until canceled."""
         async with asyncio.TaskGroup() as tasks:
+            for _ in range(OBJECT_SERVERS if self._objects else 0):
+                tasks.create_task(self._serve_objects())
             while True:
                 self._woken.clear()
                 await self._read_list()
                 self._ask_peers(tasks)
                 is_idle = not self._wanted and not self.missing and not self._has_offers()
+                # Nothing wakes this loop if an object turns out to be lost.
+                idle_s = None if self._objects is None else ROUND_S_MIN
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(None if is_idle else POLL_S):
+                    async with asyncio.timeout(idle_s if is_idle else POLL_S):
                         await self._woken.wait()
 
     async def _read_list(self) -> None:

@@ -134,6 +134,13 @@ def public_url(value: Any) -> str:
     return str(value).rstrip("/")
 
 
+def _bucket_url(value: Any) -> str:
+    pattern = r"https?://[\w.:\[\]-]+/[a-z0-9][a-z0-9.-]{1,61}[a-z0-9](/[\w-][\w.-]*)*/?"
+    if not (isinstance(value, str) and re.fullmatch(pattern, value) and is_private_url(value)):
+        raise ValueError("https://HOST[:PORT]/BUCKET[/PREFIX] (http:// only for loopback)")
+    return value.rstrip("/")
+
+
 def _issuer(value: Any) -> str:
     """Validates an OIDC issuer URL. Keeps any trailing slash, since tokens must match it
     exactly."""
@@ -381,6 +388,16 @@ class NodeConfig:
             "size of DIR/reserve, which you can delete if the disk fills; 0 disables disk checks",
         ),
     ] = 1 << 30
+    storage_objects: Annotated[
+        str | None,
+        Setting("storage.objects", _bucket_url, "S3 bucket and prefix for large attachments"),
+    ] = None
+    storage_objects_credentials_file: Annotated[
+        Path | None,
+        Setting(
+            "storage.objects_credentials_file", _path, "file with ACCESS_KEY:SECRET_KEY, mode 0600"
+        ),
+    ] = None
     storage_quota_bytes: Annotated[
         int,
         Setting(
@@ -650,6 +667,10 @@ def _check_together(config: NodeConfig, origins: Mapping[str, str]) -> None:
                 )
     if (config.oidc_issuer is None) != (config.oidc_client_id is None):
         raise InvalidSetting("oidc.issuer and oidc.client_id must be set together")
+    if (config.storage_objects is None) != (config.storage_objects_credentials_file is None):
+        raise InvalidSetting(
+            "storage.objects and storage.objects_credentials_file must be set together"
+        )
     if (config.api_tls_certificate is None) != (config.api_tls_key is None):
         raise InvalidSetting("api.tls_certificate and api.tls_key must be set together")
     if config.api_tls_certificate is None and not _is_loopback(split_address(config.api_listen)[0]):

@@ -66,6 +66,7 @@ class Directory:
         self.votes_path = path / "votes"
         self.data_path = path / "data"
         self.attachments_path = path / "attachments"
+        self.objects_path = path / "objects"
         self.log_path = path / "log"
         self.reload_path = self.log_path / "reload.json"
         self.reserve_path = path / "reserve"

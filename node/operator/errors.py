@@ -500,6 +500,40 @@ class DownloadInterrupted(OperatorError):
     fix = "run the command again, with the same node or with another member's"
 
 
+class ObjectStoreDenied(OperatorError):
+    code, exit_code = "E090", Exit.CONFIG
+    cause = "the object store denied access"
+    why = "the credentials are wrong or lack a permission, or the bucket does not exist"
+    fix = "check storage.objects and storage.objects_credentials_file, then restart the node"
+
+
+class BucketKeepsObjects(OperatorError):
+    code, exit_code = "E091", Exit.CONFIG
+    cause = "the bucket keeps deleted objects"
+    why = "with versioning or object lock, erased documents would stay readable"
+    fix = (
+        "set storage.objects to a bucket that never had versioning or object lock; copy the "
+        "objects to it first, if there are any, and delete the old bucket"
+    )
+
+
+class PrefixTaken(OperatorError):
+    code, exit_code = "E092", Exit.CONFIG
+    cause = "another node uses this prefix of the object store"
+    why = "each node must keep its own copies, and confirm on its own that it has erased them"
+    fix = "give each node its own PREFIX in storage.objects"
+
+
+class ObjectsLeftBehind(OperatorError):
+    code, exit_code = "E093", Exit.CONFIG
+    cause = "storage.objects does not lead to this node's objects"
+    why = "the node could neither serve nor erase the documents that it has moved there"
+    fix = (
+        "restore the setting; DIR/objects has its first value. To give up that store, delete its "
+        "objects, then DIR/objects and DIR/attachments; the node fetches all from its peers"
+    )
+
+
 class InternalError(OperatorError):
     code, exit_code = "E099", Exit.CHECK_FAILED
     cause = "an unexpected error occurred"
@@ -531,6 +565,13 @@ ERRORS: Final = {error.code: error for error in OperatorError.__subclasses__()}
 """Every error class by its code."""
 assert len(ERRORS) == len(OperatorError.__subclasses__()), "two errors have the same code"
 
+OBJECT_ERRORS: Final[dict[str, type[OperatorError]]] = {
+    "objects.denied": ObjectStoreDenied,
+    "objects.retained": BucketKeepsObjects,
+    "objects.taken": PrefixTaken,
+    "objects.left": ObjectsLeftBehind,
+}
+"""The error for each `ObjectStoreProblem` that does not end by itself."""
 _RESYNC: Final = "the node then resyncs from its peers"
 _REPAIRS: Final = {
     "store": f"rm -r {{dir}}/data ({_RESYNC})",

@@ -17,11 +17,12 @@ from typing import Any, Final
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from consensus.votes import VOTE_RECORD
+from node.objects import connect, fix_for
 from node.operator.directory import Directory
 from node.operator.errors import store_error
 from storage.attachments import AttachmentStore
 from storage.disk import UnchangedDisk
-from storage.errors import AttachmentDamaged, StoreDamaged, StoreProblem
+from storage.errors import AttachmentDamaged, ObjectStoreProblem, StoreDamaged, StoreProblem
 from storage.integrity import open_over
 from storage.leveldb import LevelKeyValues
 from storage.votes import VoteStore
@@ -134,12 +135,17 @@ def _attachments(directory: Directory, progress: Callable[[int], None], *, deep:
             found["height"] = attachments.position.height
             missing = found["missing"] = attachments.missing
             found["contents"] = "hashed" if deep else "not read; use --deep to hash them"
-            if deep and (damaged := _damaged_contents(attachments, progress)):
+            if deep and (damaged := _damaged_contents(directory, attachments, progress)):
                 found["damaged"] = damaged[:LISTED_MAX]
                 what = f"{len(damaged)} attachments do not match their hashes"
                 raise StoreDamaged("attachments.damaged", what)
     except StoreProblem as problem:
         return _damaged("attachments", found, problem, directory)
+    except ObjectStoreProblem as problem:
+        found["contents"] = "not all read"
+        return Part(
+            "attachments", found, f"cannot read the objects: {problem.what}", fix_for(problem)
+        )
     if missing:
         problem_text = f"{missing} attachments referenced by blocks are missing"
         return Part(
@@ -148,8 +154,15 @@ def _attachments(directory: Directory, progress: Callable[[int], None], *, deep:
     return Part("attachments", found, None)
 
 
-def _damaged_contents(attachments: AttachmentStore, progress: Callable[[int], None]) -> list[str]:
+def _damaged_contents(
+    directory: Directory, attachments: AttachmentStore, progress: Callable[[int], None]
+) -> list[str]:
     """Reads every attachment, and returns the hashes that their contents do not match."""
+    if any(attachments.moved()):
+        config = directory.load_config({}, os.environ).config
+        if (objects := connect(directory, config, directory.card().id)) is not None:
+            objects.check()
+            attachments.read_object = objects.read
     damaged = []
     for digest in attachments.stored():
         progress(digest[0])

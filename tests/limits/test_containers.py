@@ -203,6 +203,7 @@ GROWING = {
         "Replication._votes": "candidate blocks",
         "Replication._peers": MEMBERS,
         "Replication._downloads": MEMBERS,
+        "Replication._object_reads": MEMBERS,
     },
     "node/network/requests.py": {"Requests._waiting": "outstanding requests"},
     "node/network/sync.py": {"Sync._block_s": MEMBERS, "Sync._unrequested": MEMBERS},

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from hashlib import sha256
+from io import BytesIO
 from pathlib import Path
 from shutil import copytree
 from typing import Any, TypeVar
@@ -93,7 +94,11 @@ class Gateways:
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=TIMEOUT_S)) as session:
             for _ in range(2):
                 headers["Authorization"] = f"Bearer {await self._token(session, node, who or node)}"
-                async with session.request(method, url, headers=headers, **request) as response:
+                raw = request.get("data")  # aiohttp warns about large bodies that are not streams.
+                body = {"data": BytesIO(raw)} if isinstance(raw, bytes) else {}
+                async with session.request(
+                    method, url, headers=headers, **request | body
+                ) as response:
                     reply = Reply(response.status, response.headers, await response.read())
                 if reply.status != 401:
                     break

@@ -145,7 +145,7 @@ def test_every_installed_module_can_be_imported(installed: Project, wheel: Path)
     paths = [name.removesuffix(".py") for name in contents(wheel) if name.endswith(".py")]
     modules = [path.removesuffix("/__init__").replace("/", ".") for path in paths]
     assert "medlock.ledger.codes" in modules
-    installed.install(f"{wheel}[postgresql]")
+    installed.install(f"{wheel}[postgresql,s3]")
     installed.run("python", "-W", "error", "-c", IMPORT, *modules)
     installed.run("python", "-W", "error", "-c", "from medlock import *")
 

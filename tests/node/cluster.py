@@ -1,7 +1,7 @@
 """Four complete nodes in one process: the production classes, connected by function calls."""
 
 import asyncio
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from hashlib import sha256
@@ -22,6 +22,7 @@ from node.clock import SystemClock
 from node.member import MemberNode, Parts
 from node.metrics import Metrics
 from node.node_backend import NodeBackend
+from node.objects import ObjectMover
 from node.peer_events import PeerEvents
 from node.workers import ThreadWorkers
 from p2p.mesh import Channel, PeerAddress, PeerView
@@ -201,6 +202,8 @@ class Cluster:
         )
         self.pairs = {name: MemoryKeyValues() for name in NAMES}
         self.nodes: dict[str, Running] = {}
+        self.movers: dict[str, Callable[[AttachmentStore], ObjectMover]] = {}
+        """For each node that is to start with an object store, a function that connects to it."""
         self._nonce = 0
 
     def _member(self, name: str) -> Member:
@@ -227,17 +230,19 @@ class Cluster:
             AttachmentStore.create(directory / "attachments", SystemClock().wall_ms).close()
         events = PeerEvents()
         workers = ThreadWorkers(2)
+        attachments = AttachmentStore.open(directory / "attachments", SystemClock().wall_ms)
         parts = Parts(
             name,
             self.genesis,
             LedgerStore.open(pairs),
-            AttachmentStore.open(directory / "attachments", SystemClock().wall_ms),
+            attachments,
             Mesh(name, self.board),
             Mempool(MempoolLimits()),
             SystemClock(self.offsets.get(name, 0)),
             workers,
             workers,
             Metrics(),
+            objects=self.movers[name](attachments) if name in self.movers else None,
         )
         events.node = node = assemble(
             parts, (self.keys[name], *self.next_keys.get(name, ())), votes
@@ -253,6 +258,8 @@ class Cluster:
         running.task.cancel()
         await asyncio.gather(running.task, return_exceptions=True)
         running.workers.close()
+        if (objects := running.node.parts.objects) is not None:
+            objects.close()
         running.node.parts.attachments.close()
 
     def transaction(self, sender: str = "hospital-a", *actions: Action) -> bytes:

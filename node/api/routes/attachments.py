@@ -27,6 +27,7 @@ from storage.errors import (
     AttachmentErased,
     AttachmentMismatch,
     AttachmentMissing,
+    ObjectStoreProblem,
     QuotaExceeded,
 )
 
@@ -93,6 +94,9 @@ async def get_attachment(call: Call) -> web.StreamResponse:
     try:
         size, chunks = await call.backend.in_thread(lambda: _open(store, digest))
         first = await _next(call, chunks)
+    except ObjectStoreProblem:
+        cause = "this node's object store is unavailable"
+        raise Busy("attachment.unavailable", cause, QUOTA_RETRY_S) from None
     except (AttachmentMissing, AttachmentErased):
         raise not_found("attachment", "path.hash") from None
     except AttachmentDamaged:
@@ -161,7 +165,8 @@ def _open(store: AttachmentStore, digest: bytes) -> tuple[int, Iterator[bytes]]:
 
 
 async def _next(call: Call, chunks: Iterator[bytes]) -> bytes | None:
-    return await call.backend.in_thread(lambda: next(chunks, None))
+    with call.backend.reading([call.arguments["hash"]]):
+        return await call.backend.in_thread(lambda: next(chunks, None))
 
 
 async def _chunks(call: Call, first: bytes | None, chunks: Iterator[bytes]) -> AsyncIterator[bytes]:

@@ -4,7 +4,8 @@ when a test commits one."""
 import asyncio
 import random
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
@@ -303,6 +304,12 @@ class Solo:
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         return await asyncio.to_thread(work)
+
+    def reading(self, hashes: Iterable[bytes]) -> AbstractContextManager[None]:
+        return nullcontext()
+
+    async def finish_erasures(self) -> None:
+        self.attachments.finish_erasures()
 
     def status(self) -> NodeStatus:
         stored = self.store.tip()

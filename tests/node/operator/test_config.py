@@ -54,6 +54,37 @@ def test_cors_origins_are_normalized(tmp_path: Path) -> None:
     assert origins == ("https://app.example", "http://127.0.0.1:3000")
 
 
+@pytest.mark.parametrize(
+    "url",
+    [
+        "http://s3.example/bucket",
+        "https://s3.example",
+        "https://s3.example/Bucket",
+        "https://key:secret@s3.example/bucket",
+        "https://s3.example/bucket/../other",
+        "https://s3.example/bucket//prefix",
+        "https://s3.example/bucket?versionId=1",
+        "https://s3.example:port/bucket",
+        "s3://bucket/prefix",
+    ],
+)
+def test_malformed_object_store_url_is_rejected_without_being_shown(
+    tmp_path: Path, url: str
+) -> None:
+    write(tmp_path, f'[storage]\nobjects = "{url}"\nobjects_credentials_file = "file"')
+    with pytest.raises(OperatorError, match="expected https://HOST") as caught:
+        load(tmp_path, {}, {})
+    assert url not in str(caught.value)
+
+
+def test_object_store_needs_credentials(tmp_path: Path) -> None:
+    write(tmp_path, '[storage]\nobjects = "https://s3.example:8443/bucket/a/b/"')
+    with pytest.raises(OperatorError, match="must be set together"):
+        load(tmp_path, {}, {})
+    config = load(tmp_path, {}, {"MEDLOCK_STORAGE_OBJECTS_CREDENTIALS_FILE": "file"}).config
+    assert config.storage_objects == "https://s3.example:8443/bucket/a/b"
+
+
 def test_example_file_matches_the_defaults() -> None:
     assert load_file(EXAMPLE, {}, {}).config == NodeConfig()
 

@@ -1,0 +1,232 @@
+"""Moves large committed attachments to the object store, and deletes the objects of erased ones.
+
+Only this module's threads wait for the object store, so votes and commits never do. One thread
+makes all changes, so an upload cannot overtake the deletion of the same object (ADR 0058).
+"""
+
+import asyncio
+import heapq
+import random
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager, suppress
+from hashlib import sha256
+from itertools import groupby
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from client.files import write_atomically
+from node.backend import Busy
+from node.operator.config import NodeConfig
+from node.operator.directory import Directory
+from node.operator.errors import OBJECT_ERRORS, InvalidSetting, ObjectsLeftBehind
+from node.operator.keys import read_secret
+from node.warnings import NodeWarning
+from node.workers import ThreadWorkers, Workers
+from storage.attachments import AttachmentStore
+from storage.errors import (
+    AttachmentDamaged,
+    AttachmentErased,
+    AttachmentMissing,
+    ObjectStoreProblem,
+)
+from storage.packs import CHUNK_BYTES
+
+if TYPE_CHECKING:
+    from storage.objects import ObjectStore
+
+T = TypeVar("T")
+READERS: Final = 8
+"""How many threads read from the object store."""
+ROUND_S: Final = 0.5
+LISTED_PER_S: Final = 2_000
+"""The pause between rounds grows with the backlog, because each round lists its files."""
+CHECK_ROUNDS: Final = 60
+"""An idle node checks the object store once in this many rounds."""
+ERASURE_ROUNDS: Final = 40
+"""For how many rounds an attestation waits before it fails and is retried."""
+
+
+class ObjectMover:
+    """Keeps a node's object store in step with its attachment store."""
+
+    def __init__(self, attachments: AttachmentStore, objects: "ObjectStore", claimed: Path) -> None:
+        """The file `claimed` records that this node may have objects, in case `attachments` is
+        lost."""
+        self._attachments = attachments
+        self._objects = objects
+        self._claimed = claimed
+        attachments.read_object = objects.read
+        self._readers, self._thread = ThreadWorkers(READERS), ThreadWorkers(1)
+        self.backlog = 0
+        """How many attachments are waiting on the local disk to be moved."""
+        self._problem: ObjectStoreProblem | None = None
+        self._is_reconciled = self._is_closed = False
+        self._rounds = 0
+
+    def readers_for(self, hashes: Iterable[bytes]) -> Workers | None:
+        """Returns the threads that must read these attachments, if any is in the object store."""
+        return self._readers if any(map(self._attachments.is_moved, hashes)) else None
+
+    def check(self) -> None:
+        """Checks the object store, and claims the prefix if the node has none. Blocks, and raises
+        `ObjectStoreProblem`."""
+        is_first = not self._claimed.exists()
+        self._objects.check(may_claim=is_first)
+        if is_first:
+            write_atomically(self._claimed, f"{self._objects.url}\n".encode())
+
+    async def run(self) -> None:
+        """Runs until canceled."""
+        while True:
+            await self._thread.run(self.work)
+            await asyncio.sleep(ROUND_S + self.backlog / LISTED_PER_S)
+
+    def work(self) -> None:
+        """Does one round of deletions and moves. Blocks. A failure becomes a warning."""
+        waiting = self._attachments.movable()
+        self.backlog = len(waiting)
+        self._rounds += 1
+        is_due = self._problem or not self._objects.is_usable or self._rounds % CHECK_ROUNDS == 0
+        try:
+            if waiting or is_due or not self._is_reconciled:
+                self.check()
+            self._delete_erased()
+            if not self._is_reconciled:
+                self._reconcile()
+            random.shuffle(waiting)  # An upload that always fails must not hold up the others.
+            for digest in self._until_closed(waiting):
+                self._move(digest)
+                self.backlog -= 1
+                self._delete_erased()
+        except ObjectStoreProblem as problem:
+            self._problem = problem
+        except (AttachmentMissing, AttachmentErased, AttachmentDamaged):
+            return  # The attachment store has just dropped it, so the next round skips it.
+        else:
+            self._problem = None
+
+    async def finish_erasures(self) -> None:
+        """Returns once the object store has no erased attachment and keeps no deleted objects.
+        Raises `Busy` if that cannot be confirmed now."""
+        try:
+            for _ in range(ERASURE_ROUNDS):
+                await self._readers.run(self._objects.check)
+                if self._is_reconciled and not self._attachments.erased_objects():
+                    return
+                await asyncio.sleep(ROUND_S)
+        except ObjectStoreProblem as problem:
+            raise Busy(problem.code, problem.what) from None
+        raise Busy("objects.failing", "the object store may still have erased attachments")
+
+    def warnings(self) -> Iterator[NodeWarning]:
+        """Yields a warning if the latest round failed."""
+        if (problem := self._problem) is not None:
+            cause = f"{problem.what}, so documents stay on the local disk and erasures wait"
+            yield NodeWarning("objects.failing", cause, fix_for(problem))
+
+    def close(self) -> None:
+        """Interrupts the current round and waits for the threads."""
+        self._is_closed = True
+        self._thread.close()
+        self._readers.close()
+        self._objects.close()
+
+    def _delete_erased(self) -> None:
+        if hashes := self._attachments.erased_objects():
+            self.check()  # With versioning, a deletion would succeed and keep the content.
+            for digest in self._until_closed(hashes):
+                self._objects.delete(digest)
+            self._attachments.mark_objects_deleted(hashes)
+
+    def _move(self, digest: bytes) -> None:
+        attachments = self._attachments
+        if not attachments.is_movable(digest):
+            return
+        size = attachments.size(digest)
+        self._objects.write(digest, size, self._until_closed(attachments.stream(digest)))
+        if not self._is_intact(digest, size):
+            raise ObjectStoreProblem("objects.failing", "the object store returned other bytes")
+        attachments.mark_moved(digest, size)
+
+    def _reconcile(self) -> None:
+        """Compares the objects with the index, because either may come from an older copy."""
+        attachments = self._attachments
+        indexed = ((digest, -1) for digest in attachments.moved())
+        merged = self._until_closed(heapq.merge(indexed, self._objects.listing()))
+        for digest, group in groupby(merged, key=lambda each: each[0]):
+            *_, (_, size) = group
+            if size < 0:
+                with suppress(AttachmentDamaged, AttachmentErased):
+                    attachments.read_range(digest, 0, 1)  # Makes it awaited if it is really gone.
+            elif attachments.erased(digest):
+                self._objects.delete(digest)
+            elif attachments.is_awaited(digest) and self._is_intact(digest, size):
+                attachments.mark_moved(digest, size)
+        self._is_reconciled = True
+
+    def _is_intact(self, digest: bytes, size: int) -> bool:
+        running = sha256()
+        for start in self._until_closed(range(0, size, CHUNK_BYTES)):
+            chunk = self._objects.read(digest, start, min(CHUNK_BYTES, size - start))
+            if len(chunk) < min(CHUNK_BYTES, size - start):
+                return False
+            running.update(chunk)
+        return running.digest() == digest
+
+    def _until_closed(self, items: Iterable[T]) -> Iterator[T]:
+        for each in items:
+            if self._is_closed:
+                raise ObjectStoreProblem("objects.failing", "the node is stopping")
+            yield each
+
+
+def connect(directory: Directory, config: NodeConfig, member: str) -> "ObjectStore | None":
+    """Returns the configured object store without contacting it. Raises `OperatorError`."""
+    url, path = config.storage_objects, config.storage_objects_credentials_file
+    if url is None or path is None:
+        if directory.objects_path.exists():
+            raise ObjectsLeftBehind(
+                f"storage.objects is not set, but {directory.objects_path} exists"
+            )
+        return None
+    try:
+        from storage.objects import ObjectStore  # noqa: PLC0415 - optional
+    except ImportError:
+        cause = "storage.objects is set, but the S3 client is not installed"
+        raise InvalidSetting(cause, fix="install Medlock with its extra [s3]") from None
+    credentials = re.fullmatch(rb"([!-9;-~]+):([!-~]+)", read_secret(path))
+    if credentials is None:
+        raise InvalidSetting(f"{path} is malformed", fix="write one line, ACCESS_KEY:SECRET_KEY")
+    owner = f"{member} of the network {directory.genesis().hash.hex()}"
+    try:
+        return ObjectStore(url, credentials[1].decode(), credentials[2].decode(), owner)
+    except ValueError:
+        raise InvalidSetting(f"the S3 client rejects the host name in {url}") from None
+
+
+@contextmanager
+def open_mover(
+    directory: Directory, config: NodeConfig, member: str, attachments: AttachmentStore
+) -> Iterator[ObjectMover | None]:
+    """Opens the configured object store. Raises `OperatorError` if it must not be used, but not if
+    it is merely unreachable, because the node can vote without it."""
+    objects = connect(directory, config, member)
+    if objects is None:
+        if any(attachments.moved()) or attachments.erased_objects():
+            raise ObjectsLeftBehind("storage.objects is not set, but attachments/ names objects")
+        yield None
+        return
+    with closing(ObjectMover(attachments, objects, directory.objects_path)) as mover:
+        try:
+            mover.check()
+        except ObjectStoreProblem as problem:
+            if problem.code in OBJECT_ERRORS:
+                raise OBJECT_ERRORS[problem.code](f"{objects.url}: {problem.what}") from None
+        yield mover
+
+
+def fix_for(problem: ObjectStoreProblem) -> str:
+    """Returns what an operator should do about a problem with the object store."""
+    error = OBJECT_ERRORS.get(problem.code)
+    return error.fix if error else "check that the object store is running and has free space"

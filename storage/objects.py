@@ -1,0 +1,159 @@
+"""A prefix of an S3-compatible bucket that stores one object per attachment, named by its hash.
+
+Every method blocks, and raises `ObjectStoreProblem` if the object store fails. This module needs
+the `s3` extra, so import it only if an object store is configured.
+"""
+
+import logging
+import re
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from io import BytesIO
+from typing import Final
+from urllib.parse import urlsplit
+
+import urllib3
+from minio import Minio
+from minio.error import S3Error
+
+from storage.errors import AttachmentDamaged, AttachmentErased, ObjectStoreProblem
+
+TIMEOUT_S: Final = 8.0
+"""How long the object store may take for a request, in addition to the time for its content."""
+BYTES_PER_S_MIN: Final = 1 << 20
+MARKER: Final = "medlock-owner"
+"""The object that names the one node that may use the prefix."""
+_DENIED: Final = {"AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "NoSuchBucket"}
+_ABSENT: Final = {
+    "NoSuchKey",
+    "InvalidRange",
+    "ObjectLockConfigurationNotFoundError",
+    "NotImplemented",
+}
+
+# urllib3 logs URLs, and the URL of an upload contains the access key and a signature.
+logging.getLogger("urllib3").setLevel(logging.CRITICAL)
+
+
+class ObjectStore:
+    """The objects below `url`, which has the form https://HOST/BUCKET/PREFIX. It is thread-safe."""
+
+    def __init__(self, url: str, access_key: str, secret_key: str, owner: str) -> None:
+        """`owner` identifies this node in the marker object. Makes no request."""
+        self.url, parts = url, urlsplit(url)
+        self._bucket, _, self._prefix = f"{parts.path[1:]}/".partition("/")
+        self._owner = owner.encode()
+        self._http = urllib3.PoolManager(timeout=TIMEOUT_S, retries=False, maxsize=8)
+        is_secure = parts.scheme == "https"
+        self._client = Minio(
+            parts.netloc, access_key, secret_key, secure=is_secure, http_client=self._http
+        )
+        self.is_usable = False
+        """Whether the latest `check` passed, and no read has failed since."""
+
+    def check(self, *, may_claim: bool = False) -> None:
+        """Checks that the bucket keeps no deleted objects and that the prefix belongs to this node.
+        With `may_claim`, a prefix without an owner becomes this node's."""
+        try:
+            self._check_bucket()
+            owner = self._get(MARKER, 0, 1_024)
+            if not owner and may_claim:
+                with _translated():
+                    marker = BytesIO(self._owner), len(self._owner)
+                    self._client.put_object(self._bucket, self._prefix + MARKER, *marker)
+                owner = self._get(MARKER, 0, 1_024)
+        except ObjectStoreProblem:
+            self.is_usable = False
+            raise
+        self.is_usable = owner == self._owner
+        if not owner:
+            raise ObjectStoreProblem("objects.left", f"the prefix has no object {MARKER}")
+        if owner != self._owner:
+            raise ObjectStoreProblem("objects.taken", "another node uses the prefix")
+
+    def read(self, digest: bytes, start: int, size: int) -> bytes:
+        """Returns up to `size` unverified bytes from offset `start`, or none if there is no such
+        object. After a failure, reads fail at once until `check` passes, so no threads pile up."""
+        if not self.is_usable:
+            raise ObjectStoreProblem("objects.failing", "the object store is unavailable")
+        try:
+            return self._get(digest.hex(), start, size) if size else b""
+        except ObjectStoreProblem:
+            self.is_usable = False
+            raise
+
+    def write(self, digest: bytes, size: int, chunks: Iterable[bytes]) -> None:
+        """Uploads `size` bytes as one object."""
+        # The client would use a multipart upload, whose parts survive a crash and an erasure.
+        with _translated():
+            response = self._http.request(
+                "PUT",
+                self._client.presigned_put_object(self._bucket, self._prefix + digest.hex()),
+                body=chunks,
+                headers={"Content-Length": str(size)},
+                timeout=TIMEOUT_S + size / (16 * BYTES_PER_S_MIN),
+            )
+        if response.status != 200:
+            what = f"the object store rejected an upload with HTTP status {response.status}"
+            raise ObjectStoreProblem("objects.failing", what)
+
+    def delete(self, digest: bytes) -> None:
+        """Deletes an object if it exists, and checks that it is gone."""
+        with _translated():
+            self._client.remove_object(self._bucket, self._prefix + digest.hex())
+        if self._get(digest.hex(), 0, 1):
+            raise ObjectStoreProblem("objects.failing", "the object store kept a deleted object")
+
+    def listing(self) -> Iterator[tuple[bytes, int]]:
+        """Yields the hash and size of each object, in the order of the hashes."""
+        with _translated():
+            for each in self._client.list_objects(self._bucket, self._prefix):
+                name = str(each.object_name).removeprefix(self._prefix)
+                if re.fullmatch("[0-9a-f]{64}", name):
+                    yield bytes.fromhex(name), each.size or 0
+
+    def close(self) -> None:
+        self._http.clear()
+
+    def _check_bucket(self) -> None:
+        lock = None
+        with _translated(absent_ok=True):
+            lock = self._client.get_object_lock_config(self._bucket)
+        if lock is not None:
+            raise ObjectStoreProblem("objects.retained", "the bucket has object lock")
+        with _translated(absent_ok=True):
+            # Suspended versioning still keeps the versions from before the suspension.
+            if self._client.get_bucket_versioning(self._bucket).status in {"Enabled", "Suspended"}:
+                raise ObjectStoreProblem("objects.retained", "the bucket has versioning")
+
+    def _get(self, name: str, start: int, size: int) -> bytes:
+        content = bytearray()
+        deadline_s = time.monotonic() + TIMEOUT_S + size / BYTES_PER_S_MIN
+        with (
+            _translated(absent_ok=True),
+            self._client.get_object(self._bucket, self._prefix + name, start, size) as response,
+        ):
+            while len(content) < size and (part := response.read1(size - len(content))):
+                content += part
+                if time.monotonic() > deadline_s:
+                    raise TimeoutError
+        return bytes(content)
+
+
+@contextmanager
+def _translated(*, absent_ok: bool = False) -> Iterator[None]:
+    """Turns the client's errors into `ObjectStoreProblem`, without their messages, which can
+    contain the access key. With `absent_ok`, a missing object or setting just ends the block."""
+    try:
+        yield
+    except (ObjectStoreProblem, AttachmentDamaged, AttachmentErased):
+        raise
+    except S3Error as error:
+        if not (absent_ok and error.code in _ABSENT):
+            code = "objects.denied" if error.code in _DENIED else "objects.failing"
+            name = re.sub("[^A-Za-z]", "", str(error.code))[:40]
+            raise ObjectStoreProblem(code, f"the object store responded with {name}") from None
+    except Exception as error:  # noqa: BLE001 - a malformed response can cause any exception
+        what = f"a request to the object store failed ({type(error).__name__})"
+        raise ObjectStoreProblem("objects.failing", what) from None
