@@ -106,7 +106,7 @@ class Health:
         found = reasons(self._facts())
         if self._replica().can_sign:
             return found
-        # An observer needs its vote record only to get a seat, which `check_voting` covers.
+        # An observer needs its vote record only to become a validator: see `check_voting`.
         return tuple(each for each in found if each.code != "votes.lost")
 
     def can_commit(self) -> bool:

@@ -85,7 +85,7 @@ def test_help_imports_no_heavy_packages(tmp_path: Path) -> None:
         ("reload", "reload", "did you mean `medlock node reload`?"),
         ("node rotate-cert", "node rotate-cert", "did you mean `medlock node rotate-certificate`?"),
         ("consent grnat", "consent grnat", "did you mean `medlock consent grant`?"),
-        ("verify", "verify", "did you mean `medlock receipt verify` or `medlock chain verify` or"),
+        ("verify", "verify", "did you mean `medlock backup verify` or `medlock receipt verify` or"),
         ("proxy zzz", "proxy zzz", "run `medlock proxy --help` for a list"),
     ],
 )

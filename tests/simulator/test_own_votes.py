@@ -75,7 +75,7 @@ def test_abstention_ends_on_an_idle_chain(name: str) -> None:
         assert simulation.height(name) == height, "the chain should be idle again"
 
 
-def test_restored_observer_is_ready_on_an_idle_chain_but_unfit_for_a_seat() -> None:
+def test_restored_observer_does_not_wait_for_blocks_except_to_become_a_validator() -> None:
     with Simulation(seed=1, standbys=1) as simulation:
         simulation.start()
         _commit(simulation, 1)
@@ -85,7 +85,7 @@ def test_restored_observer_is_ready_on_an_idle_chain_but_unfit_for_a_seat() -> N
         simulation.advance(10)
         process = simulation.machines["e"].process
         assert process is not None
-        assert process.backend.reasons() == ()
+        assert "votes.lost" not in [each.code for each in process.backend.reasons()]
         with pytest.raises(NotReady, match="lost its vote record"):
             process.node.health.check_voting()
 

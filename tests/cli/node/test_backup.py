@@ -170,7 +170,7 @@ def test_database_outage_fails_a_backup_but_not_the_restore_of_the_keys(
     monkeypatch.setenv("MEDLOCK_GATEWAY_DATABASE", "postgresql://db/medlock")
     monkeypatch.delitem(sys.modules, "gateway.database.postgresql", raising=False)
     monkeypatch.setitem(sys.modules, "psycopg", None)
-    assert "postgresql" in backup(medlock, "create", "other", "--dir", NODE).error["fix"]
+    assert "psycopg" in backup(medlock, "create", "other", "--dir", NODE).error["fix"]
     assert not Path("other").exists()
     assert "--gateway-only" in backup(medlock, "restore", FILE, "--dir", NEW).error["fix"]
     assert files(NEW / "keys") == files(NODE / "keys")
