@@ -42,7 +42,17 @@ from tests.ledger.consent_harness import HOSPITAL_A, access, grant
 from tests.ledger.edge_cases.harness import KINDS, EdgeCaseHarness, Step
 from tests.ledger.edge_cases.scenarios import SCENARIOS, enrolled_service, founding
 from tests.ledger.edge_cases.trials import tag_of
-from tests.ledger.harness import ENCRYPTION, GENERAL, DictState, digest, key, person, put, record_of
+from tests.ledger.harness import (
+    ENCRYPTION,
+    GENERAL,
+    DictState,
+    digest,
+    key,
+    person,
+    put,
+    record_of,
+    registration,
+)
 
 TABLE: Final = Path(__file__).with_name("senders.txt")
 HEADER: Final = """\
@@ -212,6 +222,16 @@ def test_no_action_gives_staff_a_patients_key_or_an_unlogged_read(accepted: list
     assert logged
 
 
+def with_patient(each: Accepted) -> Accepted:
+    """Registers the patient if the example has none, since any action could expose a bystander."""
+    if PRINCIPAL.key(person(PATIENT)) in each.before.state.entries:
+        return each
+    before = copy(each.before)
+    before.state = DictState(before.state.entries)
+    assert before.submit("hospital-a-service", registration(PATIENT)).ok
+    return each._replace(before=before)
+
+
 def write_next(after: EdgeCaseHarness, category: bytes) -> Target | None:
     """Has hospital A's gateway write a record for the patient, under the epoch that the real one
     would choose. Returns None if the patient or the category is erased."""
@@ -268,9 +288,8 @@ def test_next_record_reaches_a_sender_only_as_permitted_and_logged(
     """After each action, the sender's keys open no new record. They can fetch one only with an
     entry in the patient's log, and if that was permitted before or they opened an emergency."""
     patient, bases = person(PATIENT), set()
-    for each in accepted:
-        is_trusted = each.sender.member == "others" or each.sender.kind == "gateway"
-        if is_trusted or PRINCIPAL.key(patient) not in each.before.state.entries:
+    for each in map(with_patient, accepted):
+        if each.sender.member == "others" or each.sender.kind == "gateway":
             continue
         after = copy(each.before)
         entries = each.before.state.entries | each.writes
