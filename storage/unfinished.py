@@ -60,10 +60,6 @@ class UnfinishedStore(BlockReader):
             self._resources.enter_context(TemporaryFile(dir=self.path))  # noqa: SIM115 - see `close`
             for _ in range(min(PARTS, buckets))
         ]
-        for prefix in (keyspace.STATE, keyspace.JOURNAL):
-            stale = self._all.scan(prefix, keyspace.after_prefix(prefix))
-            while deletions := [(key, None) for key, _ in islice(stale, _DELETIONS_MAX)]:
-                self._all.write_batch(deletions, sync=False)
 
     def genesis(self) -> bytes | None:
         return self._all.get(keyspace.GENESIS)
@@ -119,8 +115,15 @@ class UnfinishedStore(BlockReader):
         self._resources.close()
 
     def _open(self, compression: Compression) -> LevelKeyValues:
+        """Opens the database, and deletes the state that an earlier attempt has left."""
         pairs = LevelKeyValues.open(self.path, compression)
-        if pairs.get(keyspace.TIP) is None:
-            pairs.close()
-            raise StoreMissing("store.no_chain", "the store has no blocks")
+        with ExitStack() as on_failure:
+            on_failure.callback(pairs.close)
+            if pairs.get(keyspace.TIP) is None:
+                raise StoreMissing("store.no_chain", "the store has no blocks")
+            for prefix in (keyspace.STATE, keyspace.JOURNAL):
+                stale = pairs.scan(prefix, keyspace.after_prefix(prefix))
+                while deletions := [(key, None) for key, _ in islice(stale, _DELETIONS_MAX)]:
+                    pairs.write_batch(deletions, sync=False)
+            on_failure.pop_all()
         return pairs

@@ -283,3 +283,16 @@ def test_import_continues_past_a_recovery_only_with_its_statement(
     assert medlock.run(*install, "--yes").document["gone"] == ["wholesaler"]
     assert run(medlock, directory, chain.export().read()).document["height"] == 3
     assert_equals_replay(directory, chain)
+
+
+def test_damaged_unfinished_import_starts_over(
+    medlock: Terminal, directory: Directory, chain: History
+) -> None:
+    assert run(medlock, directory, chain.export().read()[:-1]).code == 7
+    part = directory.path / "data.part"
+    LevelKeyValues.open(part).close()  # Moves the log's content into a table.
+    for table in part.glob("*.ldb"):
+        raw = table.read_bytes()
+        table.write_bytes(raw.replace(b"hospital", b"Hospital"))
+    assert run(medlock, directory, chain.export().read()).code == 0
+    assert_equals_replay(directory, chain)
