@@ -41,14 +41,16 @@ from simulator.checks.invariants import INVARIANTS, Certified
 from simulator.simulation import Simulation
 from tests.node.chain_builder import GENESIS, Chain, admit_regulator, plain, recover
 
+ALL_BUT_CERTIFIED = [each for each in INVARIANTS if each is not Certified]
+"""All invariants but the one that a quorum signs each block. They include no equivocation."""
 _ADOPTED = Codec[Adopted](Adopted, name="adopted", bytes_max=1 << 20)
 _ENTRY = Codec[ChainEntry](ChainEntry, name="entry", bytes_max=1 << 20)
 
 
 @pytest.fixture
 def network() -> Iterator[Simulation]:
-    """Four validators at height 1. Every invariant holds, except that a quorum signs each block."""
-    with Simulation(4, invariants=[it for it in INVARIANTS if it is not Certified]) as simulation:
+    """Four validators at height 1."""
+    with Simulation(4, invariants=ALL_BUT_CERTIFIED) as simulation:
         simulation.start()
         commit(simulation, "a", *"abcd")
         yield simulation
@@ -195,6 +197,51 @@ def test_block_that_only_a_lost_validator_committed_is_adopted(
     receipt = ReceiptWriter(store).write(SIGNED.decode(acknowledged.transactions[0]).id)
     assert verify_receipt(receipt, network.genesis, checkpoint=statement.checkpoint).result.ok
     assert not reasons(network, "a")
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_loss_at_any_moment_keeps_every_acknowledged_transaction(seed: int) -> None:
+    n = (4, 7)[seed % 2]
+    with Simulation(n, seed, invariants=ALL_BUT_CERTIFIED) as network:
+        rng = network.streams["clients"]
+        gone = "".join(rng.sample(network.names, n // 2))
+        alive = "".join(each for each in network.names if each not in gone)
+        network.start()
+        commit(network, alive[0], *network.names)
+        network.drop(lambda frame, _: frame.target in alive and rng.random() < 0.3)
+        for name in gone:
+            network.submit(name)
+        network.until(lambda: len(network.acknowledged) > 1 + seed % 4 // 2, 600)
+        lose(network, gone)
+
+        def prepared_view(name: str) -> int:
+            voters = network.machines[name].process.node.engine.replica.explain().voters
+            view = next(each.prepared_view for each in voters if each.member == name)
+            return -1 if view is None else view
+
+        statement = statement_of(network, "".join(sorted(alive, key=prepared_view)[::-1]), gone)
+        # Each survivor loses power while it applies the statement.
+        for name in alive:
+            network.crash(name)
+            network.machines[name].later_members = statement
+            network.start(name)
+            network.crash_after(name, rng.randint(1, 8))
+        network.until(lambda: not network.running)
+        network.start(*alive)
+        commit(network, *alive)
+        store = network.machines[alive[0]].process.store
+        assert all(store.find_transaction(each.id) for each in network.acknowledged)
+
+
+def test_suspended_member_cannot_sign(tmp_path: Path) -> None:
+    chain = Chain(tmp_path)
+    name = b"suspend".ljust(16)
+    opening = ProposalOpen(name, OrganizationSuspend("wholesaler"))
+    chain.commit(chain.signed("admin-r", opening))
+    chain.commit(*(chain.signed(f"admin-{it}", ProposalVote(name, "for", ())) for it in "abr"))
+    assert suspended_members(chain.stores[0].state) == ("wholesaler",)
+    with pytest.raises(InvalidStatement, match="active administrator"):
+        recover(chain, "hospital-a", "wholesaler")
 
 
 def test_refuses_while_the_declaration_is_visibly_false(network: Simulation) -> None:
