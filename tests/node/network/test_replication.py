@@ -231,8 +231,9 @@ async def test_attachment_that_is_erased_during_its_download_is_not_stored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with cluster(tmp_path) as four:
-        digest, here = sha256(LARGE).digest(), store(four, "wholesaler")
-        store(four, "hospital-a").put(digest, LARGE)
+        chunks = LARGE * 20
+        digest, here = sha256(chunks).digest(), store(four, "wholesaler")
+        store(four, "hospital-a").put(digest, chunks)
         writer, replication = here.writer, four.nodes["wholesaler"].node.replication
         monkeypatch.setattr(here, "writer", lambda *it: (writer(*it), here.erase([digest]))[0])
         replication.want_committed(here.mark_committed([digest]))
