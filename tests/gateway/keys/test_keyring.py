@@ -104,10 +104,12 @@ async def test_finds_a_key_without_the_database(harness: Harness) -> None:
 
 
 async def test_key_found_during_an_erasure_is_not_cached(
-    harness: Harness,
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (record,) = await harness.register(TEXT, keep=False)
-    name = harness.name(record)
+    name, attachments = harness.name(record), harness.solo.attachments
+    read_before = {each: attachments.read(each) for each in attachments.stored()}
+    monkeypatch.setattr(attachments, "read", read_before.get)
     case = new_case_id(harness.anna.principal, b"erase all of her")
     assert (await harness.submit(harness.anna, ErasureRequest(case, None, None))).ok
     administrator = harness.hospitals.staff["hospital-a"]["administrator"]
