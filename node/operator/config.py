@@ -129,7 +129,9 @@ def is_private_url(text: str) -> bool:
 def public_url(value: Any) -> str:
     """Validates a base URL and removes any trailing slash. Raises `ValueError`."""
     url = urlsplit(value) if isinstance(value, str) and is_private_url(value) else None
-    if url is None or any((url.query, url.fragment, url.username, url.password)):
+    # These characters would turn one URL into a list or a pattern in a Content Security Policy.
+    is_one = url is not None and set(value).isdisjoint(" ,;*")
+    if url is None or not is_one or any((url.query, url.fragment, url.username, url.password)):
         raise ValueError("https://HOST[:PORT][/PATH] (http:// only for loopback)")
     return str(value).rstrip("/")
 

@@ -4,7 +4,15 @@ from pathlib import Path
 
 import pytest
 
-from node.operator.config import SETTINGS, NodeConfig, load, load_file, split_address, variable
+from node.operator.config import (
+    SETTINGS,
+    NodeConfig,
+    load,
+    load_file,
+    public_url,
+    split_address,
+    variable,
+)
 from node.operator.errors import Exit, OperatorError
 
 EXAMPLE = Path(__file__).parents[3] / "configs" / "node.toml"
@@ -46,6 +54,13 @@ def test_precedence_is_flag_variable_file_default(tmp_path: Path) -> None:
         "node.toml: log.format",
         "default",
     ]
+
+
+@pytest.mark.parametrize("rest", [",https://b.example", " https://b.example", ";script-src", ".*"])
+def test_public_url_names_one_host(rest: str) -> None:
+    """`medlock web-app` copies each `--node` into the Content Security Policy."""
+    with pytest.raises(ValueError, match="https://HOST"):
+        public_url(f"https://a.example{rest}")
 
 
 def test_cors_origins_are_normalized(tmp_path: Path) -> None:
