@@ -23,6 +23,7 @@ from node.blocks.engine import Certified, Engine
 from node.blocks.overrides import latest
 from node.lost_quorum import Survivor
 from node.member import MemberNode, Parts
+from node.operator.errors import ValidatorKeepsAll
 from node.validator_sets import check_store
 from storage.protocols import Store
 from storage.votes import VoteStore
@@ -54,7 +55,8 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
     `keys`, and otherwise acts as an observer.
 
     If the vote record is lost, the node abstains until voting is safe. Raises `OperatorError` if
-    the next block requires a newer software version, or if the store contradicts the checkpoint.
+    the next block requires a newer software version, if the store contradicts the checkpoint, or if
+    a validator is set to keep only its own content.
     """
     checkpoint = parts.checkpoint
     if checkpoint is not None:
@@ -79,6 +81,8 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
     assert found is not None, "the store has no genesis block"
     drift_ms = active.highest.timestamp_drift_ms_max
     tip = Tip(found.header, found.certificate, validators_of(parts.store.state))
+    if not parts.keeps_all and parts.me in tip.validators:
+        raise ValidatorKeepsAll
 
     def signer(validators: ValidatorSet) -> Callable[[Message], bytes] | None:
         public_key = validators.key(parts.me)

@@ -110,6 +110,15 @@ class Backend(Protocol):
     def uploaded(self, attachment: bytes, size: int) -> None:
         """Offers a client's completed upload to peers for replication."""
 
+    async def obtain(self, hashes: Sequence[bytes], *, required: bool = True) -> None:
+        """Fetches, verifies and keeps those of the committed attachments that this node lacks.
+        Every reader of a record's ciphertext calls this first. Unknown hashes are ignored.
+
+        Raises `Busy` within five seconds if they do not arrive. Unless they are `required`, it does
+        so only for those that the node had left to others: one that it has been awaiting may be
+        lost everywhere, and must not hide the rest.
+        """
+
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Runs blocking storage or cryptographic work in a worker thread."""
 

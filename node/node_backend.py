@@ -177,6 +177,18 @@ class NodeBackend:
     def uploaded(self, attachment: bytes, size: int) -> None:
         self._node.replication.uploaded(attachment, size)
 
+    async def obtain(self, hashes: Sequence[bytes], *, required: bool = True) -> None:
+        store = self.attachments
+        if not (hashes and (store.missing or store.has_remote)):
+            return
+        absent = await self.in_thread(partial(store.absent_among, hashes))
+        try:
+            await self._node.replication.obtain(absent)
+        except Busy:
+            absent = await self.in_thread(partial(store.absent_among, absent))
+            if any(required or not store.is_awaited(each) for each in absent):
+                raise
+
     async def in_thread(self, work: Callable[[], T]) -> T:
         return await CHOSEN.get(self._node.parts.api_workers).run(work)
 

@@ -5,6 +5,7 @@ points to bytes that a crash could lose. Every full read verifies the hash. Eras
 """
 
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from hashlib import sha256
 from itertools import islice
 from pathlib import Path
@@ -91,7 +92,10 @@ class AttachmentStore:
         self._missing = 0
         self._arrived: set[bytes] = set()
         """The committed attachments that were missing and have arrived since the last `sync`."""
+        self.has_remote = next(self._scan(keyspace.REMOTE), None) is not None
+        """False if no committed attachment was left to other nodes to store."""
         self._incoming = 0
+        self._writers: dict[AttachmentWriter, bytes | None] = {}
         self._packs: dict[int, _Pack] = {}
         self._failed = False
         self.read_object: Callable[[bytes, int, int], bytes] | None = None
@@ -176,14 +180,27 @@ class AttachmentStore:
         """Returns the given attachment hashes that are committed but not stored here."""
         return [each for each in hashes if self.is_awaited(each)] if self._missing else []
 
+    def absent_among(self, hashes: Iterable[bytes]) -> list[bytes]:
+        """Returns the given attachment hashes that are awaited, or were left to other nodes."""
+        if not self.has_remote:
+            return self.awaited_among(hashes)
+        return [it for it in hashes if self.is_awaited(it) or self._remote_size(it) is not None]
+
+    def _remote_size(self, digest: bytes) -> int | None:
+        raw = self._index.get(keyspace.REMOTE + digest) if self.has_remote else None
+        if raw is None or self._holds(digest) or self.erased(digest):
+            return None
+        return int.from_bytes(raw, "big")
+
     @property
     def missing(self) -> int:
-        """The number of attachments that are committed but not stored here."""
+        """The number of attachments that are awaited."""
         return self._missing
 
     def size(self, digest: bytes) -> int:
-        """Returns the size in bytes. Raises `AttachmentMissing` or `AttachmentErased`."""
-        return self._location(digest).size
+        """Returns the size in bytes, also of an attachment that was left to other nodes. Raises
+        `AttachmentMissing` or `AttachmentErased`."""
+        return self._remote_size(digest) or self._location(digest).size
 
     def read(self, digest: bytes) -> bytes:
         """Returns an attachment's content after verifying its hash. Raises `AttachmentMissing`,
@@ -259,7 +276,9 @@ class AttachmentStore:
             self._pending.reserve(owner, reserved)
             self._incoming += 1
             path = self._files.incoming / f"{self._incoming:08}"
-            return AttachmentWriter(self, digest, size, path, (owner, reserved))
+            writer = AttachmentWriter(self, digest, size, path, (owner, reserved))
+            self._writers[writer] = digest
+            return writer
 
     def sync(self) -> None:
         """Makes everything stored so far durable. Does nothing if there is no new data.
@@ -300,11 +319,17 @@ class AttachmentStore:
         """Returns whether storing `size` more bytes can cause a sync."""
         return self._unsynced_bytes + size > UNSYNCED_BYTES_MAX or self._files.end >= PACK_BYTES_MAX
 
-    def mark_committed(self, hashes: Iterable[bytes], block: Position | None = None) -> list[bytes]:
+    def mark_committed(
+        self,
+        hashes: Iterable[bytes],
+        block: Position | None = None,
+        remote: Mapping[bytes, int] | None = None,
+    ) -> list[bytes]:
         """Marks attachments as committed, so that they never expire. If they belong to `block`,
         this is not synced: after a crash, the caller continues from `position`.
 
         Returns the hashes of those not stored here. They can be stored later without using quota.
+        Those in `remote`, which gives their sizes, are left to other nodes instead of awaited.
         """
         with self.lock:
             named = dict.fromkeys(hashes)
@@ -313,7 +338,7 @@ class AttachmentStore:
             settled = self._pending.remove(named)
             changes = self._pending.departures(settled)
             if len(settled) < len(named):
-                changes += self._await_missing(named)
+                changes += self._await_missing(named, remote or {})
             if block is not None and block.height > self.position.height:
                 self.position = block
                 raw = block.height.to_bytes(8, "big") + block.block_hash
@@ -404,6 +429,12 @@ class AttachmentStore:
     def finish_erasures(self) -> None:
         """Returns once the store holds no content that is marked as erased."""
         with self._erasing:
+            with self.lock:
+                begun = [
+                    it for it, digest in self._writers.items() if digest and self.erased(digest)
+                ]
+            for writer in begun:
+                writer.close()
             while True:
                 with self.lock:
                     self._check_usable()
@@ -479,7 +510,7 @@ class AttachmentStore:
         """Returns whether the attachment is stored, erased, or committed but not yet received."""
         if digest in self._unsynced or self._index.get(keyspace.ATTACHMENT + digest) is not None:
             return True
-        return self.is_awaited(digest)
+        return bool(self.absent_among([digest]))
 
     def _location(self, digest: bytes) -> Location:
         raw = self._unsynced.get(digest) or self._index.get(keyspace.ATTACHMENT + digest)
@@ -506,19 +537,25 @@ class AttachmentStore:
             )
         return raw
 
-    def _await_missing(self, named: Iterable[bytes]) -> Changes:
+    def _await_missing(self, named: Iterable[bytes], remote: Mapping[bytes, int]) -> Changes:
         changes: Changes = []
         for digest in named:
-            held = self._index.get(keyspace.ATTACHMENT + digest) is not None
-            if not held and not self.is_awaited(digest):
+            if self.has_remote and digest not in remote:
+                changes.append((keyspace.REMOTE + digest, None))
+            if self._index.get(keyspace.ATTACHMENT + digest) is not None or self.is_awaited(digest):
+                continue
+            if digest in remote:
+                changes.append((keyspace.REMOTE + digest, remote[digest].to_bytes(5, "big")))
+                self.has_remote = True
+            else:
                 changes.append((keyspace.AWAITED + digest, b""))
-        self._missing += len(changes)
+                self._missing += 1
         return changes
 
     def _subject_to_quota(self, hashes: Collection[bytes]) -> list[bytes]:
         """Returns the `hashes` that use quota: those not in a proposed or committed block."""
-        claimed, awaited = self._claimed, set(self.awaited_among(hashes))
-        return [each for each in hashes if each not in claimed and each not in awaited]
+        claimed, absent = self._claimed, set(self.absent_among(hashes))
+        return [each for each in hashes if each not in claimed and each not in absent]
 
     def _wanted(self, hashes: Iterable[bytes]) -> list[bytes]:
         """Returns the `hashes` that are not stored. Raises `AttachmentErased` if any was erased."""
@@ -563,7 +600,7 @@ class AttachmentStore:
         owners: Mapping[bytes, bytes],
     ) -> None:
         """Records that attachments were written to file number `pack` but are not yet synced."""
-        now_ms = self._clock_ms()
+        now_ms, committed = self._clock_ms(), set(self.absent_among(locations))
         self._unsynced.update(locations)
         self._unsynced_files.add(pack)
         self._unsynced_bytes += sum(sizes.values())
@@ -575,7 +612,7 @@ class AttachmentStore:
         self._pending.add(
             (digest, size, now_ms, owners.get(digest, NOBODY))
             for digest, size in sizes.items()
-            if digest not in arrived
+            if digest not in committed
         )
 
     def _limit_unsynced(self) -> None:
@@ -736,41 +773,61 @@ class AttachmentWriter:
         self._owner, self._reserved = reserved
         self._written = 0
         self._running = sha256()
+        self._lock = Lock()
+        """An erasure may close the writer from another thread."""
         self._file: DiskFile | None = store._disk.open(path, create=True)  # noqa: SLF001
 
     def write(self, chunk: bytes) -> None:
-        """Appends `chunk`. Raises `AttachmentMismatch` if that exceeds the declared size."""
-        assert self._file is not None, "closed"
-        if self._written + len(chunk) > self._size:
-            raise AttachmentMismatch(f"the attachment exceeds its declared {self._size} bytes")
-        self._running.update(chunk)
-        self._file.write_at(self._written, chunk)
-        self._written += len(chunk)
+        """Appends `chunk`. Raises `AttachmentMismatch` if that exceeds the declared size, or
+        `AttachmentErased`."""
+        with self._open_file() as file:
+            if self._written + len(chunk) > self._size:
+                raise AttachmentMismatch(f"the attachment exceeds its declared {self._size} bytes")
+            self._running.update(chunk)
+            file.write_at(self._written, chunk)
+            self._written += len(chunk)
+
+    @contextmanager
+    def _open_file(self) -> Iterator[DiskFile]:
+        with self._lock:
+            if self._digest is not None and self._store.erased(self._digest):
+                raise AttachmentErased(self._digest.hex())
+            assert self._file is not None, "closed"
+            yield self._file
 
     def finish(self) -> bytes:
         """Stores the attachment and returns its hash. Raises `AttachmentMismatch` if the size or
         hash is not as declared."""
-        assert self._file is not None, "closed"
-        digest = self._running.digest()
-        if self._written != self._size or self._digest not in {None, digest}:
-            raise AttachmentMismatch("the content does not match the declared size and hash")
-        if self._size < LARGE_BYTES_MIN:
-            raw = self._file.read_at(0, self._size)
+        with self._open_file() as file:
+            digest = self._running.digest()
+            if self._written != self._size or self._digest not in {None, digest}:
+                raise AttachmentMismatch("the content does not match the declared size and hash")
+            if self._size < LARGE_BYTES_MIN:
+                raw = file.read_at(0, self._size)
+                self._give_back()
+                self._store.put(digest, raw, self._owner)
+                return digest
+            file.sync()
             self._give_back()
-            self._store.put(digest, raw, self._owner)
+            self._store._adopt(digest, self._size, self._path, self._owner)  # noqa: SLF001
             return digest
-        self._file.sync()
-        self._give_back()
-        self._store._adopt(digest, self._size, self._path, self._owner)  # noqa: SLF001
-        return digest
 
     def close(self) -> None:
         """Releases the quota reservation and discards unfinished content."""
-        if self._file is not None:
+        store = self._store
+        with self._lock:
+            if self._file is None:
+                return
+            if self._digest is not None and store.erased(self._digest):
+                for start in range(0, self._written, CHUNK_BYTES):
+                    self._file.write_at(start, bytes(min(CHUNK_BYTES, self._written - start)))
+                self._file.sync()
             self._file.close()
             self._file = None
             self._give_back()
-            self._store._disk.remove(self._path)  # noqa: SLF001
+            store._disk.remove(self._path)  # noqa: SLF001
+            with store.lock:
+                del store._writers[self]  # noqa: SLF001
 
     def _give_back(self) -> None:
         self._store._release(self._owner, self._reserved)  # noqa: SLF001

@@ -327,6 +327,11 @@ def _select_statements(
             f"{member} is at height {ready.height} and supports rules up to version "
             f"{ready.rules_version}"
         )
+        if not ready.has_all_content:
+            print_progress(
+                f'{member} lacks content: a new validator needs storage.keep = "all", and must '
+                "have fetched all attachments"
+            )
     return tuple(signed for _, signed in sorted(latest.items()))
 
 

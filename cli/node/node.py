@@ -311,7 +311,9 @@ class _Announcer:
         key = keys.consensus[-1]
         if not rotates:
             at_ms = await ledger_ms(session.api)
-            statement = Readiness(keys.member, key.public, 0, at_ms, max(RULE_SETS))
+            statement = Readiness(
+                keys.member, key.public, 0, at_ms, max(RULE_SETS), has_all_content=False
+            )
             return sign_readiness(statement, key, session.network.genesis_hash)
         async with self.own.connect() as (api, _):
             shown = (await api.get(endpoints.READINESS)).readiness

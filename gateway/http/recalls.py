@@ -111,8 +111,11 @@ async def read_recall_note(call: Call) -> web.Response:
     """Decrypts the note attached to a recall."""
     submitter = gateway_of(call).submitter
 
-    def opened(state: StateReader) -> str | None:
-        recall = quality.recall(state, call.arguments["id"])
+    recall = await read_state(call, lambda state: quality.recall(state, call.arguments["id"]))
+    if recall is not None and recall.note is not None:
+        await call.backend.obtain([recall.note])
+
+    def opened() -> str | None:
         if recall is None or recall.note is None:
             return None
         author = organization_owner(recall.organization)
@@ -122,4 +125,4 @@ async def read_recall_note(call: Call) -> web.Response:
         except (AttachmentMissing, AttachmentErased, NotARecipient, Tampered, InvalidMessage):
             return None
 
-    return call.reply(NoteDocument(or_404(await read_state(call, opened), "note", "path.id")))
+    return call.reply(NoteDocument(or_404(await call.backend.in_thread(opened), "note", "path.id")))

@@ -140,6 +140,7 @@ async def read_note(call: Call) -> web.Response:
         except (AttachmentMissing, AttachmentErased, NotARecipient, Tampered, InvalidMessage):
             return None
 
+    await call.backend.obtain([digest])
     text = await call.backend.in_thread(opened)
     return call.reply(NoteDocument(or_404(text, "note", "path.hash")))
 

@@ -1,9 +1,10 @@
 """Verifies record attachments against the chain and decrypts them.
 
-All methods block. The caller must have authorized and logged the access.
+All methods block. The caller must have authorized and logged the access, and passed the records'
+`ciphertexts` to `Backend.obtain`, because this node may not store them.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -43,6 +44,11 @@ def name_of(record: bytes, entry: RecordEntry) -> CategoryName:
     return category_name(record, entry, entry.content)
 
 
+def ciphertexts(entries: Iterable[RecordEntry]) -> list[bytes]:
+    """Returns the hashes of the attachments that hold these record versions."""
+    return [each.content.ciphertext for each in entries if each.content is not None]
+
+
 class Contents:
     """Decrypts content from the node's attachment store."""
 
@@ -51,7 +57,7 @@ class Contents:
         self._chain_id = chain_id
 
     def size(self, entry: RecordEntry) -> int:
-        """Returns the ciphertext size of a record version, or 0 if it is not on this node."""
+        """Returns the ciphertext size of a record version, or 0 if it is awaited or erased."""
         if entry.content is None:
             return 0
         try:

@@ -19,7 +19,7 @@ from gateway.errors import NO_QUORUM, Denied, Erased, ReadError, TooLarge, Unava
 from gateway.keys.awaited_keys import GRANT_TIMEOUT_S, AwaitedKeys, WantedKey
 from gateway.keys.keyring import Keyring
 from gateway.records.access_log import COMMIT_S, AccessLogger, Logged, action_of
-from gateway.records.contents import WHOLE_BYTES_MAX, Contents, Sealed, name_of
+from gateway.records.contents import WHOLE_BYTES_MAX, Contents, Sealed, ciphertexts, name_of
 from gateway.records.local_log import LocalLog, LocalLogBroken, LocalLogFull
 from gateway.records.permissions import Basis, Group, Permissions, ReadPlan, Requester
 from gateway.records.permitted_periods import GroupKey
@@ -236,6 +236,7 @@ class AuditedReader:
         )
         if isinstance(permitted, ReadError):
             raise permitted
+        await self._backend.obtain(ciphertexts([permitted.plan.entry]))
         name = name_of(record, permitted.plan.entry)
         (key,) = (await self._awaited_keys.keys([_wanted(permitted)])).values()
         if isinstance(key, ReadError):
@@ -270,9 +271,18 @@ class AuditedReader:
         *,
         may_repeat: bool = True,
     ) -> T:
-        """Takes one trip to a thread before the log entry and one after it, unless a key is
-        missing."""
+        """Takes one trip to a thread before the log entry and one after it, unless a key or
+        content is missing. Raises `Busy`, so that no result is shorter because of where content is
+        stored."""
         logged = await self._log(requester, planner, may_repeat=may_repeat)
+        hashes = ciphertexts(each.plan.entry for each in logged if isinstance(each, _Permitted))
+        await self._backend.obtain(hashes, required=False)
+        if may_repeat and self._backend.attachments.has_remote:
+            # The plan relied on the sizes that the authors declared, which nobody verifies.
+            plans = [it.plan if isinstance(it, _Permitted) else it for it in logged]
+            limited = await self._backend.in_thread(lambda: self._apply_size_limit(plans))
+            pairs = zip(logged, limited, strict=True)
+            logged = [plan if isinstance(plan, TooLarge) else it for it, plan in pairs]
         wanted = [_wanted(it) for it in logged if isinstance(it, _Permitted) and it.key is None]
 
         def finish(keys: Mapping[CategoryName, CategoryKey | ReadError]) -> T:
@@ -284,8 +294,6 @@ class AuditedReader:
             keys = self._awaited_keys.at_hand(each.name for each in wanted)
             return [finish(keys)] if all(each.name in keys for each in wanted) else []
 
-        contents = [it.plan.entry.content for it in logged if isinstance(it, _Permitted)]
-        hashes = [each.ciphertext for each in contents if each is not None]
         with self._backend.reading(hashes):
             if finished := await self._backend.in_thread(finish_if_possible):
                 return finished[0]

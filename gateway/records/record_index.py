@@ -38,7 +38,7 @@ from gateway.fhir.model.search.parameters import TABLE_EDITION, parameters_of
 from gateway.fhir.model.search.ranges import zone_edition
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
-from gateway.records.contents import Contents, Sealed, name_of
+from gateway.records.contents import Contents, Sealed, ciphertexts, name_of
 from gateway.records.index_status import FIRST_LIVE
 from gateway.records.permissions import Permissions, Requester
 from gateway.records.permitted_periods import GroupKey
@@ -329,6 +329,7 @@ class RecordIndex:
                 partial(self._select, part, force=force)
             )
             if wanted or outdated:
+                await self._backend.obtain(ciphertexts(it for _, it in wanted), required=False)
                 await self._backend.in_thread(partial(self._open_and_add, wanted, outdated, height))
 
     async def rebuild(self) -> int:

@@ -285,7 +285,8 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             (
                 "Let their nodes catch up, and vote again with their responses to GET "
-                "/v1/readiness. An urgent removal can be proposed as forced."
+                "/v1/readiness. A candidate must have all attachments, with storage.keep set to "
+                "all. An urgent removal can be proposed as forced."
             ),
         ),
         "validator.suspended": Explanation(

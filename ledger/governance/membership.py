@@ -94,7 +94,8 @@ def check_removable(request: Request, member: str, field: str) -> None:
 def count_ready(request: Request, subject: Subject, shown: Sequence[SignedReadiness]) -> int:
     """Counts the nodes that a vote's readiness statements (`shown`) prove to be ready.
 
-    Stale statements do not count, nor do nodes that lack the approved or proposed rules version.
+    Stale statements do not count, nor do nodes that lack the approved or proposed rules version,
+    nor a candidate for the validator set that lacks attachments.
     Raises `Rejected` for a statement that the proposal's `subject` does not need.
     """
     required, version = (
@@ -114,6 +115,7 @@ def count_ready(request: Request, subject: Subject, shown: Sequence[SignedReadin
             _is_recent(statement, request.block)
             and _is_caught_up(statement, request.block)
             and statement.rules_version >= version
+            and (statement.has_all_content or not isinstance(subject, ValidatorAdmit))
         )
     return sum(ready.values())
 

@@ -248,7 +248,7 @@ class Admission:
         separate = (
             [] if len(inline) == len(refs) else [ref.hash for ref in refs if ref.hash not in inline]
         )
-        maybe_committed = separate + self._attachments.awaited_among(inline)
+        maybe_committed = separate + self._attachments.absent_among(inline)
         # Usually empty. Skipping the call avoids the store's lock, which is held during fsync.
         if maybe_committed and self._attachments.committed(maybe_committed):
             return self._repeated(prepared)

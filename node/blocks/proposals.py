@@ -89,7 +89,7 @@ class Proposals:
         mempool: Mempool,
         attachments: AttachmentStore,
         take_from_inbox: Callable[[Sequence[bytes]], Awaitable[list[Offered]]],
-        fetch_attachments: Callable[[Sequence[bytes]], Awaitable[None]],
+        fetch_attachments: Callable[[Sequence[Entry], Sequence[bytes]], Awaitable[None]],
         is_replicated: Callable[[Entry], bool],
         dropped: Callable[[bytes, InvalidMessage], None],
         clock: Clock,
@@ -305,7 +305,7 @@ class Proposals:
     async def _await_attachments(self, entries: Sequence[Entry]) -> None:
         missing = self._attachments.lacking(_named_by(entries))
         if missing:
-            await self._fetch_attachments(missing)
+            await self._fetch_attachments(entries, missing)
 
     def _restore_attachments(self, entries: Sequence[Entry]) -> None:
         """Stores the entries' inline attachments again if they are gone. This happens when a

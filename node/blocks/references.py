@@ -1,24 +1,54 @@
 """Keeps the attachment store in step with the chain.
 
 The store has a position of its own, so it may be older or newer than the chain beside it. Up to
-that position, each attachment of a block is stored or awaited, and each one with a tombstone is
-marked as erased. Readers therefore never have to look for a tombstone themselves.
+that position, each attachment of a block is stored, awaited or left to other nodes, and each one with
+a tombstone is marked as erased.
+
+Readers therefore never have to look for a tombstone themselves.
 """
 
 import logging
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import islice
 from typing import Final
 
 from chain.block import Header, Result
 from chain.transaction import BODY, SIGNED, AttachmentRef, Transaction
+from ledger.actions import decode_action
+from ledger.ids import owner_of
+from ledger.queries import organization_of_owner, principal
+from ledger.rules import attachments_of
 from ledger.schema.care import TOMBSTONE
+from ledger.schema.record import RecordAmend, RecordPut, RecordReseal
+from ledger.state import decoded
 from node.operator.errors import AttachmentsOfOtherHistory, store_error
 from storage.attachments import ERASED_BATCH_MAX, AttachmentStore
 from storage.errors import StoreDamaged
 from storage.protocols import Position, Store
 
 _LOG: Final = logging.getLogger("medlock.node")
+Skipped = Callable[[Transaction], Collection[bytes]]
+"""A function that returns the attachments of a transaction that this node leaves to others."""
+
+
+def foreign_content(store: Store, me: str, transaction: Transaction) -> set[bytes]:
+    """Returns the attachments that only hold patients' records, unless `transaction` is from the
+    member `me`. A node with `storage.keep = "own"` fetches these only on demand."""
+    state = decoded(store.state)
+    sender = principal(state, transaction.sender) if transaction.attachments else None
+    if sender is None or sender.organization == me:
+        return set()
+    records: set[bytes] = set()
+    others: set[bytes] = set()
+    for raw in transaction.actions:
+        action = decode_action(raw, "action")
+        is_about_patient = (
+            isinstance(action, RecordPut | RecordAmend | RecordReseal)
+            and organization_of_owner(state, owner_of(action.record)) is None
+        )
+        named = [digest for _, digest in attachments_of(action)]
+        (records if is_about_patient else others).update(named)
+    return records - others
 
 
 def tombstones(keys: Iterable[bytes]) -> list[bytes]:
@@ -32,6 +62,7 @@ def follow_block(
     header: Header,
     transactions: Iterable[Transaction],
     results: Sequence[Result],
+    skipped: Skipped | None = None,
 ) -> tuple[list[bytes], list[bytes]]:
     """Marks the attachments of a durable block as committed, and drops those that only rejected
     transactions use. Returns the block's attachments, and those that must still be fetched.
@@ -40,23 +71,32 @@ def follow_block(
     """
     kept: list[AttachmentRef] = []
     rejected: list[AttachmentRef] = []
+    remote: dict[bytes, int] = {}
     for transaction, result in zip(transactions, results, strict=True):
         (kept if result.ok else rejected).extend(transaction.attachments)
+        if skipped is not None and result.ok:
+            left = skipped(transaction)
+            remote |= {ref.hash: ref.size for ref in transaction.attachments if ref.hash in left}
     hashes = {ref.hash: None for ref in kept}
     _check_history(attachments.position, header)
-    missing = attachments.mark_committed(hashes, Position(header.height, header.hash))
+    missing = attachments.mark_committed(hashes, Position(header.height, header.hash), remote)
     attachments.drop(ref.hash for ref in rejected if ref.hash not in hashes)
     return list(hashes), missing
 
 
-def catch_up_attachments(store: Store, attachments: AttachmentStore, tip: Header) -> None:
+def catch_up_attachments(
+    store: Store, attachments: AttachmentStore, tip: Header, skipped: Skipped | None
+) -> None:
     """Brings the attachment store from its position to `tip`, before the node serves anything.
     Raises `OperatorError`."""
     position = attachments.position
-    if position.block_hash == tip.hash:
-        return
     if (reached := store.header(position.height)) is not None:
         _check_history(position, reached)
+    if skipped is None and attachments.has_remote:
+        attachments.reset_position()  # The node now keeps everything.
+        position = attachments.position
+    if position.block_hash == tip.hash:
+        return
     # Blocks do not list their tombstones, so these come from the state.
     keys = (key for key, _ in store.state.scan(TOMBSTONE.prefix))
     while batch := tombstones(islice(keys, ERASED_BATCH_MAX)):
@@ -69,7 +109,7 @@ def catch_up_attachments(store: Store, attachments: AttachmentStore, tip: Header
             lost = StoreDamaged("store.block_lost", f"part of block {height} is missing")
             raise store_error(lost)
         transactions = [BODY.decode(SIGNED.decode(raw).body) for raw in block.transactions]
-        follow_block(attachments, block.header, transactions, results)
+        follow_block(attachments, block.header, transactions, results, skipped)
 
 
 def _check_history(position: Position, header: Header) -> None:

@@ -25,11 +25,12 @@ from zlib import crc32
 
 from limits.queue import FairQueue
 from limits.usage import Producer, Usage
+from node.backend import Busy
 from node.blocks.admission import account_of
 from node.blocks.execution import InvalidBlock
 from node.network.requests import Requests
 from node.network.source import HOLDINGS_MEMBER_MAX, Source, Subject
-from node.network.wanted import COMMITTED, VOTE, Wanted
+from node.network.wanted import COMMITTED, READ, VOTE, Wanted
 from node.objects import ObjectMover
 from node.workers import Workers
 from p2p.mesh import Channel, Mesh
@@ -69,6 +70,8 @@ OBJECT_READS_MEMBER_MAX: Final = 8
 """The most requests from one peer that wait for the object store. Excess ones are dropped."""
 POLL_S: Final = 0.1
 """How often to check whether a request for a missing attachment should be repeated."""
+OBTAIN_S: Final = 4.0
+"""How long a reader waits for attachments. A download that has begun continues afterward."""
 ROUND_S_MIN: Final = 0.5
 ROUND_S_MAX: Final = 30.0
 """The longest pause between scans for missing attachments, reached if none arrive."""
@@ -129,6 +132,8 @@ class Replication:
         self._wanted = Wanted(WANTED_OWNER_MAX)
         self._votes: dict[bytes, asyncio.Event] = {}
         """The attachments that this node needs before it can vote on a proposal."""
+        self._readers: dict[asyncio.Event, set[bytes]] = {}
+        """The attachments that each reader is still waiting for."""
         self._peers: dict[str, Source] = {}
         self._is_validator = False
         self._validators: Sequence[str] = ()
@@ -209,6 +214,28 @@ class Replication:
                 "the height was decided, or the attachment erased, before the attachment arrived",
             )
 
+    async def obtain(self, absent: Sequence[bytes]) -> None:
+        """Fetches committed attachments for a reader. Returns once each is stored or erased, and
+        raises `Busy` after `OBTAIN_S`."""
+        done = asyncio.Event()
+        waiting = self._readers[done] = set(absent)
+        try:
+            async with asyncio.timeout(OBTAIN_S):
+                while absent:
+                    for each in absent:
+                        self._wanted.add(each, READ, NOBODY)
+                    self._woken.set()
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(ROUND_S_MIN):
+                            await done.wait()
+                    absent = [each for each in absent if each in waiting]
+        except TimeoutError:
+            raise Busy(
+                "attachment.missing", "no connected node has sent this node the content yet"
+            ) from None
+        finally:
+            del self._readers[done]
+
     def decided(self) -> None:
         """Stops waiting for a proposal's attachments, because its height has been decided."""
         self._wanted.clear_priorities()
@@ -217,8 +244,12 @@ class Replication:
         self._votes.clear()
 
     def resolved(self, hashes: Sequence[bytes]) -> None:
-        """Stops fetching attachments that have arrived or were erased, and wakes waiting votes."""
+        """Stops fetching attachments that have arrived or were erased, and wakes those who wait."""
         self._arrived(hashes)
+        for done, waiting in self._readers.items():
+            waiting.difference_update(hashes)
+            if not waiting:
+                done.set()
         if not self._wanted:
             return
         for each in hashes:
@@ -581,7 +612,7 @@ class Replication:
         self._round_s, self._next_round_s = ROUND_S_MIN, 0.0
         self.resolved(kept)
         if self._is_validator:
-            self.announce([each for each in kept if asked[each].owner != COMMITTED])
+            self.announce([each for each in kept if asked[each].owner not in {COMMITTED, READ}])
 
     def _penalize(self, member: str, peer: Source, fault: str) -> None:
         peer.failed(self._now_s())

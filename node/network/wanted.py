@@ -18,6 +18,8 @@ COMMITTED: Final = ""
 """The placeholder member ID under which missing attachments of committed blocks are queued."""
 VOTE: Final = "?"
 """The placeholder member ID under which attachments needed only for a vote are queued."""
+READ: Final = "!"
+"""The placeholder member ID under which committed attachments that a reader needs are queued."""
 EXAMINED_MAX: Final = 4_096
 """The most attachments considered for one request, to avoid blocking the event loop."""
 OVERDUE_S: Final = 1.0
@@ -88,7 +90,7 @@ class Wanted:
     def add(self, digest: bytes, owner: str, account: bytes) -> None:
         """Queues an attachment for fetching, unless the member `owner` has too many queued."""
         want = self._wants.get(digest)
-        if want is not None and want.owner != VOTE:
+        if want is not None and want.owner != VOTE and (want.owner, owner) != (COMMITTED, READ):
             return
         if self._counts[owner] < self.own_max:
             if want is not None:
@@ -125,8 +127,8 @@ class Wanted:
     def retain(self, named: Container[bytes]) -> None:
         """Stops fetching uncommitted attachments, except those in `named` or needed for a vote."""
         for digest, want in list(self._wants.items()):
-            is_for_transaction = want.owner not in {COMMITTED, VOTE} and digest not in self._urgent
-            if is_for_transaction and digest not in named:
+            is_for_transaction = want.owner not in {COMMITTED, READ, VOTE}
+            if is_for_transaction and digest not in self._urgent and digest not in named:
                 self.forget(digest)
 
     def _release(self, want: _Want) -> None:
@@ -238,8 +240,8 @@ class Wanted:
         want.tried.clear()
         if digest in self._urgent:
             want.backoff_s = BACKOFF_S_MIN
-        elif want.owner == COMMITTED:
-            # The store still lists it, so let other missing attachments go first.
+        elif want.owner in {COMMITTED, READ}:
+            # The store still lists it, or its reader asks again, so let other missing attachments go first.
             self.forget(digest)
             return
         want.retry_at_s = now_s + want.backoff_s

@@ -370,6 +370,14 @@ class NodeConfig:
             "maximum number of pending transactions",
         ),
     ] = 50_000
+    keep: Annotated[
+        str,
+        Setting(
+            "storage.keep",
+            _choice("all", "own"),
+            "all, or own to fetch other members' records of patients on demand (observers only)",
+        ),
+    ] = "all"
     leveldb_compression: Annotated[
         str,
         Setting(

@@ -500,6 +500,13 @@ class DownloadInterrupted(OperatorError):
     fix = "run the command again, with the same node or with another member's"
 
 
+class ValidatorKeepsAll(OperatorError):
+    code, exit_code = "E088", Exit.CONFIG
+    cause = 'this node is a validator, but storage.keep is "own"'
+    why = "a validator must store all content, because other nodes fetch it from there"
+    fix = 'set keep = "all" under [storage] in node.toml, or have the members remove the validator'
+
+
 class ObjectStoreDenied(OperatorError):
     code, exit_code = "E090", Exit.CONFIG
     cause = "the object store denied access"

@@ -27,6 +27,7 @@ from testnet.bench.measures import (
     throughput,
     under_load,
 )
+from testnet.bench.storage import bytes_per_record
 from testnet.bench.supply import (
     EVENT_ITEMS,
     LEVELS,
@@ -131,6 +132,7 @@ async def measure(
                 figures, curves["growth"] = figures + _growth(grown, grow_to), grown.curve
         finally:
             stop_all(testnet)
+        figures += await _storage(Path(directory_name) / "storage", scale, progress)
     return {
         "machine": {"cores": cores(), "native_library": is_native},
         "scale": scale,
@@ -257,6 +259,15 @@ async def _joining(testnet: Testnet, progress: Progress) -> list[Figure]:
     return [
         Figure("time to join by replay", await join_s(testnet, by_import=False), "s"),
         Figure("time to join by import", await join_s(testnet, by_import=True), "s"),
+    ]
+
+
+async def _storage(path: Path, scale: float, progress: Progress) -> list[Figure]:
+    progress("measuring the bytes stored per record")
+    everything, own = await bytes_per_record(path, max(4, int(15 * scale)))
+    return [
+        Figure('disk, keep = "all"', everything, "B/record"),
+        Figure('disk, keep = "own", for another member\'s record', own, "B/record"),
     ]
 
 

@@ -72,7 +72,7 @@ async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: in
     batches = [bodies(share) for share in shares]
     before = await committed(testnet, names[0])
     height = await height_of(testnet, names[0])
-    disk = _disk_bytes(testnet, names[0])
+    disk = disk_bytes(testnet, names[0])
     spent_s = _total_cpu_time_s(testnet)
     started = time.perf_counter()
     with VerificationMeter() as meter:
@@ -86,7 +86,7 @@ async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: in
         count / elapsed,
         count * records / elapsed,
         blocks / elapsed,
-        (_disk_bytes(testnet, names[0]) - disk) / count,
+        (disk_bytes(testnet, names[0]) - disk) / count,
         max(resident_mb(pid) for pid in _pids(testnet)),
         (_total_cpu_time_s(testnet) - spent_s) / count * 1e6,
         meter,
@@ -340,7 +340,8 @@ def _pids(testnet: Testnet) -> list[int]:
     return pids
 
 
-def _disk_bytes(testnet: Testnet, name: str) -> int:
+def disk_bytes(testnet: Testnet, name: str) -> int:
+    """Returns the disk space that a node's blocks, state and attachments take."""
     directory = testnet.directory(name)
     below = (directory.data_path, directory.attachments_path)
     return sum(_size(each) for path in below for each in path.rglob("*"))

@@ -111,6 +111,7 @@ GROWING = {
         "AttachmentStore._unsynced_files": "UNSYNCED_BYTES_MAX",
         "AttachmentStore._claimed": "candidate blocks",
         "AttachmentStore._arrived": "UNSYNCED_BYTES_MAX",
+        "AttachmentStore._writers": CALL,
         "AttachmentStore._packs": CHAIN,
     },
     "storage/buckets.py": {
@@ -201,6 +202,7 @@ GROWING = {
     },
     "node/network/replication.py": {
         "Replication._votes": "candidate blocks",
+        "Replication._readers": CALL,
         "Replication._peers": MEMBERS,
         "Replication._downloads": MEMBERS,
         "Replication._object_reads": MEMBERS,

@@ -4,12 +4,14 @@ import shutil
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from hashlib import sha256
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
 
+from storage import keyspace
 from storage.attachments import AttachmentStore
 from storage.errors import (
     AttachmentDamaged,
@@ -610,3 +612,8 @@ def test_repeating_a_failed_erasure_does_not_report_success(
     for _ in range(2):
         with pytest.raises(OSError, match="failed"):
             harness.store.erase([digest])
+
+
+def test_no_key_prefix_starts_with_another() -> None:
+    keys = sorted(value for value in vars(keyspace).values() if type(value) is bytes)
+    assert not [(one, other) for one, other in pairwise(keys) if other.startswith(one)]

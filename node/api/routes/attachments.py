@@ -91,6 +91,7 @@ async def get_attachment(call: Call) -> web.StreamResponse:
     """Downloads an attachment. The last chunk is sent only if the content matches its hash."""
     digest: bytes = call.arguments["hash"]
     store = call.backend.attachments
+    await call.backend.obtain([digest])
     try:
         size, chunks = await call.backend.in_thread(lambda: _open(store, digest))
         first = await _next(call, chunks)

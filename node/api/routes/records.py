@@ -2,6 +2,8 @@
 
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from client import endpoints
 from client.crypto.content import HEADER_BYTES
 from client.models.paging import Page
@@ -73,14 +75,13 @@ async def list_records(call: Call) -> Page[RecordPreview]:
         items = []
         for record, entry in page.items:
             erased = is_erased(scope, _category_of(entry)) or is_record_erased(view, record)
-            content = "none" if erased else call.arguments["content"]
-            sealed = _sealed_content(call.backend.attachments, entry, content)
             writer = describe_principal(view, owner, entry.actor, entry.organization)
-            items.append(RecordPreview(record, entry, erased, *sealed, writer))
+            items.append(RecordPreview(record, entry, erased, None, None, writer))
         stopped_at = scanned[-1][0].hex() if len(scanned) == scan_max else None
         return Page(tuple(items), page.next or stopped_at)
 
-    return await read_state(call, read)
+    page = await read_state(call, read)
+    return page if call.arguments["content"] == "none" else await _with_content(call, page)
 
 
 @ROUTES.get(endpoints.RECORD, PATIENT_DATA, RECORD_ID)
@@ -174,14 +175,30 @@ def _category_of(*versions: RecordEntry) -> bytes | None:
     return next((each.content.category for each in versions if each.content is not None), None)
 
 
+async def _with_content(call: Call, page: Page[RecordPreview]) -> Page[RecordPreview]:
+    """Adds to each record the encrypted header or the ciphertext that the request asks for."""
+    backend, content = call.backend, call.arguments["content"]
+    hashes = {
+        each.id: each.entry.content.ciphertext
+        for each in page.items
+        if each.entry.content is not None and not each.erased
+    }
+    await backend.obtain(list(hashes.values()), required=False)
+
+    def filled(item: RecordPreview) -> RecordPreview:
+        if item.id not in hashes:
+            return item
+        header, attachment = _sealed_content(backend.attachments, hashes[item.id], content)
+        return replace(item, header=header, attachment=attachment)
+
+    return Page(await backend.in_thread(lambda: tuple(map(filled, page.items))), page.next)
+
+
 def _sealed_content(
-    store: AttachmentStore, entry: RecordEntry, content: str
+    store: AttachmentStore, digest: bytes, content: str
 ) -> tuple[bytes | None, bytes | None]:
     """Returns a record's encrypted header or its whole ciphertext, as (header, ciphertext). The
     other one is None, and both are if this node has no copy."""
-    if content == "none" or entry.content is None:
-        return None, None
-    digest = entry.content.ciphertext
     try:
         size = store.size(digest)
         if content == "inline" and size <= INLINE_BYTES_MAX:

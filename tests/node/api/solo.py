@@ -302,6 +302,9 @@ class Solo:
     def uploaded(self, attachment: bytes, size: int) -> None:
         self.offers.append((attachment, size))
 
+    async def obtain(self, hashes: Sequence[bytes], *, required: bool = True) -> None:
+        """Does nothing, because a node without peers has nobody to ask."""
+
     async def in_thread(self, work: Callable[[], T]) -> T:
         return await asyncio.to_thread(work)
 

@@ -1,0 +1,55 @@
+"""Measures the bytes that a node stores per record, with each value of `storage.keep`."""
+
+import asyncio
+import os
+from pathlib import Path
+
+from client.api import Client
+from client.builder import Network, TransactionBuilder
+from client.genesis_file import load_genesis
+from ledger.schema.consortium import ValidatorRemove
+from testnet.bench.gateway import BUNDLE_RESOURCES, resources_per_s
+from testnet.bench.load import administrator_of
+from testnet.bench.measures import WAIT_S, disk_bytes
+from testnet.creation import Settings, make_testnet
+from testnet.network import await_agreement, await_ready, operating, restart, start, stop_all
+from testnet.state import Testnet
+
+
+async def bytes_per_record(path: Path, bundles: int) -> tuple[float, float]:
+    """Returns the growth in bytes of blocks, state and attachments for each record of a patient: at
+    its author, and at another member that keeps only its own content. Uses a network in `path`."""
+    testnet = make_testnet(path, Settings(2))
+    author, other = names = [node.name for node in testnet.nodes]
+    try:
+        await await_ready(testnet, start(testnet, names), lambda _: None)
+        await keep_own(testnet, other)
+        restarted = await asyncio.to_thread(restart, testnet, other)
+        await await_ready(testnet, {other: restarted}, lambda _: None)
+        before = [disk_bytes(testnet, name) for name in names]
+        await resources_per_s(testnet, author, bundles - 1)  # It posts one more to warm up.
+        await await_agreement(testnet, 1, lambda _: None, WAIT_S)
+        records = bundles * BUNDLE_RESOURCES
+        return (
+            (disk_bytes(testnet, author) - before[0]) / records,
+            (disk_bytes(testnet, other) - before[1]) / records,
+        )
+    finally:
+        stop_all(testnet)
+
+
+async def keep_own(testnet: Testnet, name: str) -> None:
+    """Removes a node from the validator set, and sets `storage.keep = "own"` for its next run."""
+    genesis = load_genesis(testnet.genesis)
+    network = Network(genesis.chain_id, genesis.hash)
+    others = [each.id for each in genesis.members if each.id != name]
+    proposal = None
+    async with operating(testnet, name, WAIT_S) as transport:
+        for voter in others[: 2 * len(others) // 3 + 1]:
+            builder = TransactionBuilder(network, administrator_of(testnet, voter), os.urandom)
+            proposal = proposal or builder.open_proposal(ValidatorRemove(name, forced=True))
+            builder.vote(proposal, "for")
+            await Client(transport).commit(builder)
+    await await_agreement(testnet, 1, lambda _: None, WAIT_S)
+    config = testnet.directory(name).config_path
+    config.write_text(config.read_text().replace("[storage]\n", '[storage]\nkeep = "own"\n'))
