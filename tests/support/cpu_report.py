@@ -6,7 +6,7 @@ from typing import Final
 
 import pytest
 
-from tests.support.cpu_time import total_cpu_s, verification_s
+from tests.support.cpu_time import measure_verification_s, total_cpu_s
 
 SHOWN: Final = 20
 COLLECTION: Final = "(startup and collection)"
@@ -47,7 +47,7 @@ class CpuReport:
         if self._unreported:
             report.cpu_s, self._unreported = self._unreported, {}
             # A shared machine's speed drifts, so it is sampled after every file.
-            report.verifications = sum(report.cpu_s.values()) / verification_s(count=10)
+            report.verifications = sum(report.cpu_s.values()) / measure_verification_s(10)
         return report
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:

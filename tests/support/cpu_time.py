@@ -22,8 +22,13 @@ def cpu_s(action: Callable[[], object], runs: int = 1) -> float:
 
 
 @cache
-def verification_s(count: int = 100) -> float:
+def verification_s() -> float:
     """Returns the CPU seconds of one Ed25519 verification: a unit that scales with the machine."""
+    return measure_verification_s(100)
+
+
+def measure_verification_s(count: int) -> float:
+    """Returns the CPU seconds that one of `count` Ed25519 verifications takes right now."""
     key = SigningKey(bytes(32))
     signed = key.sign(b"")
     return cpu_s(lambda: [key.verify_key.verify(signed) for _ in range(count)], runs=3) / count
