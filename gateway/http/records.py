@@ -19,6 +19,7 @@ from gateway.errors import ReadError
 from gateway.fhir.http import errors
 from gateway.fhir.http.resources import CARE_PLANS_MAX, document_reference
 from gateway.http.app_key import gateway_of
+from gateway.records.contents import ciphertexts
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
 from ledger.access.decision import Actor, is_suspended
@@ -84,7 +85,8 @@ async def read_reference(call: Call) -> web.Response:
     The reference is a keyed hash that only the record's readers may learn.
     """
     opened = await _read_record(call)
-    found = await call.backend.in_thread(lambda: document_reference(gateway_of(call), opened))
+    with call.backend.reading(ciphertexts([opened.entry])):
+        found = await call.backend.in_thread(lambda: document_reference(gateway_of(call), opened))
     return call.reply(ReferenceDocument(or_404(found, "record", "path.id")))
 
 

@@ -329,8 +329,12 @@ class RecordIndex:
                 partial(self._select, part, force=force)
             )
             if wanted or outdated:
-                await self._backend.obtain(ciphertexts(it for _, it in wanted), required=False)
-                await self._backend.in_thread(partial(self._open_and_add, wanted, outdated, height))
+                hashes = ciphertexts(entry for _, entry in wanted)
+                await self._backend.obtain(hashes, required=False)
+                with self._backend.reading(hashes):
+                    await self._backend.in_thread(
+                        partial(self._open_and_add, wanted, outdated, height)
+                    )
 
     async def rebuild(self) -> int:
         """Reindexes the records that this organization wrote or that an organization owns, and

@@ -20,6 +20,8 @@ from node.objects import ObjectMover, open_mover
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import OperatorError
+from p2p.mesh import Channel
+from p2p.wire import AttachmentRequest, encode
 from storage.attachments import AttachmentStore
 from storage.errors import AttachmentDamaged, AttachmentErased, ObjectStoreProblem
 from storage.objects import ObjectStore
@@ -422,7 +424,10 @@ async def test_a_silent_store_delays_neither_votes_nor_commits(
             reads = asyncio.gather(*(read(each) for each in 4 * backends))
             await async_until(lambda: relay.withheld >= 4 * len(backends))
             behind = four.start(late).backend.attachments
-            await async_until(lambda: relay.withheld > 4 * len(backends))  # A peer has asked.
+            for each in holders:
+                request = AttachmentRequest(1 << 30, (name(old),), 0, len(old))
+                four.nodes[late].node.parts.mesh.send(each, Channel.BULK, *encode(request))
+            await async_until(lambda: relay.withheld >= 5 * len(backends))
             four.nodes[holders[2]].node.parts.mesh.cut(NAMES)  # Now every other vote is needed.
             await backends[0].submit(four.sealed(new), [new])
             await four.height(2, (*holders[:2], late))

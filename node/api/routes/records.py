@@ -191,7 +191,8 @@ async def _with_content(call: Call, page: Page[RecordPreview]) -> Page[RecordPre
         header, attachment = _sealed_content(backend.attachments, hashes[item.id], content)
         return replace(item, header=header, attachment=attachment)
 
-    return Page(await backend.in_thread(lambda: tuple(map(filled, page.items))), page.next)
+    with backend.reading(hashes.values()):
+        return Page(await backend.in_thread(lambda: tuple(map(filled, page.items))), page.next)
 
 
 def _sealed_content(
