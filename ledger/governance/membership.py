@@ -63,7 +63,7 @@ def announce(request: Request, action: NodeAnnounce) -> None:
     if rotates:
         if _count_changes(request.state) >= LINEAGE_MAX - CHANGES_RESERVED:
             raise Rejected("node.changes_reserved", "node.consensus_key")
-        KEY_CHANGES.count(request, "node.consensus_key")
+        KEY_CHANGES.charge(request, "node.consensus_key")
         set_validators(
             request.state, _without(validators, member), Validator(member, node.consensus_key)
         )

@@ -58,7 +58,7 @@ def open_proposal(request: Request, action: ProposalOpen) -> None:
     rules, now_ms = voting_rules(request.state), request.block.timestamp_ms
     if count_votes(request.state, action.proposal, action.subject).status == "declined":
         raise Rejected("proposal.too_few_voters", "subject")
-    PROPOSALS.count(request, "proposal")
+    PROPOSALS.charge(request, "proposal")
     if isinstance(action.subject, OrganizationAdmit):
         organizations.reserve_ids(request.state, action.subject.card)
     entry = ProposalEntry(

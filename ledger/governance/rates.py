@@ -26,7 +26,7 @@ class Rate(NamedTuple):
         times_ms = () if recent is None else recent.times_ms
         return times_ms[-self.most] + WINDOW_MS if len(times_ms) >= self.most else 0
 
-    def count(self, request: Request, field: str) -> None:
+    def charge(self, request: Request, field: str) -> None:
         """Counts one action of the sender's organization, or rejects it if it is over the limit."""
         member, now_ms = request.principal.organization, request.block.timestamp_ms
         recent = RECENT_ACTIONS.get(request.state, self.name, member) or RecentActionsEntry(())

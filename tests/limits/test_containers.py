@@ -70,7 +70,7 @@ GROWING = {
     "consensus/peers.py": {
         "Peers._connected": MEMBERS,
         "Peers._lost_at": MEMBERS,
-        "Peers._abstentions": MEMBERS,
+        "Peers._block_requests": MEMBERS,
         "Peers._heard_at": MEMBERS,
         "Peers._status": MEMBERS,
         "Peers._responded": MEMBERS,
