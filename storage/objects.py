@@ -117,10 +117,10 @@ class ObjectStore:
         self._http.clear()
 
     def _check_bucket(self) -> None:
-        lock = None
+        has_lock = False
         with _translated(absent_ok=True):
-            lock = self._client.get_object_lock_config(self._bucket)
-        if lock is not None:
+            has_lock = bool(self._client.get_object_lock_config(self._bucket))
+        if has_lock:
             raise ObjectStoreProblem("objects.retained", "the bucket has object lock")
         with _translated(absent_ok=True):
             # Suspended versioning still keeps the versions from before the suspension.

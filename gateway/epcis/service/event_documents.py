@@ -1,9 +1,9 @@
 """Decrypts the documents of EPCIS events, given their event numbers on the chain."""
 
 import logging
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from chain.errors import InvalidMessage
 from client.crypto.category import CategoryKey, CategoryName
@@ -20,6 +20,7 @@ from ledger.schema.goods import EVENT, EventEntry
 from ledger.state import DecodedState, decoded
 from ledger.supply.queries.items import event_number
 
+T = TypeVar("T")
 _LOG: Final = logging.getLogger("medlock.gateway")
 EVENT_BYTES_MAX: Final = 8 << 20
 """Maximum size of an event document. Larger documents are ignored."""
@@ -74,9 +75,11 @@ class EventDocuments:
                 found.append(event_number(state, each.key, member, binding=each.binding))
         return [number for number in found if number is not None]
 
-    async def open(self, numbers: Iterable[int]) -> Iterator[Opened | Missing]:
-        """Returns an iterator that decrypts the events, skipping those that are invalid or not
-        sealed to this organization. Consume it in a thread."""
+    async def open(
+        self, numbers: Iterable[int], use: Callable[[Iterator[Opened | Missing]], T]
+    ) -> T:
+        """Calls `use` in a thread with an iterator that decrypts the events, skipping those that
+        are invalid or not sealed to this organization."""
         entries, sealed = await self._backend.in_thread(lambda: self._entries(numbers))
         keys: dict[CategoryName, CategoryKey | None] = {}
         for name, is_here in sealed.items():
@@ -91,7 +94,8 @@ class EventDocuments:
                 elif (key := keys[name]) is not None and (one := self._open(number, entry, key)):
                     yield one
 
-        return opened()
+        with self._backend.reading(it.content.ciphertext for it in entries.values() if it):
+            return await self._backend.in_thread(lambda: use(opened()))
 
     def _entries(
         self, numbers: Iterable[int]

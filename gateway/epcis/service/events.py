@@ -20,7 +20,7 @@ from gateway.epcis.model.facets import ANY_EPC, Facets, epcs_of, facets_of
 from gateway.epcis.model.names import canonical_identifier
 from gateway.epcis.model.query import Query
 from gateway.epcis.problem import EpcisProblem
-from gateway.epcis.service.event_documents import Committed, EventDocuments, Opened
+from gateway.epcis.service.event_documents import Committed, EventDocuments, Missing, Opened
 from gateway.epcis.service.event_index import Candidate, EventIndex, Position
 from gateway.fair_executor import FairExecutor
 from gateway.submitter import Submitter
@@ -234,8 +234,7 @@ class Events:
 
     async def open(self, numbers: Sequence[int], *, complete: bool = False) -> list[Opened]:
         """Decrypts the events with these `numbers`. If `complete`, a missing one raises `Busy`."""
-        events = await self._documents.open(numbers)
-        found = await self._backend.in_thread(lambda: list(events))
+        found: list[Opened | Missing] = await self._documents.open(numbers, list)
         opened = [each for each in found if isinstance(each, Opened)]
         if complete and len(opened) < len(found):
             raise Busy("epcis.not_readable_yet", "this node has not downloaded an event yet")

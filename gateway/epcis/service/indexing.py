@@ -120,7 +120,7 @@ class EventIndexer:
                     listings.clear()
 
         async def work(part: Sequence[int]) -> None:
-            await self._backend.in_thread(partial(collect, await self._documents.open(part)))
+            await self._documents.open(part, collect)
 
         if numbers:
             for (number,), error in await failing(work, numbers, passing=(Busy,)):
