@@ -189,6 +189,13 @@ class Replica:
         """Returns a candidate block of the current height, for peers that request it."""
         return self._state.candidates.block(block_hash)
 
+    def supported_blocks(self) -> list[bytes]:
+        """Returns the hashes of the blocks at this height that this replica has voted for or knows
+        to be decided. Other nodes may have committed one of them already."""
+        state = self._state
+        votes = (state.record.accepted, state.record.prepared, state.certificate)
+        return [each.block_hash for each in votes if each is not None]
+
     def explain(self) -> Explanation:
         """Returns what this replica is waiting for before it can decide the current height."""
         known = (self._state, self._peers, self.phase, self._timers)

@@ -91,8 +91,9 @@ class Backend(Protocol):
         """Returns whether the transaction is in the mempool."""
 
     def is_restriction_pending(self) -> bool:
-        """Returns whether a transaction in the mempool may end someone's permission to read.
-        Another node may have committed it already."""
+        """Returns whether another node may have committed the end of a permission to read. That
+        is so if such a transaction is in the mempool or in a block that this node has voted for,
+        or if this node lacks a decided block."""
 
     async def receipt(self, transaction_id: bytes) -> bytes | None:
         """Returns the encoded receipt, or None if the transaction is not committed."""

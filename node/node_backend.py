@@ -15,7 +15,7 @@ from ledger.execute import defect_error
 from limits.usage import Tables
 from node.backend import Busy, Committed, FreshBlock
 from node.blocks.admission import Offered, OnChain, Outcome, is_light
-from node.blocks.mempool import Entry
+from node.blocks.mempool import Entry, is_restricting
 from node.blocks.receipts import ReceiptWriter
 from node.blocks.stall import explain_stall
 from node.condition import Reason
@@ -151,7 +151,13 @@ class NodeBackend:
         return Committed(height, index, results[index])
 
     def is_restriction_pending(self) -> bool:
-        return bool(self._node.parts.mempool.restricting)
+        if self._node.parts.mempool.restricting or self.health.is_behind():
+            return True
+        # A proposed transaction need not have passed through the mempool.
+        return any(
+            block is None or any(map(is_restricting, block.prepared))
+            for block in self._node.engine.next_blocks()
+        )
 
     def pending(self, transaction_id: bytes) -> bool:
         return transaction_id in self._node.parts.mempool

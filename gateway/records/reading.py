@@ -209,6 +209,7 @@ class AuditedReader:
         groups: set[GroupKey] = set()
         due: list[ReadPlan] = []
         since_ms = self._submitter.clock.wall_ms() - REPEAT_MS
+        is_current = self._is_current()
 
         def plan(permissions: Permissions) -> list[ReadPlan]:
             plans: list[ReadPlan] = []
@@ -218,7 +219,7 @@ class AuditedReader:
             for claim, covered in _claims(requester, [each for each in plans if each.basis]):
                 groups.update(map(_group_of, covered))
                 recent = self._recent.get(claim.actor, _digest(claim))
-                if recent is None or recent.logged_ms <= since_ms:
+                if not is_current or recent is None or recent.logged_ms <= since_ms:
                     due.extend(covered)
             return due
 
@@ -337,8 +338,7 @@ class AuditedReader:
         self, requester: Requester, planner: _Planner, *, may_repeat: bool = True
     ) -> list[_Permitted | ReadError]:
         """Plans and logs reads, and returns each with its log entry, or else an error."""
-        # A node that is cut off, or about to commit a revocation, lets the ledger decide.
-        may_repeat &= self._backend.can_commit() and not self._backend.is_restriction_pending()
+        may_repeat &= self._is_current()
 
         def decide(permissions: Permissions) -> list[ReadPlan | _Permitted | ReadError]:
             plans = planner(permissions)
@@ -364,6 +364,11 @@ class AuditedReader:
             "access.unsettled", "the patient's consents changed during the read; try again"
         )
         return [unsettled if isinstance(each, ReadPlan) else each for each in outcomes]
+
+    def _is_current(self) -> bool:
+        """Returns whether an earlier access may be relied on. A node that is cut off, behind or
+        about to commit a revocation lets the ledger decide instead."""
+        return self._backend.can_commit() and not self._backend.is_restriction_pending()
 
     def _remember(self, requester: Requester, reads: Sequence[_Permitted]) -> None:
         now_ms, reader = self._submitter.clock.wall_ms(), requester.principal

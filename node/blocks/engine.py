@@ -255,6 +255,8 @@ class Engine:
         self._timer: tuple[float, asyncio.TimerHandle] | None = None
         """The engine's wake-up time and timer. It is never later than the replica's deadline."""
         self._executed: OrderedDict[bytes, Executed] = OrderedDict()
+        self._certified_height = -1
+        """The height of the latest block that arrived from a peer with a valid certificate."""
         self._flush_s = math.inf
         self._building: tuple[int, int] | None = None
         self._validators_since = _validators_since(tip)
@@ -274,6 +276,13 @@ class Engine:
         all of those heights are decided, and their validators may have been replaced."""
         checkpoint = self._checkpoint
         return checkpoint is not None and self.tip.header.height < checkpoint.header.height
+
+    def next_blocks(self) -> list[Executed | None]:
+        """Returns the blocks that other nodes may have committed on top of this node's tip, with
+        None for one that this node has not executed yet."""
+        if self._certified_height == self.replica.height:
+            return [None]
+        return [self._executed.get(each) for each in set(self.replica.supported_blocks())]
 
     @property
     def waiting_inputs(self) -> int:
@@ -495,6 +504,7 @@ class Engine:
             except InvalidMessage as error:
                 self._refuse(item.source, error)
                 return
+            self._certified_height = block.header.height
             await self._commit(await self._replay(block, certificate), certificate, tasks)
 
     async def _replay(self, block: Block, certificate: Certificate) -> Executed:

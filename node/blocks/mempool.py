@@ -39,6 +39,11 @@ LANES: Final = tuple(sorted(int(lane) for lane in Lane))
 """The transaction priorities (urgent, normal, bulk), highest first."""
 
 
+def is_restricting(prepared: Prepared) -> bool:
+    """Returns whether a transaction may end someone's permission to read."""
+    return not _RESTRICTING.isdisjoint(map(type, prepared.actions))
+
+
 class Entry:
     """A transaction in the mempool.
 
@@ -395,7 +400,7 @@ class Mempool:
         self._by_id[entry.id] = entry
         if entry.is_own:
             self._own[entry.id] = entry
-        if not _RESTRICTING.isdisjoint(map(type, entry.prepared.actions)):
+        if is_restricting(entry.prepared):
             self.restricting.add(entry.id)
         self._attachment_index.add(entry)
         self.budget.take(_path(entry), self._size(entry))

@@ -9,8 +9,10 @@ from typing import Any
 import pytest
 
 from chain.errors import InvalidMessage
-from ledger.schema.consent import ConsentRevoke
+from ledger.schema.consent import ConsentRevoke, ProxyRevoke
 from ledger.schema.identity_change import IdentityApprove, IdentityCancel, IdentityComplete
+from ledger.schema.person import PatientMerge
+from ledger.schema.succession import HandoverAccept
 from node.backend import Busy
 from node.blocks.mempool import SETTLED_MAX, Entry, Mempool, MempoolLimits
 
@@ -66,6 +68,9 @@ def test_attachment_stays_named_until_its_last_transaction_leaves() -> None:
         IdentityCancel(bytes(32)),  # Revokes what provisional keys have granted.
         IdentityApprove(bytes(32), bytes(16)),  # A merge extends denials to the other ID.
         IdentityComplete(bytes(32)),
+        PatientMerge(bytes(32), None, bytes(16)),  # A feed's merge needs no approval.
+        ProxyRevoke(bytes(16), bytes(16)),
+        HandoverAccept(bytes(16), bytes(32)),  # Removes a member.
     ],
 )
 def test_tracks_transactions_that_may_end_a_permission(action: object) -> None:

@@ -10,6 +10,7 @@ from client.builder import Provision
 from gateway.fhir.http import patient_searches
 from gateway.fhir.http.routes import FHIR_ROUTES
 from gateway.fhir.model.identity import provenance_id
+from ledger.access import patient_queries
 from ledger.schema.consent import AccessEntry
 from ledger.schema.fields import Period
 from tests.gateway.http.harness import Harness, Hospital, Reply, observation, patient, transaction
@@ -255,6 +256,23 @@ async def test_criteria_reach_only_the_patients_who_are_logged(
     assert (await harness.a.get(both)).document["total"] == 1
     monkeypatch.setattr(patient_searches, "NAMED_PATIENTS_MAX", 1)
     assert (await harness.a.get(both)).reason == "search.many_patients"
+
+
+async def test_repeated_search_relies_on_its_entry_only_while_the_node_is_current(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    liz, wallet = await harness.liz()
+    await harness.grant(wallet)
+    count = f"/Observation?patient={liz.hex()}&_summary=count"
+    assert (await harness.b.get(count)).document["total"] == 1
+    state = harness.b.solo.store.state
+    before = len(patient_queries.accesses_of(state, liz, 99))
+    monkeypatch.setattr(harness.b.solo, "is_restriction_pending", lambda: True)
+    assert (await harness.b.get(count)).document["total"] == 1
+    assert len(patient_queries.accesses_of(state, liz, 99)) > before, "the ledger decides"
+    monkeypatch.undo()
+    monkeypatch.setattr(harness.b.solo, "can_commit", lambda: False)
+    assert (await harness.b.get(count)).reason == "network.no_quorum"
 
 
 @pytest.mark.parametrize("who", ["clinician", "service"])
