@@ -113,7 +113,9 @@ class Gateway:
         self.known_patients = KnownPatients(submitter.backend, vault, settings.patient_systems)
         self.repairs = PatientRepairs(submitter, vault, self.reader, self.writer)
         self.identity_feeds = settings.identity_feeds
-        self.eraser = Eraser(submitter, self.database, [self.record_index.forget])
+        self.eraser = Eraser(
+            submitter, self.database, [self.record_index.forget], self._has_former_database
+        )
         self.eraser.add_forget_hook(self.key_rotator.expiry.forget)
         signed_in = EncryptedMap(self.database, STAFF_NAMESPACE)
         self.staff_names = StaffNames(folder.parent / STAFF_FILE, signed_in)
@@ -341,10 +343,16 @@ class Gateway:
             cause = "events cannot be delivered to some EPCIS subscriptions"
             fix = "check the services that these subscriptions send events to"
             yield NodeWarning("gateway.subscriptions", cause, fix)
-        if self.database.engine != "sqlite" and any(self._folder.glob(f"{DATABASE_FILE}*")):
-            cause = "the gateway's former SQLite database has patient data that no erasure reaches"
+        if self._has_former_database():
+            cause = (
+                "the gateway's former SQLite database has patient data that no erasure reaches, so "
+                "this member attests no erasures"
+            )
             fix = f"destroy it with shred -u DIR/{GATEWAY_FOLDER}/{DATABASE_FILE}*"
             yield NodeWarning("gateway.old_database", cause, fix)
+
+    def _has_former_database(self) -> bool:
+        return self.database.engine != "sqlite" and any(self._folder.glob(f"{DATABASE_FILE}*"))
 
     def close(self) -> None:
         """Closes the gateway's files and threads. Call it after `run` has returned."""

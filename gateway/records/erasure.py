@@ -25,6 +25,12 @@ Forget = Callable[[bytes, bytes | None, bytes | None], None]
 """A function that durably deletes local data about an owner, category or record. It may block."""
 
 
+class FormerDatabaseExistsError(Exception):
+    """Postpones an attestation. Unlike `Busy`, it does not hold up the following erasures."""
+
+    code = "gateway.old_database"
+
+
 class Eraser:
     """A block consumer that executes erasures. It calls `forget` callbacks to clear the vault and
     the index."""
@@ -32,8 +38,16 @@ class Eraser:
     name = "erasure"
     kinds: frozenset[type[Action]] = frozenset({ErasureApprove, RecordMove})
 
-    def __init__(self, submitter: Submitter, database: Database, forget: Sequence[Forget]) -> None:
-        """`submitter` confirms erasures on the chain. `database` is purged after each erasure."""
+    def __init__(
+        self,
+        submitter: Submitter,
+        database: Database,
+        forget: Sequence[Forget],
+        has_former_database: Callable[[], bool],
+    ) -> None:
+        """`submitter` confirms erasures on the chain, but not while `has_former_database` reports a
+        copy that they do not reach. `database` is purged after each erasure."""
+        self._has_former_database = has_former_database
         self._database = database
         self._backend = submitter.backend
         self._submitter = submitter
@@ -86,6 +100,8 @@ class Eraser:
 
         if not await self._backend.in_thread(is_required):
             return
+        if await self._backend.in_thread(self._has_former_database):
+            raise FormerDatabaseExistsError
         try:
             await self._submitter.commit_actions(ErasureAttest(erasure))
         except Rejected as error:

@@ -15,10 +15,11 @@ from chain.merkle import MerkleTree
 from chain.transaction import SIGNED, merkle_leaf
 from chain.validators import ValidatorSet
 from node.assembly import begin_chain
+from node.disk_space import disk_capacity
 from node.operator.chain_file import ChainEntry, ChainReader
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory, describe_invalid
-from node.operator.errors import ChainExists, VerificationFailed
+from node.operator.errors import ChainExists, DiskFull, VerificationFailed
 from storage.blocks import block_changes
 from storage.unfinished import UnfinishedStore
 
@@ -35,7 +36,7 @@ class ChainImport:
             raise ChainExists(f"{directory.data_path} already exists")
         self._genesis, self._members = directory.genesis(), directory.members()
         self._recovered = recovered(None if self._members is None else self._members.checkpoint)
-        self._trusted = trusted
+        self._trusted, self._config, self._path = trusted, config, directory.path
         self._store = UnfinishedStore(
             directory.data_path,
             self._genesis.parameters.state_buckets,
@@ -64,15 +65,30 @@ class ChainImport:
         self._check_history()
 
     def add_state(self, reader: ChainReader, advance: Callable[[int], None]) -> None:
-        """Stores the state, which `finish` verifies. `advance` gets the size of each page."""
+        """Stores the state, which `finish` verifies. `advance` gets the size of each page.
+
+        No header gives the state's size, so a source could send entries forever. Raises `DiskFull`
+        once less than `storage.reserve_bytes` is free.
+        """
         for page in reader.state():
+            _, free = disk_capacity(self._path, self._config.storage_quota_bytes)
+            if free < self._config.storage_reserve_bytes:
+                raise DiskFull(
+                    f"{reader.place}: only {free >> 20} MiB of the disk are free",
+                    why="the disk is too small for the state, or the source sends a false one",
+                    fix=f"enlarge the disk or use another source, and delete {self._store.path}",
+                )
             self._store.add_state(page)
             advance(len(page))
 
     def finish(self, progress: Callable[[int], None]) -> None:
         """Verifies the state and creates `data/`. `progress` counts up to `unfinished.PARTS`."""
         if not self._store.finish(progress):
-            raise VerificationFailed(f"the state does not match block {self.tip.height}")
+            # A header has only the root, so finding the entry takes executing the blocks.
+            raise VerificationFailed(
+                f"the state does not match block {self.tip.height}; medlock chain verify finds the "
+                "first false entry in an export"
+            )
 
     def how_to_continue(self) -> str:
         """Returns the fix for an import that has failed."""

@@ -435,7 +435,7 @@ class OtherHistory(OperatorError):
     why = "validators returned to older copies and voted again, so the chain has forked"
     fix = (
         "keep data/ and attachments/, which may hold the only copy of acknowledged records, and "
-        "agree with the other members on one history (docs/reliability.md#resolve-a-fork)"
+        "agree with the other members on one history (docs/operating.md#resolve-a-fork)"
     )
 
 

@@ -52,7 +52,7 @@ class Consumers:
         self.failures = failures_of(self.hospital)
         self.key_granter = KeyGranter(submitter, keyring)
         self.key_rotator = KeyRotator(submitter, vault, keyring)
-        self.eraser = Eraser(submitter, vault.database, [vault.forget])
+        self.eraser = Eraser(submitter, vault.database, [vault.forget], lambda: False)
         wallets = DemoWallets(
             self.hospital.directory.parent / "patients", b"secret", submitter.random
         )

@@ -45,7 +45,7 @@ from storage.votes import VoteStore
 from tests.gateway.following import on_disk, running, settled
 from tests.gateway.harness import Harness, Hospitals
 from tests.node.cluster import Mesh, Switchboard
-from tests.support.databases import new_database
+from tests.support.databases import detach, new_database
 from tests.support.randomness import random_bytes
 from tests.support.waiting import TIMEOUT_S, async_until
 
@@ -68,6 +68,7 @@ class Patient:
 class Pair:
     """Two validators with real stores, connected by function calls. Only A has a gateway."""
 
+    engine: str
     hospitals: Hospitals = field(default_factory=Hospitals)
 
     def __post_init__(self) -> None:
@@ -115,7 +116,8 @@ class Pair:
             wallet = self.hospitals.staff[A]["service"]
             submitter = Submitter(self.backend, wallet, random_bytes, SystemClock())
             folder.mkdir(exist_ok=True)
-            vault = Vault(new_database("sqlite", folder), submitter.owner)
+            detach(self.engine, folder)
+            vault = Vault(new_database(self.engine, folder), submitter.owner)
             log = LocalLog(folder, vault.derive(b"local log"))
             gateway = Gateway(
                 submitter, vault, log, None, folder, update_service_wallet=lambda it: it(wallet)
@@ -188,10 +190,10 @@ def lacks(path: Path, parts: list[bytes]) -> bool:
     return not any(each in disk for each in parts)
 
 
-async def two_days(path: Path) -> Pair:
+async def two_days(path: Path, engine: str) -> Pair:
     """Saves both nodes after each of two days. Day 2 has a new patient, an erasure that A has
     attested, and one that it has not."""
-    pair, live = Pair(), path / "live"
+    pair, live = Pair(engine), path / "live"
     async with pair.running(live) as gateway, background(gateway.run()):
         _, attested, unattested = [await pair.register(gateway) for _ in range(3)]
         await pair.settle(gateway)
@@ -241,11 +243,36 @@ async def check_restored(pair: Pair, path: Path, ages: tuple[str | None, ...]) -
     ],
 )
 async def test_parts_of_any_age_end_like_an_untouched_node(
-    tmp_path: Path, combinations: list[tuple[str | None, ...]]
+    tmp_path: Path, engine: str, combinations: list[tuple[str | None, ...]]
 ) -> None:
-    pair = await two_days(tmp_path)
+    pair = await two_days(tmp_path, engine)
     for ages in combinations:
         await check_restored(pair, tmp_path, ages)
+
+
+@pytest.mark.long
+async def test_nothing_is_attested_while_the_former_sqlite_database_exists(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gateway.failures.RETRY_S_MIN", 0.01)
+    pair = Pair("sqlite")
+    async with pair.running(tmp_path) as gateway, background(gateway.run()):
+        earlier, later = [await pair.register(gateway) for _ in range(2)]
+        await pair.erase(earlier)
+        await pair.settle(gateway)
+    pair.engine = "postgresql"
+    async with pair.running(tmp_path) as gateway, background(gateway.run()):
+        await pair.settle(gateway)
+        assert not gateway.failures
+        await pair.erase(later)
+        height, store = pair.backend.store.tip().header.height, pair.backend.store
+        await async_until(lambda: min(gateway.heights().values()) >= height)
+        assert later.erasure is not None
+        assert (A, None) in patient_queries.attestations(store.state, later.erasure)
+        assert pair.copies(tmp_path, gateway, later) == {False}
+        for each in (tmp_path / A / "gateway").glob("gateway.db*"):
+            each.unlink()
+        await pair.settle(gateway)
 
 
 async def test_attachments_continue_from_their_position_unless_it_is_reset(
@@ -256,10 +283,10 @@ async def test_attachments_continue_from_their_position_unless_it_is_reset(
     tip: Any = store.header(1)
     entry: Any = queries.record(store.state, record)
     attachments._unlist([entry.content.ciphertext], marker=None)
-    catch_up_attachments(store, attachments, tip)
+    catch_up_attachments(store, attachments, tip, None)
     assert (attachments.position, attachments.awaited()) == ((1, tip.hash), [])
     attachments.reset_position()
-    catch_up_attachments(store, attachments, tip)
+    catch_up_attachments(store, attachments, tip, None)
     assert attachments.awaited() == [entry.content.ciphertext]
 
 
@@ -289,6 +316,6 @@ async def test_parts_of_another_history_are_refused(
             await reports("database.other_history")
         header: Any = fork.solo.store.header(1)
         with pytest.raises(AttachmentsOfOtherHistory):
-            catch_up_attachments(fork.solo.store, harness.solo.attachments, header)
+            catch_up_attachments(fork.solo.store, harness.solo.attachments, header, None)
         with pytest.raises(AttachmentsOfOtherHistory):
             follow_block(harness.solo.attachments, header, (), ())

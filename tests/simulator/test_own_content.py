@@ -123,7 +123,9 @@ def test_erasure_reaches_a_download_whose_source_has_stalled(network: Network) -
     assert (store.has(digest), incoming()) == (False, [])
 
 
-def test_node_can_become_a_validator_only_once_it_keeps_and_has_everything(network: Network) -> None:
+def test_node_can_become_a_validator_only_once_it_keeps_and_has_everything(
+    network: Network,
+) -> None:
     simulation = network.simulation
     hashes = [network.write(SMALL) for _ in range(3)]
     simulation.membership.admit("e")

@@ -142,6 +142,14 @@ class Server:
         self.admin.execute(f"CREATE SCHEMA {name}")
         return f"{self._url}&options={quote(f'-csearch_path={name}')}"
 
+    def copy(self, url: str | None) -> str:
+        """Returns the URL of a new database. It is empty, or a copy of the one at `url`, which must
+        come from this method and have no sessions."""
+        name = f"test{next(self._numbers)}"
+        template = "template0" if url is None else url.partition("@/")[2].partition("?")[0]
+        self.admin.execute(f"CREATE DATABASE {name} TEMPLATE {template}")
+        return self._url.replace("@/postgres?", f"@/{name}?")
+
 
 @cache
 def server() -> Server:
@@ -159,6 +167,14 @@ def url_of(engine: str, folder: Path) -> str | None:
         folder.mkdir(parents=True, exist_ok=True)
         note.write_text(server().new_url())
     return note.read_text()
+
+
+def detach(engine: str, folder: Path) -> None:
+    """Gives a new or copied `folder` a database of its own, as it has with SQLite."""
+    if engine != "sqlite":
+        note = folder / "url"
+        folder.mkdir(parents=True, exist_ok=True)
+        note.write_text(server().copy(note.read_text() if note.exists() else None))
 
 
 def new_database(engine: str = "sqlite", folder: Path | None = None, key: bytes = KEY) -> Database:

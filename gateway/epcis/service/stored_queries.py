@@ -3,7 +3,6 @@
 from typing import Annotated, Final
 
 from msgspec import Meta
-from msgspec.structs import replace
 
 from chain.codec import Codec
 from chain.types import Milliseconds, PrincipalId, Unsigned
@@ -50,8 +49,9 @@ class NamedQuery(Redacted, frozen=True):
 
 class Subscription(Redacted, frozen=True):
     """A stored webhook subscription. An empty `schedule` means immediate delivery. `sent` is the
-    last event number handled, and events recorded before `initial_ms` are skipped. `notified_ms` is
-    the time of the last confirmed delivery, or None."""
+    last event number handled, and `sent_ms` that event's record time, which tells it from an event
+    with the same number in another history. Events recorded before `initial_ms` are skipped.
+    `notified_ms` is the time of the last confirmed delivery, or None."""
 
     id: Annotated[bytes, Meta(min_length=SUBSCRIPTION_ID_BYTES, max_length=SUBSCRIPTION_ID_BYTES)]
     query: Name
@@ -64,15 +64,12 @@ class Subscription(Redacted, frozen=True):
     initial_ms: Milliseconds
     epc_format: EpcFormat
     sent: Unsigned
+    sent_ms: Milliseconds
     notified_ms: Milliseconds | None
 
     def times(self) -> Schedule | None:
         """Returns the parsed delivery schedule, or None if events are delivered immediately."""
         return schedule_of(self.schedule, "schedule") if self.schedule else None
-
-    def after(self, sent: int, notified_ms: int | None) -> "Subscription":
-        """Returns a copy of the subscription with events up to number `sent` marked delivered."""
-        return replace(self, sent=sent, notified_ms=notified_ms)
 
     def to_json(self) -> dict[str, Value]:
         """Returns the subscription's API representation, without the secret that signs its

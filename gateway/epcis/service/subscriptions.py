@@ -19,6 +19,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 import aiohttp
+from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
 from client.fhir_json import Number, Value, canonical
@@ -41,6 +42,7 @@ from gateway.epcis.service.stored_queries import (
 from gateway.submitter import Submitter
 from gateway.turns import Turns
 from ledger import queries as ledger_queries
+from ledger.supply.queries.items import event
 from limits.budget import FairBudget
 from limits.usage import Producer, Usage
 from node.clock import Clock
@@ -150,6 +152,9 @@ class Subscriptions:
             self._queries.get(query)
             subscription = self._read(caller, query, document, epc_format)
             self._check_capacity(caller)
+            # Earlier events are searched only if the client requests them.
+            if "initialRecordTime" not in document:
+                subscription = await self._after(subscription, self._indexer.progress.settled)
             raw = SUBSCRIPTION.encode(subscription)
             await self._backend.in_thread(lambda: self._storage.add(subscription.id, raw))
             self._subscriptions[subscription.id] = subscription
@@ -197,10 +202,15 @@ class Subscriptions:
             controls(document),
             initial_ms,
             epc_format,
-            # Earlier events are searched only if the client requests them.
-            self._indexer.progress.settled if "initialRecordTime" not in document else 0,
-            None,
+            sent=0,
+            sent_ms=0,
+            notified_ms=None,
         )
+
+    async def _after(self, subscription: Subscription, sent: int) -> Subscription:
+        """Returns a copy of the subscription that has handled the events up to number `sent`."""
+        entry = await self._backend.in_thread(lambda: event(self._backend.store.state, sent))
+        return replace(subscription, sent=sent, sent_ms=0 if entry is None else entry.recorded_ms)
 
     def get(self, query: str, name: bytes) -> Subscription:
         """Returns the query's subscription with the ID `name`, or raises `EpcisProblem` (404)."""
@@ -261,6 +271,7 @@ class Subscriptions:
 
     async def _serve(self, session: aiohttp.ClientSession, name: bytes) -> None:
         schedule = self._subscriptions[name].times()
+        await self._rewind_other_history(self._subscriptions[name])
         due_ms = self._submitter.clock.wall_ms()
         while name in self._subscriptions:
             if schedule is None:
@@ -277,6 +288,20 @@ class Subscriptions:
                 kind = type(error).__name__
                 _LOG.error("a subscription failed with an unexpected error: %s", kind)
                 await asyncio.sleep(RETRY_S_MAX)
+
+    async def _rewind_other_history(self, subscription: Subscription) -> None:
+        """Starts a subscription over if the chain lacks its last event. A backup can be from blocks
+        that the members have lost, and their event numbers have then been assigned again."""
+
+        def chain_ms() -> int:
+            with self._backend.store.snapshot() as state:
+                return state.header.timestamp_ms
+
+        while await self._backend.in_thread(chain_ms) < subscription.sent_ms:  # noqa: ASYNC110 - rare
+            await asyncio.sleep(WAIT_S_MAX)
+        if await self._after(subscription, subscription.sent) != subscription:
+            _LOG.warning("a subscription starts over, because the chain lacks its last event")
+            self._subscriptions[subscription.id] = replace(subscription, sent=0, sent_ms=0)
 
     async def _send_new(self, session: aiohttp.ClientSession, name: bytes) -> None:
         """Delivers all of a subscription's results after the last delivered event."""
@@ -299,7 +324,7 @@ class Subscriptions:
                     continue
                 empty, notified_ms = False, self._submitter.clock.wall_ms()
             upto = bound if page.next is None else page.next.number
-            done = subscription.after(upto, notified_ms)
+            done = replace(await self._after(subscription, upto), notified_ms=notified_ms)
             if name not in self._subscriptions:
                 return
             self._subscriptions[name] = done

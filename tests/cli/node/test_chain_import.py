@@ -1,6 +1,8 @@
 """`medlock chain import` builds the store that a replay would, whatever its source sends."""
 
+import re
 import shutil
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -17,6 +19,7 @@ from client.files import write_atomically
 from client.genesis_file import save_genesis, write_document
 from client.wallets.wallet import save_wallet
 from node.api.routes import blocks as routes
+from node.disk_space import disk_capacity
 from node.operator import chain_file
 from node.operator.directory import Directory
 from node.operator.keys import PASSPHRASE, SERVICE_WALLET
@@ -160,7 +163,9 @@ def test_forged_export_is_rejected_and_leaves_nothing_behind(
     assert "run the command again" in error["fix"]
     assert not directory.data_path.exists()
     if message == WRONG_STATE:
-        assert medlock.run("chain", "verify", "export", "--dir", directory.path).code == 7
+        assert "medlock chain verify" in error["cause"]
+        verified = medlock.run("chain", "verify", "export", "--dir", directory.path, "--json")
+        assert re.match(r"state entry \d+ differs", verified.error["cause"])
         assert run(medlock, directory, chain.export().read()).code == 0
         assert_equals_replay(directory, chain)
 
@@ -170,6 +175,37 @@ def test_state_that_would_not_fit_in_memory_is_not_sorted(
 ) -> None:
     monkeypatch.setattr(unfinished, "SKEW_BYTES_MAX", 0)
     assert WRONG_STATE in run(medlock, directory, chain.export().read()).error["cause"]
+
+
+def test_endless_state_does_not_fill_the_disk(
+    medlock: Terminal, directory: Directory, chain: History
+) -> None:
+    quota = 16 << 20
+    limits = f"quota_bytes = {quota}\nreserve_bytes = {quota // 2}"
+    directory.config_path.write_text(f"development = true\n[storage]\n{limits}")
+    pages = [[[[number.to_bytes(4), random_bytes(1 << 20)]]] for number in range(20)]
+    error = run(medlock, directory, encoded(frames_of(chain)[:STATE] + pages)).error
+    assert error["code"] == "E028"
+    assert error["cause"].startswith("the state after entry")
+    assert disk_capacity(directory.path, quota)[1] > 0
+    shutil.rmtree(error["fix"].rpartition("delete ")[2])
+    assert run(medlock, directory, chain.export().read()).code == 0
+
+
+@pytest.mark.parametrize("is_terminal", [True, False])
+def test_each_step_shows_a_progress_bar_only_on_a_terminal(
+    medlock: Terminal,
+    directory: Directory,
+    chain: History,
+    monkeypatch: pytest.MonkeyPatch,
+    is_terminal: bool,
+) -> None:
+    monkeypatch.setattr("cli.output.SHOW_PROGRESS_AFTER_S", -1)
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: is_terminal)
+    done = run(medlock, directory, chain.export().read())
+    assert done.document["height"] == LAST
+    for bar in ("Importing blocks.*100%", "Importing the state", "Verifying the state.*100%"):
+        assert bool(re.search(bar, done.err)) == is_terminal, bar
 
 
 def test_history_of_former_validators_is_rejected_even_if_it_is_already_stored(

@@ -1,4 +1,4 @@
-"""Plays the runbooks for backups, restores and full disks on one network of real nodes."""
+"""Plays the runbooks for backups, restores, forks and full disks on one network of real nodes."""
 
 import asyncio
 import os
@@ -207,7 +207,7 @@ async def free_a_full_disk(drill: Drill) -> None:
 
 async def lose_all_nodes(drill: Drill) -> None:
     """Only the last node to start has the newest record."""
-    *prepare, compare, accept, wait = runbook("All members have lost their nodes")
+    prepare = runbook("All members have lost their nodes")[:2]
     snapshots = {name: drill.take_snapshot(name) for name in NODES[:3]}
     await drill.register("only in one snapshot")
     await drill.network.wait_for_agreement()
@@ -216,6 +216,12 @@ async def lose_all_nodes(drill: Drill) -> None:
     for name, snapshot in snapshots.items():
         snapshot.rename(drill.network.path / name)
     drill.play(prepare, *NODES)
+    await continue_from_the_highest_copy(drill)
+
+
+async def continue_from_the_highest_copy(drill: Drill) -> None:
+    *_, start, compare, accept, wait = runbook("All members have lost their nodes")
+    drill.play([start], *NODES)
 
     async def have_everything() -> bool:
         found = [await drill.network.get(name) for name in NODES]
@@ -227,6 +233,37 @@ async def lose_all_nodes(drill: Drill) -> None:
     drill.play([compare], *NODES)
     drill.play([accept], *NODES[:3])
     drill.play([wait], *NODES)
+    await drill.check_recovered()
+
+
+async def resolve_a_fork(drill: Drill) -> None:
+    """A quorum accepts the loss too early, and then gives up its longer history."""
+    compare, abandon, destroy = runbook("Resolve a fork")
+    _, forget, start, _, accept, wait = runbook("All members have lost their nodes")
+    network, (*hasty, last) = drill.network, NODES
+    snapshots = {name: drill.take_snapshot(name) for name in hasty}
+    await drill.register("only before the fork")
+    height = (await network.wait_for_agreement())["height"]
+    network.kill_and_wait(last)
+    drill.lose(*hasty)
+    for name, snapshot in snapshots.items():
+        snapshot.rename(network.path / name)
+    drill.play([forget, accept[1:], wait], *hasty)
+    await drill.register("abandoned")
+    del drill.records["abandoned"]
+    while (await network.get(A))["height"] <= height + 2:
+        await network.commit(A)
+    drill.play([start], last)
+    until(lambda: "E071" in (network.path / f"{last}.log").read_text())
+    until(lambda: Directory(network.path / last).running() is None)
+    drill.play([accept[:1]], *hasty)
+    drill.play([compare], *NODES)
+    drill.play([abandon], *hasty)
+    for name in hasty:
+        for each in (network.path / name / "gateway").glob("gateway.db*"):
+            each.unlink()
+    await continue_from_the_highest_copy(drill)
+    drill.play([destroy], *hasty)
     await drill.check_recovered()
 
 
@@ -246,8 +283,7 @@ async def restore_an_outdated_backup(drill: Drill) -> None:
     verify = ("backup", "verify", *backup, "--api", variables["MEMBER_API"], "--json")
     assert (
         "older than the consensus key in node.keys, and the organization key in service.wallet, "
-        "and the signing key in service.wallet"
-        in medlock(*verify, exit_code=1).err
+        "and the signing key in service.wallet" in medlock(*verify, exit_code=1).err
     )
     drill.lose(A)
     medlock("backup", "restore", *backup, "--dir", path)
@@ -276,4 +312,5 @@ async def test_each_runbook_ends_with_a_node_that_votes_and_serves_its_records(
     await move_to_another_machine(drill)
     await free_a_full_disk(drill)
     await lose_all_nodes(drill)
+    await resolve_a_fork(drill)
     await restore_an_outdated_backup(drill)

@@ -11,6 +11,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from gateway.backup import NAMESPACES, Backup, restore_entries
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.service.stored_queries import SUBSCRIPTION
 from gateway.epcis.service.supply import SUBSCRIPTIONS_NAMESPACE, EpcisSettings
@@ -260,6 +261,32 @@ async def test_scheduled_delivery(harness: Harness, receiver: Receiver) -> None:
 def has_stored_a_delivery(node: Hospital) -> bool:
     ((_, raw),) = EncryptedMap(node.gateway.database, SUBSCRIPTIONS_NAMESPACE).items()
     return SUBSCRIPTION.decode(raw).notified_ms is not None
+
+
+@pytest.mark.parametrize("events", [1, 3])
+async def test_subscription_from_another_history_skips_no_event(
+    hospitals: Hospitals, tmp_path: Path, receiver: Receiver, events: int
+) -> None:
+    """The backup has delivered two events that the members have lost since."""
+    recording = EpcisSettings(binding=False, hosts=("127.0.0.1",))
+    async with served(hospitals, tmp_path / "lost", epcis=recording) as lost:
+        await subscribed(EpcisClient(lost.b), receiver)
+        lost.clock.now_s += 1
+        await EpcisClient(lost.b).captured(stored(8), stored(9))
+        await async_until(lambda: has_stored_a_delivery(lost.b))
+        database = lost.b.gateway.database
+        entries = {each: EncryptedMap(database, each).items() for each in NAMESPACES}
+        later_s = lost.clock.now_s + 10
+    receiver.received.clear()
+    async with served(hospitals, tmp_path / "kept", epcis=recording) as harness:
+        solo, session = harness.b.solo, harness.b.session
+        harness.clock.now_s = later_s
+        await EpcisClient(harness.b).captured(*map(stored, range(events)))
+        restore_entries(harness.b.gateway.database, Backup(0, {}, b"", entries))
+        await harness.b.stop()
+        async with hospital(hospitals, tmp_path / "kept", solo, "hospital-b", session, recording):
+            await async_until(lambda: bool(receiver.ids))
+            assert receiver.ids == [event_id(each) for each in range(events)]
 
 
 async def test_subscription_survives_a_restart(
