@@ -5,6 +5,7 @@ hash.
 """
 
 from collections.abc import Sequence
+from functools import lru_cache
 from hashlib import sha256
 from typing import Annotated, Final
 
@@ -72,6 +73,13 @@ _OK_LEAF: Final = RESULT.encode(OK)
 def result_tree(results: Sequence[Result]) -> MerkleTree:
     """Returns the Merkle tree whose root is the header's `result_root`."""
     return MerkleTree([_OK_LEAF if result is OK else RESULT.encode(result) for result in results])
+
+
+@lru_cache(maxsize=1)
+def transaction_root(leaves: tuple[bytes, ...]) -> bytes:
+    """Returns the Merkle root of a block's transactions, given as `merkle_leaf` values. The last
+    one is cached, because a node checks a proposal's body and then rebuilds its header."""
+    return MerkleTree(leaves).root
 
 
 def result_root(results: Sequence[Result]) -> bytes:

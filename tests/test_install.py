@@ -144,6 +144,25 @@ def test_installs_with_uv_when_it_is_available(machine: Machine) -> None:
     ]
 
 
+@pytest.mark.parametrize("failing", ["", "packages", "libraries"])
+def test_runs_npm_during_the_python_installation(machine: Machine, failing: str) -> None:
+    """Each step waits until the other has begun, so neither could finish if they took turns."""
+    machine.add("bin/npm", "")
+    machine.add("checkout/.venv/bin/python", "")
+    steps = (
+        "is_venv_usable() { :; }; "
+        'meet() { : >"$1"; until [ -e "$2" ]; do [ $SECONDS -lt 20 ] || exit 3; done; '
+        f'echo "output of $1"; [ "$1" != "{failing}" ]; }}; '
+        "install_packages() { meet packages libraries; }; "
+        'install_web_libraries() { meet libraries packages; }; install ""'
+    )
+    if failing:
+        assert f"output of {failing}" in machine.error(steps)
+    else:
+        assert machine.run(steps).returncode == 0
+    assert (machine.checkout / ".venv/.medlock-installed").exists() == (not failing)
+
+
 def test_constraints_pin_every_dependency_to_an_allowed_version() -> None:
     lines = (ROOT / "constraints.txt").read_text("utf-8").splitlines()
     pins = [Requirement(line) for line in lines if not line.startswith("#")]

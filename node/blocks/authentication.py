@@ -7,11 +7,10 @@ fault of its sender. See rules 14 and 24 of docs/consensus.md.
 
 from collections.abc import Iterable, Iterator
 
-from chain.block import Block
+from chain.block import Block, transaction_root
 from chain.certificate import Certificate
 from chain.errors import InvalidMessage
 from chain.keys import Domain, payload, verify
-from chain.merkle import MerkleTree
 from chain.transaction import SIGNED, merkle_leaf
 from chain.validators import ValidatorSet
 from consensus.messages import (
@@ -92,11 +91,9 @@ def proof_of(message: Message, height: int) -> Certificate | None:
 
 def check_body(block: Block) -> None:
     """Raises `InvalidMessage` unless the transactions match the header's Merkle root."""
-    leaves = []
-    for raw in block.transactions:
-        signed = SIGNED.decode(raw)
-        leaves.append(merkle_leaf(signed.id, signed.signature))
-    if MerkleTree(leaves).root != block.header.transaction_root:
+    signed = map(SIGNED.decode, block.transactions)
+    leaves = tuple(merkle_leaf(each.id, each.signature) for each in signed)
+    if transaction_root(leaves) != block.header.transaction_root:
         raise InvalidMessage("block.other_root", "block.header.transaction_root")
 
 

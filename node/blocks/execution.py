@@ -6,11 +6,10 @@ Execution runs in worker threads on top of the tip, and changes nothing until `S
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from chain.block import Block, Header, Result, result_root
+from chain.block import Block, Header, Result, result_root, transaction_root
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import Genesis
 from chain.lineage import Checkpoint, Recovery
-from chain.merkle import MerkleTree
 from chain.transaction import merkle_leaf
 from chain.validators import ValidatorSet
 from ledger.execute import Execution, ExecutionFailed, admissible, execute, execute_admissible
@@ -259,14 +258,14 @@ class Executor:
         # This block's writes determine the next validator set (rule 24 of docs/consensus.md).
         changed = execution.writes.get(VALIDATOR_SET.key())
         following = validators if changed is None else ValidatorSet.decode(changed)
-        leaves = [merkle_leaf(each.id, each.signature) for each in prepared]
+        leaves = tuple(merkle_leaf(each.id, each.signature) for each in prepared)
         header = Header(
             self._genesis.chain_id,
             context.height,
             tip.hash,
             context.timestamp_ms,
             proposer,
-            MerkleTree(leaves).root,
+            transaction_root(leaves),
             result_root(execution.results),
             staged.root,
             validators.hash,

@@ -138,9 +138,13 @@ class Proposals:
             return None
         return executed
 
-    def has_started(self, tip: Tip) -> bool:
-        """Returns whether this node has begun to build or validate a block on `tip`."""
-        return self._started is not None and self._started[0] == tip.header.height + 1
+    def is_in_progress(self, tip: Tip, parameters: Parameters) -> bool:
+        """Returns whether this node has recently begun to build or validate a block on `tip`. An
+        older proposal may have been abandoned."""
+        if self._started is None or self._started[0] != tip.header.height + 1:
+            return False
+        took_s = self._clock.monotonic_s() - self._started[1]
+        return took_s < TIMEOUTS_MAX * parameters.timeout_base_ms / 1_000
 
     async def drop_failing(self, tip: Tip, parameters: Parameters, received_s: float) -> None:
         """Drops the transactions that hit a defect, among those that this node would propose next

@@ -7,7 +7,9 @@ from typing import Final
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
+from chain.block import Block
 from chain.codec import Record
 from chain.errors import InvalidMessage
 from chain.transaction import SIGNED
@@ -19,6 +21,7 @@ from ledger.schema.goods import PARTY, PartyRegister
 from ledger.schema.identity import VALIDATOR_SET, PrincipalEnroll
 from ledger.senders import Senders
 from ledger.versions import RULE_SETS
+from node.blocks.execution import InvalidBlock
 from node.member import MemberNode
 from simulator.adversary import Adversary
 from simulator.clients import Submission
@@ -315,3 +318,19 @@ def test_failure_is_logged_with_its_location(
     (record,) = [each for each in caplog.records if each.levelname == "ERROR"]
     assert record.exc_info is not None
     assert record.exc_info[1] is DEFECTS[0]
+
+
+def test_abandoned_proposal_does_not_keep_a_failing_transaction(simulation: Simulation) -> None:
+    """Node `b` has begun to validate a block that is never decided, and the chain stays idle."""
+    b = node(simulation, "b")
+    block = Block(replace(b.engine.tip.header, height=1), ())
+    validating = simulation.loop.create_task(b.validate(block, fresh=False, certified=False))
+    simulation.advance(30)
+    assert isinstance(validating.exception(), InvalidBlock)
+    raw = signed(simulation, SECOND)
+    with plant(PartyRegister, apply=after_first(lambda _: True)):
+        gossip(simulation, raw)
+        simulation.advance(0.1)
+        assert "b" in holders(simulation, raw)
+        simulation.drop(lambda _, packet: packet is not None)  # No empty block comes to its aid.
+        assert answered(simulation, simulation.submit("b", raw=raw)) == FAILED

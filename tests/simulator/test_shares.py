@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from functools import lru_cache
 from hashlib import sha256
 from itertools import cycle
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -382,3 +383,25 @@ def test_uploads_expire_on_a_node_that_left_view_0_of_an_idle_chain(
         simulation.until(lambda: not node.parts.attachments.pending(), 200)
         simulation.advance(60)
         assert simulation.height("a") == 1, "one empty block is enough"
+
+
+def test_node_in_view_0_requests_no_block_for_its_uploads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A request would use up the few that its peers grant, which it needs if it ever abstains."""
+    monkeypatch.setattr("node.member.PENDING_ATTACHMENT_MS_MAX", -1_000)
+    with Simulation() as simulation:
+        simulation.start()
+        process = simulation.machines["d"].process
+        assert process is not None
+        node = process.node
+        simulation.drop(
+            lambda _, packet: packet is not None and isinstance(packet.signed.message, Commit)
+        )
+        simulation.submit("a")
+        simulation.until(lambda: node.engine.replica.phase == "prepared")
+        node.parts.attachments.put(hashlib.sha256(b"unused").digest(), b"unused")
+        monkeypatch.setattr(node.engine.replica, "request_block", request := Mock())
+        sweep = simulation.loop.create_task(node._expire_attachments())
+        simulation.until(sweep.done)
+        sweep.result()
+        request.assert_not_called()
+        assert node.parts.attachments.pending()

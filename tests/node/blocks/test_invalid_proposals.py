@@ -13,9 +13,10 @@ from typing import Final
 import pytest
 from msgspec.structs import replace
 
-from chain.block import Block
+from chain.block import Block, transaction_root
 from chain.transaction import SIGNED, SignedTransaction
 from ledger.schema.identity import PrincipalEnroll
+from node.blocks.authentication import check_body
 from node.blocks.execution import Executed, InvalidBlock
 from p2p.wire import TransactionBatch, TransactionItem
 from tests.ledger.planted import plant, raising
@@ -218,6 +219,15 @@ def transaction_hits_a_defect(one: LoneValidator, faulty: bool) -> Executed:
     block = one.executed(one.transaction()).block
     with plant(PrincipalEnroll, apply=raising(KeyError())) if faulty else nullcontext():
         return validate(one, block)
+
+
+def test_backup_computes_the_transaction_root_once() -> None:
+    with LoneValidator() as one:
+        block = one.executed(one.transaction()).block
+        transaction_root.cache_clear()
+        check_body(block)
+        one.result(one.node.validate(block, fresh=False, certified=False))
+        assert transaction_root.cache_info()[:2] == (1, 1), "one hit and one miss"
 
 
 def test_every_rejection_code_has_a_test_case() -> None:
