@@ -43,6 +43,8 @@ LISTED_PER_S: Final = 2_000
 """The pause between rounds grows with the backlog, because each round lists its files."""
 CHECK_ROUNDS: Final = 60
 """An idle node checks the object store once in this many rounds."""
+RETRIED_MAX: Final = 128
+"""How many awaited attachments each of those checks looks for in the object store."""
 ERASURE_ROUNDS: Final = 40
 """For how many rounds an attestation waits before it fails and is retried."""
 
@@ -63,6 +65,7 @@ class ObjectMover:
         self._problem: ObjectStoreProblem | None = None
         self._is_reconciled = self._is_closed = False
         self._rounds = 0
+        self._retried_up_to = b""
 
     def readers_for(self, hashes: Iterable[bytes]) -> Workers | None:
         """Returns the threads that must read these attachments, if any is in the object store."""
@@ -87,13 +90,16 @@ class ObjectMover:
         waiting = self._attachments.movable()
         self.backlog = len(waiting)
         self._rounds += 1
-        is_due = self._problem or not self._objects.is_usable or self._rounds % CHECK_ROUNDS == 0
+        is_periodic = self._rounds % CHECK_ROUNDS == 0
+        is_due = self._problem or not self._objects.is_usable or is_periodic
         try:
             if waiting or is_due or not self._is_reconciled:
                 self.check()
             self._delete_erased()
             if not self._is_reconciled:
                 self._reconcile()
+            if is_periodic:
+                self._retry_awaited()
             random.shuffle(waiting)  # An upload that always fails must not hold up the others.
             for digest in self._until_closed(waiting):
                 self._move(digest)
@@ -164,6 +170,16 @@ class ObjectMover:
             elif attachments.is_awaited(digest) and self._is_intact(digest, size):
                 attachments.mark_moved(digest, size)
         self._is_reconciled = True
+
+    def _retry_awaited(self) -> None:
+        """Takes over objects that were wrong or missing only for a while. The peers may use the
+        same provider, and have given up their objects for the same reason."""
+        hashes = self._attachments.awaited(self._retried_up_to, RETRIED_MAX)
+        self._retried_up_to = hashes[-1] if len(hashes) == RETRIED_MAX else b""
+        for digest in self._until_closed(hashes):
+            for _, size in self._objects.listing(digest):
+                if self._is_intact(digest, size):
+                    self._attachments.mark_moved(digest, size)
 
     def _is_intact(self, digest: bytes, size: int) -> bool:
         running = sha256()

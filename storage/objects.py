@@ -105,10 +105,11 @@ class ObjectStore:
         if self._get(digest.hex(), 0, 1):
             raise ObjectStoreProblem("objects.failing", "the object store kept a deleted object")
 
-    def listing(self) -> Iterator[tuple[bytes, int]]:
-        """Yields the hash and size of each object, in the order of the hashes."""
+    def listing(self, start: bytes = b"") -> Iterator[tuple[bytes, int]]:
+        """Yields the hash and size of each object whose hash begins with `start`, in the order of
+        the hashes."""
         with _translated():
-            for each in self._client.list_objects(self._bucket, self._prefix):
+            for each in self._client.list_objects(self._bucket, self._prefix + start.hex()):
                 name = str(each.object_name).removeprefix(self._prefix)
                 if re.fullmatch("[0-9a-f]{64}", name):
                     yield bytes.fromhex(name), each.size or 0

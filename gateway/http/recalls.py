@@ -17,7 +17,6 @@ from client.redacted import Redacted
 from gateway.http.app_key import gateway_of
 from gateway.http.records import NoteDocument
 from ledger.ids import organization_owner
-from ledger.state import StateReader
 from ledger.supply.queries import quality
 from node.api.auth.access import Scope, fhir, scoped
 from node.api.routes.supply import AFTER_DISPENSING, RECALL_ID, dispensings_of
@@ -26,7 +25,7 @@ from node.api.server.calls import JSON, Call
 from node.api.server.paging import or_404, read_state
 from node.api.server.parameters import number
 from node.api.server.routing import Media, Router, responds_with
-from storage.errors import AttachmentErased, AttachmentMissing
+from storage.errors import AttachmentErased
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 CANDIDATES_MAX: Final = 5_000
@@ -122,7 +121,7 @@ async def read_recall_note(call: Call) -> web.Response:
         try:
             raw = call.backend.attachments.read(recall.note)
             return open_note(raw, submitter.network.chain_id, author, submitter.wallet.keyring())
-        except (AttachmentMissing, AttachmentErased, NotARecipient, Tampered, InvalidMessage):
+        except (AttachmentErased, NotARecipient, Tampered, InvalidMessage):
             return None
 
     return call.reply(NoteDocument(or_404(await call.backend.in_thread(opened), "note", "path.id")))

@@ -19,7 +19,6 @@ from gateway.errors import ReadError
 from gateway.fhir.http import errors
 from gateway.fhir.http.resources import CARE_PLANS_MAX, document_reference
 from gateway.http.app_key import gateway_of
-from gateway.records.contents import ciphertexts
 from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
 from ledger.access.decision import Actor, is_suspended
@@ -36,7 +35,7 @@ from node.api.server.paging import or_404, read_state
 from node.api.server.parameters import choice, identifier, number
 from node.api.server.problems import Problem, not_found
 from node.api.server.routing import Media, ResponseSpec, Router, responds_with
-from storage.errors import AttachmentErased, AttachmentMissing
+from storage.errors import AttachmentErased
 
 OCTETS: Final = "application/octet-stream"
 _NOT_GRANTED: Final = "key.not_released"
@@ -85,8 +84,7 @@ async def read_reference(call: Call) -> web.Response:
     The reference is a keyed hash that only the record's readers may learn.
     """
     opened = await _read_record(call)
-    with call.backend.reading(ciphertexts([opened.entry])):
-        found = await call.backend.in_thread(lambda: document_reference(gateway_of(call), opened))
+    found = await call.backend.in_thread(lambda: document_reference(gateway_of(call), opened))
     return call.reply(ReferenceDocument(or_404(found, "record", "path.id")))
 
 
@@ -139,7 +137,7 @@ async def read_note(call: Call) -> web.Response:
             except NotARecipient:
                 # A successor reviews its predecessors' open cases, so it needs their notes.
                 return open_note(raw, chain_id, patient, inheritance.keyring())
-        except (AttachmentMissing, AttachmentErased, NotARecipient, Tampered, InvalidMessage):
+        except (AttachmentErased, NotARecipient, Tampered, InvalidMessage):
             return None
 
     await call.backend.obtain([digest])

@@ -9,15 +9,21 @@ from dataclasses import dataclass
 from typing import Final
 
 from client.crypto.category import CategoryKey, CategoryName
-from client.crypto.content import ContentOpener, content_id_of
+from client.crypto.content import HEADER_BYTES, ContentOpener, content_id_of
 from client.epcis_reading import open_document
 from client.errors import ClientError, Tampered
 from client.reading import category_name, open_record
 from gateway.errors import Erased, TooLarge, Unavailable, Unreadable
 from ledger.schema.goods import EventEntry
 from ledger.schema.record import RecordContent, RecordEntry
+from node.backend import Busy
 from storage.attachments import AttachmentStore
-from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
+from storage.errors import (
+    AttachmentDamaged,
+    AttachmentErased,
+    AttachmentMissing,
+    ObjectStoreProblem,
+)
 
 WHOLE_BYTES_MAX: Final = 64 << 20
 """Maximum total ciphertext that one read decrypts in memory."""
@@ -65,17 +71,19 @@ class Contents:
         except (AttachmentMissing, AttachmentErased):
             return 0
 
-    def open(self, sealed: Sealed) -> bytes:
-        """Returns the decrypted content of a record version.
+    def open(self, sealed: Sealed) -> tuple[bytes, bytes]:
+        """Returns the decrypted content of a record version, and its encrypted header.
 
         Raises `Unavailable` if the attachment has not been downloaded, `Erased`, `TooLarge`, or
-        `Unreadable` if the hash, content ID or key commitment does not match.
+        `Unreadable` if the hash, content ID or key commitment does not match. Raises `Busy` if the
+        object store is unavailable, so that a search fails instead of leaving the record out.
         """
         raw = self._read(sealed.content.ciphertext, WHOLE_BYTES_MAX)
         try:
-            return open_record(raw, sealed.record, sealed.entry, sealed.key, self._chain_id).content
+            opened = open_record(raw, sealed.record, sealed.entry, sealed.key, self._chain_id)
         except ClientError as error:
             raise Unreadable(error.code) from None
+        return opened.content, raw[:HEADER_BYTES]
 
     def open_event(self, entry: EventEntry, key: CategoryKey, bytes_max: int) -> bytes:
         """Returns the decrypted document of an EPCIS event. Raises the same errors as `open`."""
@@ -90,6 +98,8 @@ class Contents:
             if self._attachments.size(ciphertext) > bytes_max:
                 raise TooLarge
             return self._attachments.read(ciphertext)
+        except ObjectStoreProblem:
+            raise Busy("attachment.missing", "this node's object store is unavailable") from None
         except AttachmentErased:
             raise Erased from None
         except (AttachmentMissing, AttachmentDamaged):

@@ -49,13 +49,15 @@ class Opened:
     """A decrypted record version.
 
     `access` and `transaction` identify the on-chain access, which for a repeated read is the first
-    one. They are None for an organization's own record and for a read without a quorum.
+    one. They are None for an organization's own record and for a read without a quorum. `header` is
+    the encrypted start of the attachment.
     """
 
     record: bytes
     entry: RecordEntry
     name: CategoryName
     content: bytes
+    header: bytes
     access: bytes | None
     transaction: bytes | None
 
@@ -278,17 +280,16 @@ class AuditedReader:
         logged = await self._log(requester, planner, may_repeat=may_repeat)
         hashes = ciphertexts(each.plan.entry for each in logged if isinstance(each, _Permitted))
         await self._backend.obtain(hashes, required=False)
-        if may_repeat and self._backend.attachments.has_remote:
-            # The plan relied on the sizes that the authors declared, which nobody verifies.
-            plans = [it.plan if isinstance(it, _Permitted) else it for it in logged]
-            limited = await self._backend.in_thread(lambda: self._apply_size_limit(plans))
-            pairs = zip(logged, limited, strict=True)
-            logged = [plan if isinstance(plan, TooLarge) else it for it, plan in pairs]
         wanted = [_wanted(it) for it in logged if isinstance(it, _Permitted) and it.key is None]
 
         def finish(keys: Mapping[CategoryName, CategoryKey | ReadError]) -> T:
+            plans = [it.plan if isinstance(it, _Permitted) else it for it in logged]
+            # The plan did not know the true size of content that this node did not have yet.
+            limited = self._apply_size_limit(plans) if may_repeat else plans
+            pairs = zip(logged, limited, strict=True)
+            fitting = [plan if isinstance(plan, TooLarge) else it for it, plan in pairs]
             return use(
-                [it if isinstance(it, ReadError) else self._decrypt(it, keys) for it in logged]
+                [it if isinstance(it, ReadError) else self._decrypt(it, keys) for it in fitting]
             )
 
         def finish_if_possible() -> list[T]:
@@ -327,10 +328,10 @@ class AuditedReader:
         if isinstance(key, ReadError):
             return key
         try:
-            content = self._contents.open(Sealed(plan.record, plan.entry, key))
+            parts = self._contents.open(Sealed(plan.record, plan.entry, key))
         except ReadError as error:
             return error
-        return Opened(plan.record, plan.entry, name, content, *_access_ids(permitted.logged))
+        return Opened(plan.record, plan.entry, name, *parts, *_access_ids(permitted.logged))
 
     # Access logging, which always precedes decryption.
 

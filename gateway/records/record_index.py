@@ -376,7 +376,7 @@ class RecordIndex:
             if key is None:
                 continue
             try:
-                content = self._contents.open(Sealed(record, entry, key))
+                content, _ = self._contents.open(Sealed(record, entry, key))
             except Unavailable as unavailable:
                 raise Busy(unavailable.code, unavailable.cause) from None
             except ReadError as error:

@@ -64,7 +64,8 @@ OFFER_HINTS: Final = 16
 FLOOD_POINTS: Final = 10
 FAULT_POINTS: Final = 20
 DOWNLOADS_OWNER_MAX: Final = 4
-"""The most concurrent multi-chunk downloads for one member, so that it cannot block others."""
+"""The most concurrent multi-chunk downloads for one member, so that it cannot block others.
+Readers have this many for each peer."""
 OBJECT_SERVERS: Final = 4
 OBJECT_READS_MEMBER_MAX: Final = 8
 """The most requests from one peer that wait for the object store. Excess ones are dropped."""
@@ -84,6 +85,10 @@ class _Reason(NamedTuple):
     owner: str
     account: bytes
     size: int | None
+
+    def share(self, peer: str) -> tuple[str, str]:
+        """Returns the key under which a download from `peer` counts toward its limit."""
+        return self.owner, peer if self.owner == READ else ""
 
 
 class _Received(NamedTuple):
@@ -138,7 +143,7 @@ class Replication:
         self._is_validator = False
         self._validators: Sequence[str] = ()
         """The validators, in the order in which this node asks them for attachments."""
-        self._downloads: Counter[str] = Counter()
+        self._downloads: Counter[tuple[str, str]] = Counter()
         self._woken = asyncio.Event()
         self._read_up_to = b""
         """The hash at which to resume reading the store's list of missing attachments."""
@@ -461,10 +466,10 @@ class Replication:
             dealt_with = {*received.kept, *received.unanswered}
             if received.cut is not None:
                 digest, first = received.cut
-                owner, download = asked[digest].owner, (digest, for_vote)
-                if self._downloads[owner] < DOWNLOADS_OWNER_MAX:
+                share, download = asked[digest].share(member), (digest, for_vote)
+                if self._downloads[share] < DOWNLOADS_OWNER_MAX:
                     begun.remove(download)
-                    self._downloads[owner] += 1
+                    self._downloads[share] += 1
                     dealt_with.add(digest)
                     rest = tasks.create_task(self._read_rest(member, digest, asked, first, workers))
                     rest.add_done_callback(lambda _: peer.downloads.remove(download))
@@ -562,14 +567,14 @@ class Replication:
         workers: Workers,
     ) -> None:
         """Fetches the rest of an attachment whose `first` part has arrived."""
-        owner, account, _ = asked[digest]
+        reason = asked[digest]
         try:
-            if await self._read_chunks(member, digest, account, first, workers):
+            if await self._read_chunks(member, digest, reason.account, first, workers):
                 self._keep([digest], asked)
             else:
                 self._wanted.missed([digest], self._now_s())
         finally:
-            self._downloads[owner] -= 1
+            self._downloads[reason.share(member)] -= 1
             self._woken.set()
 
     async def _read_chunks(
@@ -592,7 +597,9 @@ class Replication:
                     return True
                 if self._attachments.has(digest):
                     return True  # Another peer was faster.
-                self._wanted.progressed(digest, self._now_s())
+                sources = sum((digest, False) in each.downloads for each in self._peers.values())
+                may_be_false = sources <= (len(self._validators) - 1) // 3
+                self._wanted.progressed(digest, self._now_s(), may_be_false=may_be_false)
                 number = self._requests.number()
                 request = AttachmentRequest(number, (digest,), offset, peer.bytes_max)
                 response = await self._request(member, peer, request)

@@ -188,9 +188,11 @@ class Wanted:
         self._ask(member, chosen, now_s)
         return chosen
 
-    def progressed(self, digest: bytes, now_s: float) -> None:
-        """Records that part of the attachment has arrived."""
-        if digest in self._asked:
+    def progressed(self, digest: bytes, now_s: float, *, may_be_false: bool = False) -> None:
+        """Records that part of the attachment has arrived. If all peers that are sending it may be
+        lying, a reader does not wait for them, because only the last part would reveal that."""
+        want = self._wants.get(digest)
+        if digest in self._asked and not (may_be_false and want and want.owner == READ):
             self._asked[digest] = now_s
             self._asked.move_to_end(digest)
 
@@ -241,7 +243,7 @@ class Wanted:
         if digest in self._urgent:
             want.backoff_s = BACKOFF_S_MIN
         elif want.owner in {COMMITTED, READ}:
-            # The store still lists it, or its reader asks again, so let other missing attachments go first.
+            # The store still lists it, or its reader asks again, so let others go first.
             self.forget(digest)
             return
         want.retry_at_s = now_s + want.backoff_s

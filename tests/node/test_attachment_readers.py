@@ -12,7 +12,6 @@ KEPT = "every node keeps keys and events, and this reader retries while they are
 OBTAINED_BY = {
     "gateway/epcis/service/event_documents.py:_open": KEPT,
     "gateway/epcis/service/product_keys.py:_open": KEPT,
-    "gateway/fhir/http/resources.py:document_reference": "it takes a record that was just opened",
     "gateway/http/recalls.py:read_recall_note": ("read_recall_note",),
     "gateway/http/records.py:read_note": ("read_note",),
     "gateway/keys/inheritance.py:_read": KEPT,

@@ -286,6 +286,25 @@ def test_a_wrong_or_missing_object_is_awaited_and_replaced(
     assert (store.read(digest), node.files()) == (raw, set())
 
 
+def test_an_object_that_was_wrong_only_for_a_while_is_taken_over_again(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """If all validators use one provider, none of them may have another copy."""
+    monkeypatch.setattr("node.objects.CHECK_ROUNDS", 1)
+    monkeypatch.setattr("node.objects.RETRIED_MAX", 1)
+    raw = node.moved()
+    node.store.mark_committed([bytes(32)])  # It is lost everywhere, and first in the list.
+    node.relay.fault = "altering"
+    with pytest.raises(AttachmentDamaged):
+        node.store.read(name(raw))
+    for fault, missing in (("altering", 2), ("", 1)):
+        node.relay.fault = fault
+        for _ in range(3):
+            node.mover.work()
+        assert node.store.missing == missing
+    assert node.store.read(name(raw)) == raw
+
+
 @pytest.mark.parametrize("fault", ["stopped", "silent", "dripping", "full", "altering", "garbage"])
 def test_a_failing_store_loses_nothing_and_is_reported_without_the_credentials(
     node: Node, fault: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture

@@ -10,7 +10,7 @@ import pytest
 from chain.transaction import Transaction
 from node.backend import Busy
 from node.member import Parts
-from p2p.wire import Kind
+from p2p.wire import AttachmentChunk, AttachmentPart, AttachmentRequest, Kind, decode, encode
 from simulator.runtime.machine import NodeProcess
 from simulator.runtime.network import Frame
 from simulator.simulation import Simulation
@@ -102,6 +102,35 @@ def test_read_succeeds_while_one_holder_answers_and_fails_in_time_without(
     simulation.heal()
     simulation.advance(20)
     assert network.error_of(network.obtain(other)) is None
+
+
+@pytest.mark.parametrize("size", [SMALL, LARGE])
+def test_validator_that_keeps_sending_wrong_bytes_does_not_hold_up_a_reader(
+    network: Network, size: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    digest = network.write(size)
+    monkeypatch.setattr("node.network.replication.DOWNLOADS_OWNER_MAX", 1)
+    simulation, observer = network.simulation, network.observer
+    faulty: list[str] = []
+
+    def lie(frame: Frame, _: object) -> bool:
+        """The first validator that is asked sends an endless attachment, always just in time."""
+        if frame.kind != Kind.ATTACHMENT_REQUEST or faulty not in ([], [frame.target]):
+            return False
+        faulty[:] = [frame.target]
+        request = decode(frame.kind, frame.payload)
+        assert isinstance(request, AttachmentRequest)
+        chunk = AttachmentChunk(request.request, (AttachmentPart(1 << 30, bytes(request.length)),))
+        arguments = (frame.target, frame.channel, *encode(chunk))
+        simulation.loop.call_later(
+            0.6 if request.offset else 0, observer.node.frame, *arguments, context=observer.context
+        )
+        return True
+
+    simulation.drop(lie)
+    assert network.error_of(network.obtain(digest)) is None
+    assert faulty
+    assert observer.backend.attachments.has(digest)
 
 
 def test_erasure_reaches_a_download_whose_source_has_stalled(network: Network) -> None:

@@ -19,6 +19,7 @@ from ledger.queries import principal
 from ledger.schema.goods import EVENT, EventEntry
 from ledger.state import DecodedState, decoded
 from ledger.supply.queries.items import event_number
+from node.backend import Busy
 
 T = TypeVar("T")
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -120,7 +121,7 @@ class EventDocuments:
         try:
             raw = self._contents.open_event(entry, key, EVENT_BYTES_MAX)
             event = parse(raw)
-        except Unavailable:
+        except (Unavailable, Busy):
             return Missing(number)
         except (ReadError, InvalidMessage) as error:
             _LOG.info("cannot read an event: %s", error.code)

@@ -7,8 +7,7 @@ can work out which response belongs to it.
 from typing import Final, Literal
 
 from chain.errors import InvalidMessage
-from client.crypto.content import HEADER_BYTES, content_id_of, reference_of
-from client.errors import ClientError
+from client.crypto.content import content_id_of, reference_of
 from client.fhir_json import Value, canonical, parse
 from gateway.errors import Unreadable
 from gateway.fhir.model.careplans import (
@@ -31,7 +30,6 @@ from ledger.identity.persons import links_of
 from ledger.ids import owner_of
 from ledger.schema.care import CARE_PLAN, CarePlanEntry
 from ledger.state import StateReader, decoded
-from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
 
 Resource = dict[str, Value]
 CARE_PLANS_MAX: Final = 256
@@ -142,17 +140,12 @@ def still_cited(gateway: Gateway, opened: Opened, content: bytes) -> bytes:
 
 def document_reference(gateway: Gateway, opened: Opened) -> bytes | None:
     """Returns the keyed hash by which the ledger's care plan entries refer to this record version,
-    or None if the record's key or content is unavailable."""
-    content, key = opened.entry.content, gateway.keyring.search(opened.name)
-    if content is None or key is None:
+    or None if the record's key is unavailable."""
+    if (key := gateway.keyring.search(opened.name)) is None:
         return None
-    submitter = gateway.submitter
-    content_id = content_id_of(key, submitter.network.chain_id, opened.record, opened.entry.version)
-    try:
-        head = submitter.backend.attachments.read_range(content.ciphertext, 0, HEADER_BYTES)
-        return reference_of(head, content_id, key)
-    except (ClientError, AttachmentMissing, AttachmentErased, AttachmentDamaged):
-        return None
+    chain_id = gateway.submitter.network.chain_id
+    content_id = content_id_of(key, chain_id, opened.record, opened.entry.version)
+    return reference_of(opened.header, content_id, key)
 
 
 def url_of(base: str, resource: Resource) -> str:

@@ -27,7 +27,6 @@ from storage.errors import (
     AttachmentErased,
     AttachmentMismatch,
     AttachmentMissing,
-    ObjectStoreProblem,
     QuotaExceeded,
 )
 
@@ -95,17 +94,12 @@ async def get_attachment(call: Call) -> web.StreamResponse:
     try:
         size, chunks = await call.backend.in_thread(lambda: _open(store, digest))
         first = await _next(call, chunks)
-    except ObjectStoreProblem:
-        cause = "this node's object store is unavailable"
-        raise Busy("attachment.unavailable", cause, QUOTA_RETRY_S) from None
-    except (AttachmentMissing, AttachmentErased):
+    except AttachmentErased:
         raise not_found("attachment", "path.hash") from None
-    except AttachmentDamaged:
-        raise Busy(
-            "attachment.damaged",
-            "this node's copy is damaged and is being fetched again",
-            QUOTA_RETRY_S,
-        ) from None
+    except AttachmentMissing:
+        if await call.backend.in_thread(lambda: store.committed([digest])):
+            raise
+        raise not_found("attachment", "path.hash") from None
     response = web.StreamResponse(headers={"Content-Type": OCTETS, "Content-Length": str(size)})
     await response.prepare(call.request)
     try:

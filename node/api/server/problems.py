@@ -19,6 +19,7 @@ from chain.errors import InvalidMessage, Rejected
 from ledger.codes import INVALID, REJECTIONS
 from node.backend import Busy
 from node.condition import CUT_OFF, Reason
+from storage.errors import AttachmentDamaged, AttachmentMissing
 
 LOG: Final = logging.getLogger("medlock.api")
 CONTENT_TYPE: Final = "application/problem+json"
@@ -144,6 +145,9 @@ def not_found(what: str, field: str) -> Problem:
 
 def of(error: Exception) -> Problem:
     """Converts any exception to a `Problem`."""
+    if isinstance(error, AttachmentMissing | AttachmentDamaged):
+        cause = "this node is fetching the content again, or its object store is unavailable"
+        error = Busy("attachment.missing", cause)
     match error:
         case Problem():
             return error

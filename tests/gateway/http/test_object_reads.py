@@ -1,4 +1,5 @@
-"""Every route that reads a moved document does so in the threads that are set aside for that."""
+"""Every route that reads a moved document does so in the threads that are set aside for that,
+and answers 503 while it cannot."""
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -7,8 +8,12 @@ from contextvars import ContextVar
 import pytest
 
 from gateway.fhir.http.context import BASE
+from ledger.ids import new_case_id
+from ledger.schema.care import CarePlanPropose, CarePlanRespond
+from storage.errors import ObjectStoreProblem
 from storage.packs import LARGE_BYTES_MIN
-from tests.gateway.http.harness import Harness, observation
+from tests.gateway.http.harness import Harness
+from tests.gateway.http.sample_resources import plan
 
 DECLARED = ContextVar[Iterable[bytes]]("declared", default=())
 
@@ -25,10 +30,15 @@ def reading(hashes: Iterable[bytes]) -> Iterator[None]:
 async def test_each_reader_declares_the_objects_that_it_may_wait_for(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    pseudonym, _ = await harness.liz()
-    subject = {"reference": f"Patient/{pseudonym.hex()}"}
-    large = observation() | {"subject": subject, "note": [{"text": "x" * LARGE_BYTES_MIN}]}
-    record = (await harness.a.post("/Observation", large)).document["id"]
+    pseudonym, wallet = await harness.liz()
+    api = harness.a.base.removesuffix(BASE) + "/v1"
+    large = plan(pseudonym) | {"note": [{"text": "x" * LARGE_BYTES_MIN}]}
+    record = (await harness.a.post("/CarePlan", large)).document["id"]
+    await harness.a.post("/CarePlan", plan(pseudonym))
+    cited = (await harness.a.get(f"{api}/records/{record}/reference")).document["reference"]
+    case = new_case_id(pseudonym, bytes(16))
+    await harness.submit(harness.a.staff["clinician"], CarePlanPropose(case, bytes.fromhex(cited)))
+    await harness.submit(wallet, CarePlanRespond(case, 1, "accept", None))
     await harness.settled()
     store = harness.a.solo.attachments
     (digest,) = store.movable()
@@ -41,18 +51,17 @@ async def test_each_reader_declares_the_objects_that_it_may_wait_for(
     store.read_object = read_object
     store.mark_moved(digest, len(content))
     monkeypatch.setattr(harness.a.solo, "reading", reading)
-    api = harness.a.base.removesuffix(BASE) + "/v1"
     undeclared = []
-    for path in (
-        f"/Observation/{record}",
-        f"/Observation/{record}/_history",
-        f"/Observation?patient={pseudonym.hex()}",
+    paths = (
+        f"/CarePlan/{record}",
+        f"/CarePlan/{record}/_history",
+        f"/CarePlan?patient={pseudonym.hex()}",
         f"/Patient/{pseudonym.hex()}/$everything",
         f"{api}/attachments/{digest.hex()}",
         f"{api}/records/{record}/content",
         f"{api}/records/{record}/reference",
-        f"{api}/patients/{pseudonym.hex()}/records?content=header",
-    ):
+    )
+    for path in (*paths, f"{api}/patients/{pseudonym.hex()}/records?content=header"):
         declared.clear()
         assert (await harness.a.get(path, who="service")).status == 200, path
         assert declared, path
@@ -60,3 +69,16 @@ async def test_each_reader_declares_the_objects_that_it_may_wait_for(
     declared.clear()
     await harness.a.gateway.record_index.rebuild()
     assert (undeclared, set(declared)) == ([], {True})
+
+    def fail(*_: object) -> bytes:
+        raise ObjectStoreProblem("objects.failing", "the object store is unavailable")
+
+    store.read_object = fail
+    statuses = {each: (await harness.a.get(each, who="service")).status for each in paths}
+    assert statuses == dict.fromkeys(paths, 503)
+
+    store.read_object = lambda *_: b""  # The first reader finds that the object is lost.
+    for _ in range(2):
+        assert (
+            await harness.a.get(f"{api}/attachments/{digest.hex()}", who="service")
+        ).status == 503

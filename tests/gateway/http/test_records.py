@@ -2,11 +2,14 @@
 
 from dataclasses import replace
 
+import pytest
+
 from client.builder import Provision
 from client.wallets.wallet import recipient
 from gateway.fhir.model.names import CATEGORY
 from gateway.http.records import RECORD_ROUTES
 from ledger.schema.care import CarePlanRespond
+from storage.packs import PackFiles
 from tests.gateway.http.harness import Harness, observation
 from tests.gateway.http.helpers import read, record_of
 from tests.gateway.http.sample_resources import plan
@@ -84,7 +87,7 @@ async def test_content_route_access_rules(harness: Harness) -> None:
 
 
 async def test_privacy_officer_reads_an_emergency_reason_sealed_to_their_hospital(
-    harness: Harness,
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pseudonym, liz = await harness.liz()
     builder = harness.builder(harness.b.staff["clinician"])
@@ -103,6 +106,11 @@ async def test_privacy_officer_reads_an_emergency_reason_sealed_to_their_hospita
     assert (not_theirs.status, elsewhere.status) == (404, 404)
     for unknown in (path.replace(reason.hex(), "0" * 64), path.replace(pseudonym.hex(), "0" * 32)):
         assert (await harness.a.get(harness.a.runner.url + unknown, who="auditor")).status == 404
+    with monkeypatch.context() as patch:
+        patch.setattr(PackFiles, "read", lambda *_: b"")
+        for state in ("damaged", "awaited"):
+            lost = await harness.a.get(harness.a.runner.url + path, who="auditor")
+            assert lost.status == 503, state
 
 
 async def test_clinician_without_keys_proposes_a_plan_and_reads_the_question(

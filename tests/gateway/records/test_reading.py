@@ -72,7 +72,9 @@ async def test_nothing_is_decrypted_before_the_access_is_committed(harness: Harn
     (record,) = await harness.register(TEXT)
     harness.solo.autocommit = False
     opened = []
-    harness.a.reader._contents.open = opened.append  # type: ignore[method-assign,assignment]
+    contents = harness.a.reader._contents
+    decrypt = contents.open
+    contents.open = lambda it: opened.append(it) or decrypt(it)  # type: ignore[method-assign]
     opening = asyncio.create_task(harness.a.reader.open(harness.a.requester(), [record]))
     await async_until(lambda: bool(harness.solo._pool))
     assert not opened

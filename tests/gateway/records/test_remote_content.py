@@ -47,8 +47,9 @@ async def test_every_read_answers_503_until_the_content_can_be_fetched(
         assert {(await harness.b.get(each)).status for each in paths} == {200}
 
 
-async def test_size_limit_holds_if_the_author_understated_the_size(
-    hospitals: Hospitals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("absence", ["has_remote", "_missing"])
+async def test_size_limit_holds_if_the_size_was_understated_or_unknown(
+    hospitals: Hospitals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, absence: str
 ) -> None:
     async with served(hospitals, tmp_path) as harness:
         liz, wallet = await harness.liz()
@@ -58,8 +59,9 @@ async def test_size_limit_holds_if_the_author_understated_the_size(
 
         async def obtain(*_: object, **__: bool) -> None:
             monkeypatch.setattr(store, "size", lambda _: 200)
+            monkeypatch.setattr(store, "_missing", 0)
 
-        monkeypatch.setattr(store, "has_remote", True)
+        monkeypatch.setattr(store, absence, 1)
         monkeypatch.setattr(store, "size", lambda _: 1)
         monkeypatch.setattr(harness.b.solo, "obtain", obtain)
         monkeypatch.setattr("gateway.records.reading.WHOLE_BYTES_MAX", 100)
