@@ -5,7 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from chain.transaction import AttachmentRef, Transaction
 from ledger import queries
+from ledger.actions import ACTION, Action
+from ledger.ids import organization_owner
+from ledger.schema.record import CategoryOpen, RecordAmend, RecordPut
+from node.blocks.references import foreign_content
 from node.backend import Busy
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import observation, served
@@ -67,3 +72,34 @@ async def test_size_limit_holds_if_the_size_was_understated_or_unknown(
         monkeypatch.setattr("gateway.records.reading.WHOLE_BYTES_MAX", 100)
         reply = await harness.b.get(f"/Observation/{created.document['id']}")
         assert b"read.too_large" in reply.body
+
+
+async def test_node_skips_only_other_members_records_of_patients(
+    hospitals: Hospitals, tmp_path: Path
+) -> None:
+    async with served(hospitals, tmp_path) as harness:
+        liz, _ = await harness.liz()
+        new, amended, directory, seals, both = hashes = [bytes([each]) * 32 for each in range(5)]
+        name, commitment = bytes(16), bytes(32)
+        actions: tuple[Action, ...] = (
+            RecordPut(liz + name, name, 0, new, commitment, None),
+            RecordAmend(liz + name, 2, name, 0, amended, commitment, None),
+            RecordPut(
+                organization_owner("hospital-a") + name, name, 0, directory, commitment, None
+            ),
+            CategoryOpen(liz, name, seals),
+            # An author must not hide a sealed key from others by also naming it as a record.
+            RecordPut(liz + name, name, 0, both, commitment, None),
+            CategoryOpen(liz, name, both),
+        )
+        transaction = Transaction(
+            harness.a.staff["clinician"].principal,
+            name,
+            0,
+            tuple(map(ACTION.encode, actions)),
+            tuple(AttachmentRef(each, 1) for each in hashes),
+            (),
+        )
+        store = harness.a.solo.store
+        assert foreign_content(store, "hospital-b", transaction) == {new, amended}
+        assert foreign_content(store, "hospital-a", transaction) == set()

@@ -129,7 +129,7 @@ BAD = {
     ),
     "missing argument": ('do = "submit"\nnode = "b"', 'do = "submit"', 5, "submit needs node"),
     "wrong argument type": ('node = "b"', 'node = "b"\ncount = "x"', 9, "expected an integer"),
-    "too many members": ("nodes = 4", "nodes = 4\nstandbys = 10", 3, "an integer from 0 to 9"),
+    "too many members": ("nodes = 4", "nodes = 4\nstandbys = 31", 3, "an integer from 0 to 30"),
     "unknown standby": (
         'do = "submit"\nnode = "b"',
         'do = "admit"\nnode = "e"',
