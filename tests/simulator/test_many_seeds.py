@@ -20,7 +20,7 @@ PINNED_SEEDS = {
     "view 1": 27,
     "view 3": 12,
     "re-proposal": 67,
-    "empty block": 1,
+    "empty block": 22,
     "torn write": 46,
     "evidence": 3,
     "catch-up": 6,

@@ -170,7 +170,7 @@ def _attachments_not_held(patch: pytest.MonkeyPatch) -> None:
 
 
 def _never_marked(patch: pytest.MonkeyPatch) -> None:
-    def only_looked_for(self: AttachmentStore, hashes: Any, _: Any = None) -> list[bytes]:
+    def only_looked_for(self: AttachmentStore, hashes: Any, *_: Any) -> list[bytes]:
         return [each for each in hashes if not self.has(each)]
 
     patch.setattr(AttachmentStore, "mark_committed", only_looked_for)

@@ -23,7 +23,7 @@ from tests.simulator.seeded_bugs.scripts import selective_sending, slowed
 def _never_offered_again(patch: pytest.MonkeyPatch) -> None:
     connected = Protocol.connected
     patch.setattr(Protocol, "connected", lambda self, member, _: connected(self, member))
-    patch.setattr(Protocol, "offer", lambda *_: None)
+    patch.setattr(Protocol, "offer", lambda *_, **__: None)
 
 
 def _decided_blocks_only(patch: pytest.MonkeyPatch) -> None:
