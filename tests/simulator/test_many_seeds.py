@@ -26,7 +26,7 @@ PINNED_SEEDS = {
     "catch-up": 6,
     "abstention": 23,
     "abstention ends": 23,
-    "failed start": 13,
+    "failed start": 115,
     "ban": 22,
     "attachment": 86,
     "newcomer": 66,
