@@ -95,6 +95,7 @@ class AttachmentStore:
         self.has_remote = next(self._scan(keyspace.REMOTE), None) is not None
         """False if no committed attachment was left to other nodes to store."""
         self._incoming = 0
+        self._dropped: list[Path] = []
         self._writers: dict[AttachmentWriter, bytes | None] = {}
         self._packs: dict[int, _Pack] = {}
         self._failed = False
@@ -274,9 +275,7 @@ class AttachmentStore:
                 reserved = 0
             self._pending.check({owner: reserved})
             self._pending.reserve(owner, reserved)
-            self._incoming += 1
-            path = self._files.incoming / f"{self._incoming:08}"
-            writer = AttachmentWriter(self, digest, size, path, (owner, reserved))
+            writer = AttachmentWriter(self, digest, size, self._next_incoming(), (owner, reserved))
             self._writers[writer] = digest
             return writer
 
@@ -372,6 +371,7 @@ class AttachmentStore:
         with self.lock:
             old = self.expired(before_ms, named)
             self.drop([each for each in old if each not in self._claimed])
+        self.finish_erasures()
 
     def expired(self, before_ms: int, named: Container[bytes]) -> list[bytes]:
         """Returns the hashes of the uncommitted attachments that arrived before `before_ms` and are
@@ -408,10 +408,11 @@ class AttachmentStore:
         return self._pending.budget.usage("uploads", Producer.MEMBERS | Producer.CALLERS)
 
     def drop(self, hashes: Iterable[bytes]) -> None:
-        """Wipes the given attachments if they are uncommitted. They can be stored again later."""
+        """Deletes the given attachments if they are uncommitted. They can be stored again later.
+        Large ones take seconds to overwrite, so that is left to `finish_erasures`."""
         with self.lock:
             pending = [each for each in dict.fromkeys(hashes) if each in self._pending]
-            self._overwrite(self._unlist(pending, marker=None))
+            self._overwrite(self._unlist(pending, marker=None), defers_files=True)
 
     def erase(self, hashes: Iterable[bytes]) -> None:
         """Marks attachments as erased and overwrites them."""
@@ -427,7 +428,7 @@ class AttachmentStore:
             self._unlist(fresh, marker=_ERASED)
 
     def finish_erasures(self) -> None:
-        """Returns once the store holds no content that is marked as erased."""
+        """Returns once the store holds no content that is marked as erased or was dropped."""
         with self._erasing:
             with self.lock:
                 begun = [
@@ -435,6 +436,9 @@ class AttachmentStore:
                 ]
             for writer in begun:
                 writer.close()
+            while self._dropped:
+                self._files.wipe(self._dropped[0])
+                del self._dropped[0]
             while True:
                 with self.lock:
                     self._check_usable()
@@ -498,6 +502,10 @@ class AttachmentStore:
             finally:
                 self._files.close()
                 self._index.close()
+
+    def _next_incoming(self) -> Path:
+        self._incoming += 1
+        return self._files.incoming / f"{self._incoming:08}"
 
     def _check_usable(self) -> None:
         if self._failed:
@@ -659,11 +667,15 @@ class AttachmentStore:
         self._index.write_batch(changes)
         return locations
 
-    def _overwrite(self, locations: list[Location]) -> None:
+    def _overwrite(self, locations: list[Location], *, defers_files: bool = False) -> None:
         if not locations:
             return
         changes: Changes = [(keyspace.DOOMED + location.encode(), None) for location in locations]
         try:
+            for each in locations:
+                if defers_files and each.pack == OWN_FILE:
+                    # Another name, since the same content may arrive again before it is wiped.
+                    self._dropped.append(self._files.set_aside(each, self._next_incoming()))
             self._files.overwrite(locations)
             with self.lock:
                 self.sync()  # A pack's saved count must not include unsynced attachments.
@@ -725,7 +737,7 @@ class AttachmentStore:
     def _recover(self) -> None:
         """Makes the index and the attachment files consistent after a shutdown or crash."""
         for name in self._disk.names(self._files.incoming):
-            self._disk.remove(self._files.incoming / name)
+            self._files.wipe(self._files.incoming / name)
         for name in self._disk.names(self._files.large):
             digest = bytes.fromhex(name)
             if not self._holds(digest) or self.is_moved(digest):

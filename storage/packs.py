@@ -5,7 +5,9 @@ overwriting it in place.
 """
 
 import struct
+import sys
 from collections.abc import Iterable
+from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
@@ -157,6 +159,18 @@ class PackFiles:
                 self._disk.remove(path)
         if any(location.pack == OWN_FILE for location in locations):
             self._disk.sync_directory(self.large)
+
+    def set_aside(self, location: Location, path: Path) -> Path:
+        """Durably moves an attachment's own file to `path`, in `incoming`, and returns `path`."""
+        with suppress(FileNotFoundError):
+            self._disk.replace(self.path(location), path)
+        self._disk.sync_directory(self.incoming)
+        return path
+
+    def wipe(self, path: Path) -> None:
+        """Overwrites a whole file with zeros and removes it."""
+        self._overwrite_in(path, [Location(OWN_FILE, 0, sys.maxsize, b"")])
+        self._disk.remove(path)
 
     def _overwrite_in(self, path: Path, locations: list[Location]) -> None:
         try:

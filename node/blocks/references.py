@@ -1,8 +1,8 @@
 """Keeps the attachment store in step with the chain.
 
 The store has a position of its own, so it may be older or newer than the chain beside it. Up to
-that position, each attachment of a block is stored, awaited or left to other nodes, and each one with
-a tombstone is marked as erased.
+that position, each attachment of a block is stored, awaited or left to other nodes, and each one
+with a tombstone is marked as erased.
 
 Readers therefore never have to look for a tombstone themselves.
 """

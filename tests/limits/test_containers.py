@@ -110,6 +110,7 @@ GROWING = {
         "AttachmentStore._unsynced": "UNSYNCED_BYTES_MAX",
         "AttachmentStore._unsynced_files": "UNSYNCED_BYTES_MAX",
         "AttachmentStore._claimed": "candidate blocks",
+        "AttachmentStore._dropped": "uploads",
         "AttachmentStore._arrived": "UNSYNCED_BYTES_MAX",
         "AttachmentStore._writers": CALL,
         "AttachmentStore._packs": CHAIN,

@@ -617,3 +617,28 @@ def test_repeating_a_failed_erasure_does_not_report_success(
 def test_no_key_prefix_starts_with_another() -> None:
     keys = sorted(value for value in vars(keyspace).values() if type(value) is bytes)
     assert not [(one, other) for one, other in pairwise(keys) if other.startswith(one)]
+
+
+@pytest.mark.parametrize("crash", [True, False])
+def test_dropped_file_is_overwritten_without_the_lock_that_votes_need(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, crash: bool
+) -> None:
+    digest, store = harness.put(LARGE), harness.store
+    link = harness.directory.parent / "link"
+    link.hardlink_to(harness.directory / "large" / digest.hex())
+    store.drop([digest])
+    assert link.read_bytes() == LARGE, "a commit must not wait for the overwrite"
+    harness.committed(LARGE)  # The same content arrives again meanwhile.
+    if crash:
+        harness.crash()
+    else:
+        wipe = store._files.wipe
+
+        def unlocked(path: Path) -> None:
+            assert not store.lock._is_owned()  # type: ignore[attr-defined]
+            wipe(path)
+
+        monkeypatch.setattr(store._files, "wipe", unlocked)
+        store.finish_erasures()
+    assert link.read_bytes() == bytes(len(LARGE))
+    assert harness.store.read(digest) == LARGE

@@ -12,7 +12,7 @@ from client.crypto.sealing import new_private_key
 from client.errors import NotARecipient
 from client.wallets.wallet import Wallet, card, new_wallet, recipient
 from gateway.records.deferred import DeferredAccesses
-from gateway.records.local_log import LOG_FILE, MARK_FILE, LocalLog, LocalLogBroken
+from gateway.records.local_log import LOG_FILE, LocalLog, LocalLogBroken
 from ledger import queries
 from ledger.access.local_log import EMPTY
 from ledger.schema.identity import PRINCIPAL, OrganizationRekey, PrincipalEnroll

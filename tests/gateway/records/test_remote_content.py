@@ -10,8 +10,8 @@ from ledger import queries
 from ledger.actions import ACTION, Action
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen, RecordAmend, RecordPut
-from node.blocks.references import foreign_content
 from node.backend import Busy
+from node.blocks.references import foreign_content
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import observation, served
 
