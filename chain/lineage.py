@@ -21,6 +21,7 @@ from chain.codec import Record
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from chain.keys import Domain, payload, verify
+from chain.merkle import MerkleTree
 from chain.transaction import Approval
 from chain.types import Hash, MemberId
 from chain.validators import VALIDATORS_MAX, ValidatorSet
@@ -30,6 +31,7 @@ LINEAGE_MAX: Final = 10_000
 change."""
 PROOF_BYTES_MAX: Final = 256 << 20
 """A size that fits a receipt or state proof with the largest lineage, in binary or in JSON."""
+_EMPTY_ROOT: Final = MerkleTree(()).root
 
 
 class LineageStep(Record, frozen=True):
@@ -89,6 +91,22 @@ class Checkpoint(Record, frozen=True):
                 f"the checkpoint's lineage does not lead from genesis to its block: {error.code}"
             )
             raise InvalidMessage("checkpoint.broken_lineage", error.field, cause) from None
+        self.check_recoveries()
+
+    def check_recoveries(self) -> None:
+        """Raises `InvalidMessage` unless each recovery statement is part of this checkpoint's own
+        history. Any other would let half of the validators sign blocks that nobody has accepted."""
+        steps: list[LineageStep | Checkpoint] = [*self.lineage, self]
+        signed = [each.header for each in steps if each.certificate.is_recovery]
+        # The lineage omits a statement if the block that it adopts has removed all who are gone.
+        adopted = {(it.height + 1, it.hash) for it in signed if it.transaction_root != _EMPTY_ROOT}
+        height = 0
+        for header in (each.header for each in self.recoveries):
+            is_known = header in signed or (header.height, header.parent_hash) in adopted
+            if not is_known or not height < header.height <= self.header.height:
+                cause = f"the recovery statement for block {header.height} is not in the lineage"
+                raise InvalidMessage("checkpoint.stray_recovery", "recoveries", cause)
+            height = header.height
 
     def check_header(self, header: Header) -> None:
         """Raises `InvalidMessage` if `header` cannot be on the same chain as the blocks in this

@@ -14,6 +14,7 @@ import click
 from chain.errors import InvalidMessage
 from chain.text import fingerprint
 from chain.transport import check_address as check_node_address
+from cli.output import print_progress
 from client.verifier import parse_trusted
 from client.wire import from_hex
 from node.operator.config import split_address
@@ -85,6 +86,12 @@ def proof_file(command: Callable[..., R]) -> Callable[..., R]:
         if members is None and genesis is None and directory is not None:
             members = Directory(directory).members()
         known = None if members is None else members.checkpoint
+        for each in () if known is None else known.recoveries:
+            print_progress(
+                f"The checkpoint relies on the recovery statement {each.header.height}:"
+                f"{each.header.hash.hex()}, which needs only half of the validators. Confirm it "
+                "with the other members."
+            )
         return command(genesis=network, checkpoint=known, **given)
 
     return wrapped

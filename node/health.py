@@ -220,6 +220,8 @@ class Health:
         # Block consumers wait on purpose while the node cannot commit.
         is_cut_off = in_reach < validators.quorum or (behind_s or 0.0) >= BEHIND_S
         consumers = {} if gateway is None or is_cut_off else gateway.heights()
+        # A statement that the others have ignored must not stop a quorum that can still vote.
+        has_quorum = replica.validators_in_sync >= validators.quorum
         return Facts(
             quorum=validators.quorum,
             in_reach=in_reach,
@@ -227,7 +229,7 @@ class Health:
             is_admitted=any(peer.channels for peer in peers)
             or organization(self._store.state, replica.me) is not None,
             is_former=former_member(decoded(self._store.state), replica.me) is not None,
-            needs_statement=self._needs_statement(),
+            needs_statement=None if has_quorum else self._needs_statement(),
             behind_s=behind_s,
             vote_record=self._vote_record(),
             abstains_until=replica.abstains_until,

@@ -133,7 +133,12 @@ class Survivor:
             adopted = replace(adopted, certificate=sealed)
         sealed = self._seal(recovery.header, checkpoint.certificate, parent, keys)
         signed = replace(checkpoint, certificate=sealed, recoveries=(*earlier, recovery))
-        return self._statement(signed, adopted, parent)
+        statement = self._statement(signed, adopted, parent)
+        try:
+            statement.checkpoint.check_recoveries()
+        except InvalidMessage:
+            raise InvalidStatement("the statement invents an earlier recovery") from None
+        return statement
 
     def blocks_of(self, statement: MemberList) -> list[tuple[Block, Certificate]]:
         """Returns the blocks of a verified statement that this node must commit next. There are
@@ -270,11 +275,19 @@ def _unsigned(header: Header) -> Certificate:
 
 
 def check_peers(
-    seen: Mapping[str, Any], me: str, statement: MemberList | None, gone: Collection[str] = ()
+    seen: Mapping[str, Any],
+    me: str,
+    statement: MemberList | None,
+    gone: Collection[str] = (),
+    *,
+    installing: bool = False,
 ) -> None:
     """Raises `RecoveryRefused` if what a running node sees (`GET /v1/consensus`) rules out a
     recovery. Without a `statement`, checks one that the node itself would draft for `gone`."""
     reached = {each["member"]: each for each in seen["validators"] if each["connected"]}
+    if installing and any(each["code"] == "quorum.recovered" for each in seen["reasons"]):
+        # Validators that have installed the statement are no longer at this node's height.
+        reached = {member: it for member, it in reached.items() if it["height"] == seen["height"]}
     if statement is None:
         height, view = seen["height"], reached.get(me, {}).get("prepared_view")
     else:

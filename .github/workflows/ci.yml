@@ -20,6 +20,8 @@ jobs:
     env:
       # Hosted runners lack the third-party test data, so the tests that need it are skipped.
       MEDLOCK_REQUIRE_TEST_DATA: ""
+      # The image has no micromamba, which installs the S3 server.
+      OPTIONAL_PROGRAMS: weed
     steps:
       - run: apt-get update -qq && apt-get install -qq --yes ca-certificates git
       - uses: actions/checkout@v4

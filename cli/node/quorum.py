@@ -1,6 +1,5 @@
 """`medlock quorum`: signs and installs the statement that recovers from a lost quorum."""
 
-import asyncio
 import contextlib
 import os
 import time
@@ -16,9 +15,9 @@ from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from chain.validators import ValidatorSet
 from cli.arguments import EXISTING_FILE
-from cli.connection import ConnectionOptions, base_url, connection_options, own_address, resolve
-from cli.node.status import public_status
+from cli.connection import ConnectionOptions, base_url, connection_options, resolve
 from cli.output import format_time, json_option, print_document, print_progress, wants_json
+from client.errors import ApiError
 from client.genesis_file import MemberList, load_draft, write_document
 from node.lost_quorum import Survivor, adopted_by, check_peers
 from node.operator.directory import Directory, describe_invalid, read_members
@@ -90,9 +89,10 @@ def install(options: ConnectionOptions, file: Path, *, yes: bool) -> None:
         raise InvalidStatement(f"{file} is a checkpoint without a recovery statement")
     if saved is not None and saved.checkpoint.header.height > checkpoint.header.height:
         raise InvalidStatement(f"the node already has a later checkpoint, {directory.members_path}")
-    if directory.running() is not None and not _is_left_behind(directory, options.timeout_s):
-        seen = resolve(options).call(lambda api: api.get_json("/v1/consensus"))
-        check_peers(seen, directory.card().id, statement)
+    if (seen := _seen_by_node(options, directory)) is None:
+        print_progress("This node cannot check whether the validators declared gone are running.")
+    else:
+        check_peers(seen, directory.card().id, statement, installing=True)
     document = _confirm(statement, genesis, "Install this statement?", confirmed=yes)
     with _stopped(directory):
         if directory.data_path.exists():
@@ -109,12 +109,17 @@ def _directory(options: ConnectionOptions) -> Directory:
     return Directory(options.directory)
 
 
-def _is_left_behind(directory: Directory, timeout_s: float) -> bool:
-    """Returns whether the running node has seen the survivors move on, or is not a member yet. Its
-    view of the validators is then obsolete, and it may not even know its own wallets."""
-    address = own_address(directory, directory.load_config({}, os.environ).config, timeout_s)
-    reasons = asyncio.run(public_status(address))["reasons"]
-    return any(each["code"] in {"quorum.recovered", "member.not_admitted"} for each in reasons)
+def _seen_by_node(options: ConnectionOptions, directory: Directory) -> dict[str, Any] | None:
+    """Returns the node's view of the validators, or None if it is stopped or has not yet reached
+    the block that admits its administrator."""
+    if directory.running() is None:
+        return None
+    try:
+        return resolve(options).call(lambda api: api.get_json("/v1/consensus"))
+    except ApiError as error:
+        if error.code != "auth.not_verified":
+            raise
+        return None
 
 
 def _read_draft(file: Path) -> MemberList:
@@ -158,6 +163,8 @@ def _confirm(
     signers = [
         name for each in certificates if each.block_hash == header.hash for name in each.signers
     ]
+    for earlier in checkpoint.recoveries[:-1]:
+        print_progress(f"Earlier statement {earlier.header.height}:{earlier.header.hash.hex()}")
     print_progress(
         f"Statement {header.height}:{header.hash.hex()} of {format_time(header.timestamp_ms)}\n"
         f"Signed by: {', '.join(signers)}\n"

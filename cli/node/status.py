@@ -54,13 +54,13 @@ def status(*, options: ConnectionOptions, wait: bool) -> int:
     if wait:
         asyncio.run(_await_ready(address))
     if wallet is None:
-        return _print_public(asyncio.run(public_status(address)))
+        return _print_public(asyncio.run(_public_status(address)))
     try:
         document = asyncio.run(_get_as(address, wallet, "/v1/status"))
     except ApiError as error:
         if error.code != "auth.not_verified":
             raise
-        public = asyncio.run(public_status(address))
+        public = asyncio.run(_public_status(address))
         if public["ready"]:  # The node has caught up, so the wallet really is unknown.
             raise
         return _print_public(public)
@@ -80,7 +80,7 @@ async def _await_ready(address: Address) -> None:
             raise NetworkNotReady(cause, why=error.cause, fix=error.fix) from None
 
 
-async def public_status(address: Address) -> dict[str, Any]:
+async def _public_status(address: Address) -> dict[str, Any]:
     """Returns the part of a node's status that needs no wallet."""
     async with address.connect() as (_, transport):
         about = await transport.call(Request("GET", "/v1/network"))

@@ -12,8 +12,11 @@ from node.operator.errors import FileLimitTooLow
 
 SOFT_LIMIT_MAX: Final = 65_536
 OWN_MAX: Final = 40
-"""The file descriptors reserved for the interpreter, logs and storage. They normally need 28, and
-the rest cover peaks such as LevelDB compactions."""
+"""The file descriptors reserved for the interpreter, logs and storage. An idle node with a gateway
+needs about 38, not counting its connections to peers."""
+PEAKS_MAX: Final = 64
+"""The further descriptors reserved, if the limit allows, for peaks such as LevelDB compactions and
+connections to a database or an object store."""
 NEW_PEERS_MAX: Final = 16
 """The number of peers that can join before the next restart; descriptors are reserved for them."""
 PEER_MAX: Final = 4
@@ -51,7 +54,7 @@ def allocate_descriptors(limit: int, peers: int, others: int = 0) -> ConnectionL
     least = reserved + HANDSHAKES_MIN + CONNECTIONS_MIN * FILES_PER_CONNECTION
     if limit < least:
         raise FileLimitTooLow(f"the open file limit is {limit}, but at least {least} are needed")
-    growth = min(NEW_PEERS_MAX * PEER_MAX, (limit - least) // 2)
+    growth = min(PEAKS_MAX + NEW_PEERS_MAX * PEER_MAX, (limit - least) // 2)
     left = limit - reserved - growth
     handshakes = max(HANDSHAKES_MIN, min(HANDSHAKES_MAX, left // 4))
     connections = (left - handshakes) // FILES_PER_CONNECTION

@@ -5,10 +5,12 @@ from collections.abc import Sequence
 from itertools import count
 from pathlib import Path
 
+from chain.block import Header
 from chain.certificate import COMMIT, Certificate, Commit, Seal
+from chain.genesis import Genesis
 from chain.keys import Domain
-from chain.lineage import Checkpoint
-from chain.transaction import SIGNED, Transaction, sign_transaction
+from chain.lineage import Checkpoint, Recovery
+from chain.transaction import SIGNED, Approval, Transaction, sign_transaction
 from chain.validators import ValidatorSet
 from client.genesis_file import MemberList
 from ledger import queries
@@ -215,6 +217,13 @@ FORGERIES = {
 }
 """Other histories, each with the heights of its forged blocks that a checkpoint at the end of
 `REAL` cannot expose: they have the validators and a plausible time for their height."""
+
+
+def self_signed(header: Header, network: Genesis = GENESIS) -> Recovery:
+    """Returns a recovery statement for `header` that anyone could have made."""
+    forger = key("forger")
+    signature = forger.sign(network.hash, Domain.RECOVERY, header.hash)
+    return Recovery(header, ("forger",), (Approval(person("forger"), forger.public, signature),))
 
 
 def recover(chain: Chain, *survivors: str, saved: MemberList | None = None) -> MemberList:

@@ -1,5 +1,6 @@
 """Recovery after a quorum is permanently lost (ADR 0056)."""
 
+import asyncio
 import io
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -25,8 +26,10 @@ from ledger.schema.consortium import (
     OrganizationSuspend,
     ProposalOpen,
     ProposalVote,
+    ValidatorRemove,
 )
 from ledger.schema.identity import VALIDATOR_SET
+from node.blocks import engine as node_engine
 from node.blocks.receipts import ReceiptWriter
 from node.lost_quorum import Adopted, Survivor, adopted_by, check_peers
 from node.operator.chain_file import ChainEntry, verify_chain
@@ -39,7 +42,7 @@ from node.operator.errors import (
 from node.validator_sets import check_store
 from simulator.checks.invariants import INVARIANTS, Certified
 from simulator.simulation import Simulation
-from tests.node.chain_builder import GENESIS, Chain, admit_regulator, plain, recover
+from tests.node.chain_builder import GENESIS, Chain, admit_regulator, plain, recover, self_signed
 
 ALL_BUT_CERTIFIED = [each for each in INVARIANTS if each is not Certified]
 """All invariants but the one that a quorum signs each block. They include no equivocation."""
@@ -233,6 +236,39 @@ def test_loss_at_any_moment_keeps_every_acknowledged_transaction(seed: int) -> N
         assert all(store.find_transaction(each.id) for each in network.acknowledged)
 
 
+def test_adopted_block_may_already_remove_the_validator_that_is_gone() -> None:
+    """The statement then changes no validator, so later lineages have only its parent."""
+    with Simulation(2, invariants=ALL_BUT_CERTIFIED) as network:
+        network.start()
+        name = b"remove b".ljust(16)
+        opening = ProposalOpen(name, ValidatorRemove("b", forced=True))
+        for member, actions in (("a", [opening]), ("b", [])):
+            actions.append(ProposalVote(name, "for", ()))
+            network.advance(1)
+            network.submit(
+                "b",
+                raw=network.consortium.transaction(member, network.signing_ms(member), *actions),
+            )
+        network.drop(
+            lambda frame, packet: (
+                frame.target == "a"
+                and (network.height("b") == 2 or (packet and type(packet.signed.message) is Commit))
+            )
+        )
+        network.until(lambda: network.height("b") == 2)
+        lose(network, "b")
+        statement = statement_of(network, "a", "b")
+        assert adopted_by(statement) is not None
+        install(network, statement, "a")
+        commit(network, "a")
+        store = network.machines["a"].process.store
+        assert [each.header.height for each in store.lineage_steps(4)] == [2]
+        later = replace(
+            statement.checkpoint, header=store.header(4), certificate=store.certificate(4)
+        )
+        later.verify(network.genesis)
+
+
 def test_suspended_member_cannot_sign(tmp_path: Path) -> None:
     chain = Chain(tmp_path)
     name = b"suspend".ljust(16)
@@ -358,6 +394,83 @@ def test_node_never_accepts_the_statement_from_the_network(network: Simulation) 
     network.start("c")
     commit(network, "a", "c")
     assert network.machines["c"].process.node.engine.replica.phase == "observing"
+
+
+def test_one_signer_cannot_hide_a_second_statement_in_the_file(network: Simulation) -> None:
+    """One of two survivors is half of them. A hidden statement would let it replace the other."""
+    lose(network)
+    good = statement_of(network)
+    (recovery,) = good.checkpoint.recoveries
+    header = recovery.header
+    for changed in (
+        {"height": header.height + 1, "parent_hash": header.hash},
+        {"height": header.height + 2, "parent_hash": bytes(32)},
+        {"height": header.height - 1, "parent_hash": header.hash},
+        {"state_root": bytes(32)},
+    ):
+        hidden = self_signed(replace(header, **changed), network.genesis)
+        for recoveries in ((hidden, recovery), (recovery, hidden), (hidden,)):
+            checkpoint = replace(good.checkpoint, recoveries=recoveries)
+            with pytest.raises(InvalidMessage, match=r"checkpoint\."):
+                checkpoint.verify(network.genesis)
+        draft = replace(good, checkpoint=replace(good.checkpoint, recoveries=(hidden, recovery)))
+        with pytest.raises(InvalidStatement, match="earlier recovery"):
+            sign(network, "a", draft)
+
+
+def test_ordinary_checkpoint_cannot_vouch_for_a_later_recovery(tmp_path: Path) -> None:
+    """Its block hash, which operators compare, would not reveal the statement."""
+    chain = Chain(tmp_path)
+    admit_regulator(chain)
+    chain.commit(plain(chain))
+    store, height = chain.stores[0], chain.height
+    certified = store.header(height), store.certificate(height), store.lineage_steps(height)
+    ordinary = Checkpoint(GENESIS.hash, *certified)
+    ordinary.verify(GENESIS)
+    recoveries = recover(chain, "hospital-a", "hospital-b").checkpoint.recoveries
+    with pytest.raises(InvalidMessage, match=r"checkpoint\.stray_recovery"):
+        replace(ordinary, recoveries=recoveries).verify(GENESIS)
+
+    chain.commit(plain(chain))
+    height = chain.height
+    certified = store.header(height), store.certificate(height), store.lineage_steps(height)
+    later = Checkpoint(GENESIS.hash, *certified, recoveries)
+    later.verify(GENESIS)
+    child = self_signed(replace(later.header, state_root=bytes(32)))
+    for forged in ((child,), (*recoveries, child), recoveries * 2):
+        with pytest.raises(InvalidMessage, match=r"checkpoint\.stray_recovery"):
+            replace(later, recoveries=forged).verify(GENESIS)
+
+
+def test_statement_does_not_stop_a_quorum_that_has_not_installed_it(network: Simulation) -> None:
+    """Anyone who has a statement that its signers have abandoned can send its block to a node."""
+    checkpoint = statement_of(network).checkpoint
+    blocks = [(Block(checkpoint.header, ()), checkpoint.certificate)]
+    engine = network.machines["c"].process.node.engine
+    engine.offer(node_engine.Certified(blocks, "a", asyncio.Event()))
+    network.until(lambda: engine.needs_statement is not None)
+    assert (network.height("c"), reasons(network, "c")) == (1, {})
+
+
+def test_node_that_is_left_behind_still_checks_the_declaration() -> None:
+    with Simulation(4, invariants=()) as network:
+        network.start()
+        commit(network, "a", *"bcd")
+        lose(network)
+        statement = statement_of(network)
+        install(network, statement, "a")
+        network.advance(20)
+        check_peers(seen_by(network, "b"), "b", statement, installing=True)
+        network.start("c")
+        network.advance(20)
+        assert "quorum.recovered" in reasons(network, "b")
+        with pytest.raises(RecoveryRefused, match="c is not gone"):
+            check_peers(seen_by(network, "b"), "b", statement, installing=True)
+        network.start("d")
+        network.advance(20)
+        assert [reasons(network, name) for name in "bcd"] == [{}, {}, {}]
+        with pytest.raises(RecoveryRefused, match="can reach a quorum: a, b, c, d"):
+            check_peers(seen_by(network, "b"), "b", statement, installing=True)
 
 
 def test_lost_validator_that_returns_with_another_history_is_reported() -> None:

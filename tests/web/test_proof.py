@@ -9,6 +9,7 @@ from typing import Any
 import msgpack
 import pytest
 from msgspec import msgpack as canonical
+from msgspec.structs import replace
 from playwright.sync_api import Page, expect
 
 from chain.document import to_document
@@ -30,6 +31,7 @@ from tests.node.chain_builder import (
     admit_regulator,
     plain,
     recover,
+    self_signed,
 )
 from tests.web.checks import check, loaded
 from tests.web.harness import Consortium, Devices
@@ -232,3 +234,9 @@ def test_what_follows_a_recovery_needs_its_statement(page: Page, chain: Chain) -
     unsigned["checkpoint"]["recoveries"][0]["approvals"].pop()
     choose(page, json.dumps(unsigned).encode(), "do not lead back", "Checkpoint")
     choose(page, json.dumps(to_document(statement)).encode(), "receipt is genuine", "Checkpoint")
+    header = statement.checkpoint.header
+    expect(page.get_by_role("listitem").filter(has_text=header.hash.hex())).to_be_visible()
+    child = replace(header, height=header.height + 1, parent_hash=header.hash)
+    stray = to_document(statement)
+    stray["checkpoint"]["recoveries"].append(to_document(self_signed(child)))
+    choose(page, json.dumps(stray).encode(), "do not lead back", "Checkpoint")

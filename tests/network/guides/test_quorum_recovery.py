@@ -147,3 +147,4 @@ def test_two_of_four_recover_commit_and_admit_two_new_validators(shell: Shell) -
     verify = "chain verify chain.bin --genesis genesis.json"
     assert "get it from an operator of hospital-a or hospital-b" in shell.run(f"medlock {verify}")
     assert medlock(shell, f"{verify} --checkpoint checkpoint.json")["signers"] == [A, *NEW]
+    assert "relies on the recovery statement" in (shell.folder / "errors").read_text("utf-8")

@@ -6,6 +6,7 @@ from node.api.server.limits import CONNECTIONS_MAX
 from node.operator.descriptors import (
     NEW_PEERS_MAX,
     OWN_MAX,
+    PEAKS_MAX,
     PEER_MAX,
     ConnectionLimits,
     allocate_descriptors,
@@ -29,7 +30,7 @@ def test_api_clients_leave_enough_files_for_nodes_announced_later(
 ) -> None:
     shares = allocate_descriptors(1_024, 3)
     taken = shares.handshakes_max + 2 * shares.connections_max
-    assert taken + OWN_MAX + PEER_MAX * (3 + newcomers) <= 1_024
+    assert taken + OWN_MAX + PEAKS_MAX + PEER_MAX * (3 + newcomers) <= 1_024
 
 
 def test_high_limit_gives_the_default_connection_limits() -> None:

@@ -62,6 +62,7 @@ export default function ProofPage({ session }) {
  */
 async function examine(session, file, ownGenesis, checkpointFile, onProgress) {
   const genesis = await readGenesis(ownGenesis ?? new Blob([await session.bytes("/v1/genesis")]));
+  /** @type {Awaited<ReturnType<typeof readCheckpoint>>} */
   const checkpoint = checkpointFile ? await readCheckpoint(checkpointFile, genesis) : [];
   const verified = await verifyFile(file, genesis, onProgress, checkpoint);
   const replaced = hasReplaced(checkpoint, verified.block);
@@ -71,7 +72,8 @@ async function examine(session, file, ownGenesis, checkpointFile, onProgress) {
   const actions = await Promise.all(
     (verified.receipt?.actions ?? []).map((raw) => decodeAction(raw).catch(() => hex(raw))),
   );
-  return { ...verified, genesis, isOurs, isOnNode, replaced, actions };
+  const statements = (checkpoint.statements ?? []).map((it) => `${it.height}:${hex(it.hash)}`);
+  return { ...verified, genesis, isOurs, isOnNode, replaced, actions, statements };
 }
 
 /**
@@ -125,6 +127,9 @@ function Findings({ session, proof, isOwnGenesis }) {
         <li>${chain ? t("privacy.proof.later_blocks") : t("privacy.proof.later")}</li>
         ${replaced === null && html`<li>${t("privacy.proof.maybe_replaced")}</li>`}
         ${replaced && !isOnNode && html`<li>${t("privacy.proof.replaced")}</li>`}
+        ${proof.statements.map(
+          (each) => html`<li>${t("privacy.proof.statement")} <code>${each}</code></li>`,
+        )}
         ${!isOnNode && html`<li>${t("privacy.proof.not_on_node")}</li>`}
         ${!isOwnGenesis && html`<li>${t("privacy.proof.node_genesis", session.network)}</li>`}
       </ul>

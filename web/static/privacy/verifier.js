@@ -20,9 +20,10 @@ import { Problem } from "../lib/problems.js";
  */
 /** @typedef {Awaited<ReturnType<typeof certified>>} Block */
 /**
- * @typedef {Block[] & {recovered?: string[]}} Checkpoint Its lineage, then its own block. Empty if
- *   there is none.
+ * @typedef {Block[] & {recovered?: string[], statements?: Statement[]}} Checkpoint Its lineage,
+ *   then its own block. Empty if there is none.
  */
+/** @typedef {{hash: Bytes, height: number, parent: Bytes}} Statement A recovery's block. */
 /**
  * @typedef {object} Verified The result of verifying a file.
  * @property {Block} block The receipt's block, or the export's last.
@@ -83,6 +84,7 @@ export async function readCheckpoint(file, genesis) {
     );
     network = hex(genesisHash);
     const recovered = [];
+    const statements = [];
     for (const [block, survivors, approvals] of recoveries) {
       const hash = await sha256(encode(block));
       need(approvals.length === survivors.length, "proof.unsigned", "recovery");
@@ -91,15 +93,37 @@ export async function readCheckpoint(file, genesis) {
         need(isValid, "proof.unsigned", "recovery");
       }
       recovered.push(hex(hash), hex(block[2]));
+      statements.push({ hash, height: block[1], parent: block[2] });
     }
     if (network === genesis.hash) {
       const blocks = await history(header, certificate, lineage, { ...genesis, recovered });
-      return Object.assign(blocks, { recovered });
+      await checkRecoveries(statements, blocks);
+      return Object.assign(blocks, { recovered, statements });
     }
   } catch (cause) {
     throw new Problem(network ? "proof.broken_checkpoint" : "proof.no_checkpoint", { cause });
   }
   throw new Problem("proof.foreign_checkpoint");
+}
+
+/**
+ * Requires each recovery statement to be part of the checkpoint's history, as in
+ * `chain/lineage.py`.
+ * @param {Statement[]} statements @param {Block[]} blocks
+ */
+async function checkRecoveries(statements, blocks) {
+  const signed = blocks.filter((each) => each.isRecovery);
+  const emptyRoot = await sha256(new Uint8Array());
+  const adopted = signed.filter((each) => !equal(each.transactionRoot, emptyRoot));
+  let previous = 0;
+  for (const { hash, height, parent } of statements) {
+    const isKnown =
+      signed.some((each) => equal(each.hash, hash)) ||
+      adopted.some((each) => each.height + 1 === height && equal(each.hash, parent));
+    const isInOrder = previous < height && height <= blocks[blocks.length - 1].height;
+    need(isKnown && isInOrder, "proof.changed", "recovery");
+    previous = height;
+  }
 }
 
 /**
@@ -313,6 +337,7 @@ async function certified(header, certificate, validators, genesis) {
     nextVoters,
     signers,
     validatorCount,
+    isRecovery,
   };
 }
 

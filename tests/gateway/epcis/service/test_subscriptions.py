@@ -199,10 +199,12 @@ async def test_failed_delivery_is_retried(harness: Harness, receiver: Receiver) 
         return found is not None and int(found["attempts"]) > 1 and found
 
     assert (await async_until(repeated_error))["code"] == "epcis.receiver_500"
+    assert [each.code for each in harness.a.gateway.warnings()] == ["gateway.subscriptions"]
     receiver.answer = None
     await async_until(lambda: receiver.ids == [event_id(1)])
     await client.captured(stored(2))
     await async_until(lambda: receiver.ids == [event_id(1), event_id(2)])
+    assert list(harness.a.gateway.warnings()) == []
     assert "deliveryError" not in (await client.get(location)).document
 
 
