@@ -11,6 +11,7 @@ from node.network.sync import Sync
 from simulator.adversary import Adversary
 from simulator.clients import Submission
 from simulator.cluster import Violation
+from simulator.consortium import MEMBERS_MAX
 from simulator.faults.chaos import repair
 from simulator.runtime.loop import VirtualLoop
 from simulator.runtime.network import NetworkConditions
@@ -217,7 +218,12 @@ def test_messages_are_relayed_around_a_broken_link() -> None:
 
 def test_invalid_arguments_leave_nothing_open() -> None:
     before = chain.keys.bindings
-    for wrong in ({"n": 0}, {"n": 14}, {"first": "e"}, {"byzantine": {"e": Adversary()}}):
+    for wrong in (
+        {"n": 0},
+        {"n": MEMBERS_MAX + 1},
+        {"first": "e"},
+        {"byzantine": {"e": Adversary()}},
+    ):
         with pytest.raises(AssertionError, match=r"members|no such member"):
             Simulation(**wrong)  # type: ignore[arg-type]
     assert chain.keys.bindings is before

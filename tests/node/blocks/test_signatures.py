@@ -63,7 +63,7 @@ from tests.node.lone_validator import OTHERS, LoneValidator
 
 STRANGER: Final = "e"
 """A member that has a key but is not a validator."""
-NOT_FROM_PEERS: Final = {"entry", "message", "proposal", "receipt", "vote_record"}
+NOT_FROM_PEERS: Final = {"adopted", "entry", "message", "proposal", "receipt", "vote_record"}
 """Codecs with signatures that peers never send directly: files, receipts, state entries, and
 messages (which arrive inside packets)."""
 T = TypeVar("T")

@@ -71,6 +71,17 @@ def test_r06_drops_only_the_view_change_with_an_invalid_certificate(
     with ScriptedSimulation(perturbation) as simulation:
         first, second, third, fourth = simulation.roles
         simulation.corrupt(fourth, ShortCertificate())
+        delayed: list[Frame] = []
+
+        def is_lost(frame: Frame, packet: Packet | None) -> bool:
+            """Loses one ViewChange, so that the invalid one is among the first three to arrive."""
+            is_view_change = packet is not None and isinstance(packet.signed.message, ViewChange)
+            if delayed or not is_view_change or (frame.source, frame.target) != (first, second):
+                return False
+            delayed.append(frame)
+            return True
+
+        simulation.drop(is_lost)
         height = simulation.begin()
         simulation.show_only(Prepare, third, height=height, view=0)
         simulation.show_only(Commit, height=height, view=0)
