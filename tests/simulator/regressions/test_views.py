@@ -72,10 +72,14 @@ def test_r06_drops_only_the_view_change_with_an_invalid_certificate(
         first, second, third, fourth = simulation.roles
         simulation.corrupt(fourth, ShortCertificate())
         delayed: list[Frame] = []
+        cited: set[str] = set()
 
         def is_lost(frame: Frame, packet: Packet | None) -> bool:
             """Loses one ViewChange, so that the invalid one is among the first three to arrive."""
-            is_view_change = packet is not None and isinstance(packet.signed.message, ViewChange)
+            message = None if packet is None else packet.signed.message
+            if isinstance(message, NewView):
+                cited.update(each.sender for each in message.view_changes)
+            is_view_change = isinstance(message, ViewChange)
             if delayed or not is_view_change or (frame.source, frame.target) != (first, second):
                 return False
             delayed.append(frame)
@@ -89,6 +93,7 @@ def test_r06_drops_only_the_view_change_with_an_invalid_certificate(
         simulation.until(lambda: simulation.prepared(third) is not None, 0.9)
         locked = simulation.prepared(third)
         simulation.until_committed(submission, within_s=10)
+        assert cited == {first, second, third}
         assert simulation.block(second, height).header.hash == locked
         assert simulation.certificate(second, height).view == 1
 
