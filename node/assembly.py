@@ -81,13 +81,17 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
     assert found is not None, "the store has no genesis block"
     drift_ms = active.highest.timestamp_drift_ms_max
     tip = Tip(found.header, found.certificate, validators_of(parts.store.state))
-    if not parts.keeps_all and parts.me in tip.validators:
+    record = VOTE_RECORD.decode(stored.record) if stored.record is not None else None
+    # An old tip may list a former validator, which must be able to catch up.
+    height = tip.header.height
+    may_be_old = not height or stored.condition != "ok" or (record and record.height > height + 1)
+    if not parts.keeps_all and parts.me in tip.validators and not may_be_old:
         raise ValidatorKeepsAll
 
     def signer(validators: ValidatorSet) -> Callable[[Message], bytes] | None:
         public_key = validators.key(parts.me)
         key = next((each for each in keys if each.public == public_key), None)
-        if key is None:
+        if key is None or not parts.keeps_all:
             return None
         return lambda message: key.sign(
             genesis_hash, DOMAINS[type(message)], MESSAGE.encode(message)
@@ -99,7 +103,7 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
         active.timing,
         parameters.term_blocks,
         signer,
-        VOTE_RECORD.decode(stored.record) if stored.record is not None else None,
+        record,
         {name: BLOCK.decode(raw) for name, raw in stored.blocks.items()},
         abstaining=stored.condition != "ok",
         first_sequence=parts.clock.wall_ms(),

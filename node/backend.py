@@ -127,9 +127,10 @@ class Backend(Protocol):
         """Returns a context in which `in_thread` may read these attachments. If they are in the
         object store, it uses threads that no other work waits for."""
 
-    async def finish_erasures(self) -> None:
+    async def finish_erasures(self, erasure: bytes | None = None) -> None:
         """Returns once this node has no copy of an erased attachment, on disk or in its object
-        store. Raises `Busy` if the object store cannot confirm that."""
+        store. Raises `Busy` if the object store cannot confirm that. With `erasure`, the object
+        store is asked again for each attachment of that erasure."""
 
     def status(self) -> NodeStatus:
         """Returns the response body of `GET /v1/status`."""

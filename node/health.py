@@ -82,7 +82,9 @@ class Health:
         needs_statement: Callable[[], str | None],
         active: Callable[[], ActiveParameters],
         genesis_hash: bytes,
+        keeps_all: bool = True,
     ) -> None:
+        self._keeps_all = keeps_all
         self._mesh = mesh
         self._store = store
         self._attachments = attachments
@@ -145,7 +147,13 @@ class Health:
             yield LARGE_STATE
         replica = self._replica()
         lacks_key = replica.me in replica.tip.validators and not replica.can_sign
-        if lacks_key and not self.is_behind():
+        if lacks_key and not self._keeps_all and not self.is_behind():
+            yield NodeWarning(
+                "validator.own_content",
+                'this validator does not vote, because storage.keep is "own"',
+                'set keep = "all" under [storage] in node.toml, and restart the node',
+            )
+        elif lacks_key and not self.is_behind():
             yield NodeWarning(
                 "validator.missing_key",
                 "this validator cannot vote, because keys/node.keys lacks its consensus key",

@@ -17,6 +17,7 @@ from node.backend import Busy, Committed, FreshBlock
 from node.blocks.admission import Offered, OnChain, Outcome, is_light
 from node.blocks.mempool import Entry, is_restricting
 from node.blocks.receipts import ReceiptWriter
+from node.blocks.references import erased_by
 from node.blocks.stall import explain_stall
 from node.condition import Reason
 from node.member import MemberNode
@@ -203,10 +204,13 @@ class NodeBackend:
         readers = None if objects is None else objects.readers_for(hashes)
         return nullcontext() if readers is None else using(readers)
 
-    async def finish_erasures(self) -> None:
+    async def finish_erasures(self, erasure: bytes | None = None) -> None:
         await self.in_thread(self.attachments.finish_erasures)
         if (objects := self._node.parts.objects) is not None:
-            await objects.finish_erasures()
+            erased = (
+                await self.in_thread(partial(erased_by, self.store, erasure)) if erasure else ()
+            )
+            await objects.finish_erasures(erased)
 
     # Status.
 

@@ -8,7 +8,9 @@ import asyncio
 import heapq
 import random
 import re
-from collections.abc import Iterable, Iterator
+import threading
+import time
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from hashlib import sha256
 from itertools import groupby
@@ -47,6 +49,13 @@ RETRIED_MAX: Final = 128
 """How many awaited attachments each of those checks looks for in the object store."""
 ERASURE_ROUNDS: Final = 40
 """For how many rounds an attestation waits before it fails and is retried."""
+RECONCILE_ROUNDS: Final = 172_800
+"""An idle node compares all objects with its index once a day, in case the bucket was restored."""
+SETTLE_S: Final = 900.0
+"""How long the object store may take to complete an upload that this node has given up on."""
+GUEST_S: Final = 0.2
+"""How long a thread of another pool waits for its turn to read from the object store."""
+_THREADS: Final = "medlock-objects"
 
 
 class ObjectMover:
@@ -58,8 +67,11 @@ class ObjectMover:
         self._attachments = attachments
         self._objects = objects
         self._claimed = claimed
-        attachments.read_object = objects.read
-        self._readers, self._thread = ThreadWorkers(READERS), ThreadWorkers(1)
+        attachments.read_object = self._read
+        self._readers, self._thread = ThreadWorkers(READERS, _THREADS), ThreadWorkers(1, _THREADS)
+        self._guest = threading.Lock()
+        self._abandoned = dict.fromkeys(attachments.uploads(), time.monotonic())
+        """When this node gave up on each upload whose outcome it does not know."""
         self.backlog = 0
         """How many attachments are waiting on the local disk to be moved."""
         self._problem: ObjectStoreProblem | None = None
@@ -71,13 +83,26 @@ class ObjectMover:
         """Returns the threads that must read these attachments, if any is in the object store."""
         return self._readers if any(map(self._attachments.is_moved, hashes)) else None
 
+    def _read(self, digest: bytes, start: int, size: int) -> bytes:
+        """Notes and sealed keys are rarely objects, so their readers use ordinary threads. Only one
+        of those may wait for the object store."""
+        if threading.current_thread().name.startswith(_THREADS):
+            return self._objects.read(digest, start, size)
+        if not self._guest.acquire(timeout=GUEST_S):
+            raise ObjectStoreProblem("objects.failing", "the object store is busy")
+        try:
+            return self._objects.read(digest, start, size)
+        finally:
+            self._guest.release()
+
     def check(self) -> None:
         """Checks the object store, and claims the prefix if the node has none. Blocks, and raises
         `ObjectStoreProblem`."""
         is_first = not self._claimed.exists()
         self._objects.check(may_claim=is_first)
-        if is_first:
-            write_atomically(self._claimed, f"{self._objects.url}\n".encode())
+        url = f"{self._objects.url}\n".encode()
+        if is_first or self._claimed.read_bytes() != url:
+            write_atomically(self._claimed, url)
 
     async def run(self) -> None:
         """Runs until canceled."""
@@ -91,11 +116,14 @@ class ObjectMover:
         self.backlog = len(waiting)
         self._rounds += 1
         is_periodic = self._rounds % CHECK_ROUNDS == 0
+        if self._rounds % RECONCILE_ROUNDS == 0:
+            self._is_reconciled = False
         is_due = self._problem or not self._objects.is_usable or is_periodic
         try:
             if waiting or is_due or not self._is_reconciled:
                 self.check()
             self._delete_erased()
+            self._settle_uploads()
             if not self._is_reconciled:
                 self._reconcile()
             if is_periodic:
@@ -112,18 +140,30 @@ class ObjectMover:
         else:
             self._problem = None
 
-    async def finish_erasures(self) -> None:
+    async def finish_erasures(self, erased: Collection[bytes]) -> None:
         """Returns once the object store has no erased attachment and keeps no deleted objects.
+        It is asked again for those in `erased`, in case it was restored since their deletion.
         Raises `Busy` if that cannot be confirmed now."""
         try:
             for _ in range(ERASURE_ROUNDS):
-                await self._readers.run(self._objects.check)
-                if self._is_reconciled and not self._attachments.erased_objects():
+                if await self._readers.run(lambda: self._is_clean(erased)):
                     return
                 await asyncio.sleep(ROUND_S)
         except ObjectStoreProblem as problem:
             raise Busy(problem.code, problem.what) from None
         raise Busy("objects.failing", "the object store may still have erased attachments")
+
+    def _is_clean(self, erased: Collection[bytes]) -> bool:
+        self._objects.check()
+        attachments = self._attachments
+        if attachments.erased_objects() or any(map(attachments.erased, attachments.uploads())):
+            return False
+        probes = (self._objects.read(each, 0, 1) for each in self._until_closed(erased))
+        if not self._is_reconciled:
+            return False
+        if is_restored := any(probes):
+            self._is_reconciled = False
+        return not is_restored
 
     def warnings(self) -> Iterator[NodeWarning]:
         """Yields a warning if the latest round failed."""
@@ -145,12 +185,28 @@ class ObjectMover:
                 self._objects.delete(digest)
             self._attachments.mark_objects_deleted(hashes)
 
+    def _settle_uploads(self) -> None:
+        for digest, given_up_s in list(self._abandoned.items()):
+            if time.monotonic() - given_up_s >= SETTLE_S:
+                # An erasure after this point deletes the object itself.
+                if self._attachments.erased(digest):
+                    self.check()
+                    self._objects.delete(digest)
+                self._attachments.mark_uploading(digest, is_open=False)
+                del self._abandoned[digest]
+
     def _move(self, digest: bytes) -> None:
         attachments = self._attachments
         if not attachments.is_movable(digest):
             return
         size = attachments.size(digest)
-        self._objects.write(digest, size, self._until_closed(attachments.stream(digest)))
+        attachments.mark_uploading(digest, is_open=True)
+        try:
+            self._objects.write(digest, size, self._until_closed(attachments.stream(digest)))
+        except Exception:
+            self._abandoned[digest] = time.monotonic()
+            raise
+        attachments.mark_uploading(digest, is_open=digest in self._abandoned)
         if not self._is_intact(digest, size):
             raise ObjectStoreProblem("objects.failing", "the object store returned other bytes")
         attachments.mark_moved(digest, size)

@@ -16,6 +16,7 @@ WarningCode = Literal[
     "chain.other_history",
     "validator.equivocated",
     "validator.missing_key",
+    "validator.own_content",
     "state.too_large",
     "backup.missing",
     "backup.outdated",

@@ -53,8 +53,8 @@ async def run_sized(
 
 
 class ThreadWorkers:
-    def __init__(self, threads: int) -> None:
-        self._pool = ThreadPoolExecutor(threads, thread_name_prefix="medlock")
+    def __init__(self, threads: int, name: str = "medlock") -> None:
+        self._pool = ThreadPoolExecutor(threads, thread_name_prefix=name)
 
     async def run(self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._pool, work)

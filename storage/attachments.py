@@ -485,6 +485,14 @@ class AttachmentStore:
             self._index.write_batch(changes)
         self.finish_erasures()
 
+    def mark_uploading(self, digest: bytes, *, is_open: bool) -> None:
+        """Durably records whether the object store may still complete an upload of `digest`."""
+        self._index.write_batch([(keyspace.UPLOAD + digest, b"" if is_open else None)])
+
+    def uploads(self) -> list[bytes]:
+        """Returns the attachments with an upload that the object store may still complete."""
+        return [key for key, _ in self._scan(keyspace.UPLOAD)]
+
     def erased_objects(self) -> list[bytes]:
         """Returns some of the erased attachments that the object store may still have."""
         return [key for key, _ in islice(self._scan(keyspace.ERASED_OBJECT), ERASED_BATCH_MAX)]

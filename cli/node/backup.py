@@ -82,6 +82,13 @@ def verify(
         directory = Directory(path)
         passphrase = directory.passphrase(directory.load_config({}, os.environ).config)
         outdated.update(keys.lacking(_Keys(key_files(directory), passphrase).held))
+        claimed = directory.objects_path
+        if claimed.exists() and claimed.read_bytes() != found.files.get(claimed.name):
+            raise BackupOutdated(
+                "the backup is older than the setting storage.objects",
+                why="a node restored from it would not erase the documents in the object store",
+                fix="make a new backup",
+            )
     if api is not None:
         outdated.update(asyncio.run(_replaced(keys, Address(api, None, timeout_s))))
     if outdated:

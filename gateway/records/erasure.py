@@ -102,6 +102,7 @@ class Eraser:
             return
         if await self._backend.in_thread(self._has_former_database):
             raise FormerDatabaseExistsError
+        await self._backend.finish_erasures(erasure)
         try:
             await self._submitter.commit_actions(ErasureAttest(erasure))
         except Rejected as error:

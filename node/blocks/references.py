@@ -57,6 +57,12 @@ def tombstones(keys: Iterable[bytes]) -> list[bytes]:
     return [key.removeprefix(prefix) for key in keys if key.startswith(prefix)]
 
 
+def erased_by(store: Store, erasure: bytes) -> list[bytes]:
+    """Returns the hashes of the attachments that `erasure` has erased. Reads every tombstone."""
+    pairs = store.state.scan(TOMBSTONE.prefix)
+    return tombstones(key for key, raw in pairs if TOMBSTONE.decode(raw).erasure == erasure)
+
+
 def follow_block(
     attachments: AttachmentStore,
     header: Header,

@@ -64,8 +64,8 @@ OFFER_HINTS: Final = 16
 FLOOD_POINTS: Final = 10
 FAULT_POINTS: Final = 20
 DOWNLOADS_OWNER_MAX: Final = 4
-"""The most concurrent multi-chunk downloads for one member, so that it cannot block others.
-Readers have this many for each peer."""
+"""The most concurrent multi-chunk downloads for one member from one peer, so that neither can
+block others."""
 OBJECT_SERVERS: Final = 4
 OBJECT_READS_MEMBER_MAX: Final = 8
 """The most requests from one peer that wait for the object store. Excess ones are dropped."""
@@ -85,10 +85,6 @@ class _Reason(NamedTuple):
     owner: str
     account: bytes
     size: int | None
-
-    def share(self, peer: str) -> tuple[str, str]:
-        """Returns the key under which a download from `peer` counts toward its limit."""
-        return self.owner, peer if self.owner == READ else ""
 
 
 class _Received(NamedTuple):
@@ -145,6 +141,7 @@ class Replication:
         """The validators, in the order in which this node asks them for attachments."""
         self._downloads: Counter[tuple[str, str]] = Counter()
         self._woken = asyncio.Event()
+        self._is_idle = False
         self._read_up_to = b""
         """The hash at which to resume reading the store's list of missing attachments."""
         self._round_s = ROUND_S_MIN
@@ -197,6 +194,8 @@ class Replication:
     def retain(self, named: Container[bytes]) -> None:
         """Stops fetching uncommitted attachments that are not in `named`, the hashes that pending
         transactions refer to. Also expires peers' old announcements of unneeded attachments."""
+        if self._is_idle and self.missing:
+            self._woken.set()  # A reader has found a damaged attachment.
         if len(self._wanted) > self._wanted.count(COMMITTED):
             self._wanted.retain(named)
         for peer in self._peers.values():
@@ -381,11 +380,9 @@ class Replication:
                 self._woken.clear()
                 await self._read_list()
                 self._ask_peers(tasks)
-                is_idle = not self._wanted and not self.missing and not self._has_offers()
-                # Nothing wakes this loop if an object turns out to be lost.
-                idle_s = None if self._objects is None else ROUND_S_MIN
+                self._is_idle = not self._wanted and not self.missing and not self._has_offers()
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(idle_s if is_idle else POLL_S):
+                    async with asyncio.timeout(None if self._is_idle else POLL_S):
                         await self._woken.wait()
 
     async def _read_list(self) -> None:
@@ -466,7 +463,7 @@ class Replication:
             dealt_with = {*received.kept, *received.unanswered}
             if received.cut is not None:
                 digest, first = received.cut
-                share, download = asked[digest].share(member), (digest, for_vote)
+                share, download = (asked[digest].owner, member), (digest, for_vote)
                 if self._downloads[share] < DOWNLOADS_OWNER_MAX:
                     begun.remove(download)
                     self._downloads[share] += 1
@@ -574,7 +571,7 @@ class Replication:
             else:
                 self._wanted.missed([digest], self._now_s())
         finally:
-            self._downloads[reason.share(member)] -= 1
+            self._downloads[reason.owner, member] -= 1
             self._woken.set()
 
     async def _read_chunks(
@@ -586,7 +583,7 @@ class Replication:
             writer = await workers.run(lambda: self._attachments.writer(digest, size, account))
         except (AttachmentErased, QuotaExceeded):
             return False
-        offset = 0
+        offset, begun_s = 0, self._now_s()
         try:
             while content:
                 await workers.run(partial(writer.write, content))
@@ -597,9 +594,10 @@ class Replication:
                     return True
                 if self._attachments.has(digest):
                     return True  # Another peer was faster.
-                sources = sum((digest, False) in each.downloads for each in self._peers.values())
+                now_s, validators = self._now_s(), map(self._peers.get, self._validators)
+                sources = sum((digest, False) in each.downloads for each in validators if each)
                 may_be_false = sources <= (len(self._validators) - 1) // 3
-                self._wanted.progressed(digest, self._now_s(), may_be_false=may_be_false)
+                self._wanted.progressed(digest, now_s, now_s - begun_s if may_be_false else None)
                 number = self._requests.number()
                 request = AttachmentRequest(number, (digest,), offset, peer.bytes_max)
                 response = await self._request(member, peer, request)

@@ -26,6 +26,8 @@ OVERDUE_S: Final = 1.0
 """How long an attachment request may make no progress before another peer is asked."""
 VOTE_OVERDUE_S: Final = 0.25
 """How long a request for attachments that a vote needs may stall before another peer is asked."""
+UNVERIFIED_S_MAX: Final = 30.0
+"""How long a background download relies on peers that may all be lying."""
 BACKOFF_S_MIN: Final = 0.5
 BACKOFF_S_MAX: Final = 8.0
 
@@ -188,11 +190,17 @@ class Wanted:
         self._ask(member, chosen, now_s)
         return chosen
 
-    def progressed(self, digest: bytes, now_s: float, *, may_be_false: bool = False) -> None:
+    def progressed(self, digest: bytes, now_s: float, unverified_s: float | None = None) -> None:
         """Records that part of the attachment has arrived. If all peers that are sending it may be
-        lying, a reader does not wait for them, because only the last part would reveal that."""
+        lying, `unverified_s` is the age of the download. Only the last part would reveal a lie, so
+        a reader then asks another peer at once, and a background download after
+        `UNVERIFIED_S_MAX`."""
         want = self._wants.get(digest)
-        if digest in self._asked and not (may_be_false and want and want.owner == READ):
+        is_read = want is not None and want.owner == READ
+        keeps_waiting = unverified_s is None or (
+            not is_read and (unverified_s < UNVERIFIED_S_MAX or digest in self._urgent)
+        )
+        if digest in self._asked and keeps_waiting:
             self._asked[digest] = now_s
             self._asked.move_to_end(digest)
 

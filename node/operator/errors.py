@@ -504,7 +504,10 @@ class ValidatorKeepsAll(OperatorError):
     code, exit_code = "E088", Exit.CONFIG
     cause = 'this node is a validator, but storage.keep is "own"'
     why = "a validator must store all content, because other nodes fetch it from there"
-    fix = 'set keep = "all" under [storage] in node.toml, or have the members remove the validator'
+    fix = (
+        'set keep = "all" under [storage] in node.toml. If the members have removed the validator, '
+        "change it back once the node has caught up"
+    )
 
 
 class ObjectStoreDenied(OperatorError):

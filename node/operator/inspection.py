@@ -52,7 +52,21 @@ def inspect_directory(
     """Checks the chain, vote record and attachments. Only with `deep` does it read the contents of
     the attachments, while `progress` rises to `STEPS`."""
     chain = _chain(directory, directory.genesis())
-    return [chain, _votes(directory), _attachments(directory, progress, deep=deep)]
+    attachments = _attachments(directory, progress, deep=deep)
+    found, warnings = attachments.found, []
+    if chain.problem is None and found.get("height", 0) > chain.found.get("height", 0):
+        warnings.append(
+            "attachments/ has followed blocks that data/ lacks. If they never return, no "
+            "erasure reaches their content, so delete DIR/attachments once it is recovered."
+        )
+    if "unnamed_objects" in found:
+        warnings.append(
+            "No known block names the unnamed objects, so no erasure reaches them. If the node "
+            "has caught up, delete them from the object store once their records are recovered."
+        )
+    if warnings:
+        found["warning"] = " ".join(warnings)
+    return [chain, _votes(directory), attachments]
 
 
 @contextmanager
@@ -135,7 +149,9 @@ def _attachments(directory: Directory, progress: Callable[[int], None], *, deep:
             found["height"] = attachments.position.height
             missing = found["missing"] = attachments.missing
             found["contents"] = "hashed" if deep else "not read; use --deep to hash them"
-            if deep and (damaged := _damaged_contents(directory, attachments, progress)):
+            if deep and (unnamed := _open_objects(directory, attachments)):
+                found["unnamed_objects"] = unnamed
+            if deep and (damaged := _damaged_contents(attachments, progress)):
                 found["damaged"] = damaged[:LISTED_MAX]
                 what = f"{len(damaged)} attachments do not match their hashes"
                 raise StoreDamaged("attachments.damaged", what)
@@ -154,15 +170,21 @@ def _attachments(directory: Directory, progress: Callable[[int], None], *, deep:
     return Part("attachments", found, None)
 
 
-def _damaged_contents(
-    directory: Directory, attachments: AttachmentStore, progress: Callable[[int], None]
-) -> list[str]:
+def _open_objects(directory: Directory, attachments: AttachmentStore) -> list[str]:
+    """Lets `attachments` read from the object store, if the node has one. Returns the objects that
+    no block has named, as far as `attachments` knows."""
+    if not (directory.objects_path.exists() or any(attachments.moved())):
+        return []
+    config = directory.load_config({}, os.environ).config
+    if (objects := connect(directory, config, directory.card().id)) is None:
+        return []
+    objects.check()
+    attachments.read_object = objects.read
+    return [each.hex() for each, _ in objects.listing() if not attachments.committed([each])]
+
+
+def _damaged_contents(attachments: AttachmentStore, progress: Callable[[int], None]) -> list[str]:
     """Reads every attachment, and returns the hashes that their contents do not match."""
-    if any(attachments.moved()):
-        config = directory.load_config({}, os.environ).config
-        if (objects := connect(directory, config, directory.card().id)) is not None:
-            objects.check()
-            attachments.read_object = objects.read
     damaged = []
     for digest in attachments.stored():
         progress(digest[0])

@@ -41,18 +41,22 @@ def last_backup(directory: Directory) -> LastBackup | None:
 
 
 def backup_warnings(directory: Directory) -> Iterator[NodeWarning]:
-    """Yields a warning if there is no backup, or if a key file has changed since the last one."""
+    """Yields a warning if there is no backup, or if a key file or the object store has changed
+    since the last one."""
     last = last_backup(directory)
     if last is None:
         yield NodeWarning("backup.missing", "this node's keys have never been backed up", _FIX)
         return
     try:
         files = key_files(directory)
+        if directory.objects_path.exists():
+            files["objects"] = directory.objects_path.read_bytes()
     except OSError as error:
         cause = f"cannot compare {error.filename} with the last backup: {error.strerror}"
         yield NodeWarning("backup.outdated", cause, f"check the file's permissions, and {_FIX}")
         return
     new = [name for name, raw in files.items() if last.hashes.get(name) != sha256(raw).digest()]
     if new:
-        cause = f"the last backup does not have the current {', '.join(new)}"
+        names = ("storage.objects" if each == "objects" else each for each in new)
+        cause = f"the last backup does not have the current {', '.join(names)}"
         yield NodeWarning("backup.outdated", cause, _FIX)

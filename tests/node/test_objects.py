@@ -4,7 +4,8 @@ import asyncio
 import logging
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
@@ -20,12 +21,15 @@ from node.objects import ObjectMover, open_mover
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import OperatorError
+from node.operator.inspection import inspect_directory
+from node.operator.last_backup import backup_warnings, record_backup
 from p2p.mesh import Channel
 from p2p.wire import AttachmentRequest, encode
 from storage.attachments import AttachmentStore
 from storage.errors import AttachmentDamaged, AttachmentErased, ObjectStoreProblem
 from storage.objects import ObjectStore
 from storage.packs import CHUNK_BYTES, LARGE_BYTES_MIN, PackFiles
+from storage.protocols import Position
 from tests.gateway.http.harness import patient
 from tests.network.gateways import A, Gateways
 from tests.network.harness import NODES, Testnet, medlock
@@ -112,9 +116,9 @@ class Node:
     def warning(self) -> str:
         return "".join(f"{each.cause}; {each.fix}" for each in self.mover.warnings())
 
-    async def may_attest(self) -> bool:
+    async def may_attest(self, *erased: bytes) -> bool:
         try:
-            await self.mover.finish_erasures()
+            await self.mover.finish_erasures(erased)
         except Busy:
             return False
         return True
@@ -131,6 +135,7 @@ def relay() -> Iterator[Relay]:
 def node(tmp_path: Path, relay: Relay, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
     monkeypatch.setattr("node.objects.ERASURE_ROUNDS", 1)
     monkeypatch.setattr("node.objects.ROUND_S", 0)
+    monkeypatch.setattr("node.objects.SETTLE_S", 0)
     with closing(Node(tmp_path, relay, server().new_prefix())) as opened:
         yield opened
 
@@ -245,6 +250,112 @@ async def test_a_restored_bucket_loses_erased_objects_and_its_gaps_are_fetched(n
     node.mover.work()
     assert await node.may_attest()
     assert (node.prefix.hashes(), node.store.awaited()) == ({name(kept)}, [name(lost)])
+
+
+@pytest.mark.parametrize("end", ["timeout", "timeout and retry", "timeout and restart", "kill"])
+async def test_nothing_is_attested_while_an_abandoned_upload_may_still_complete(
+    node: Node, end: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def abandon(*_: object) -> None:
+        raise Killed if end == "kill" else ObjectStoreProblem("objects.failing", "timed out")
+
+    monkeypatch.setattr("node.objects.SETTLE_S", 3_600)
+    other, raw = node.moved(), node.commit()
+    with monkeypatch.context() as patch, suppress(Killed):
+        patch.setattr(ObjectStore, "write", abandon)
+        node.mover.work()
+    node.store.erase([name(other)])
+    if end == "timeout and retry":
+        node.mover.work()
+        assert await node.may_attest(name(other)), "other erasures do not wait"
+    node.store.erase([name(raw)])
+    if end != "kill":
+        node.mover.work()
+    if end in {"kill", "timeout and restart"}:
+        node.restart()
+        node.mover.work()
+    assert node.prefix.hashes() == set()
+    assert not await node.may_attest(name(raw))
+    node.prefix.put(name(raw), raw)
+    monkeypatch.setattr("node.objects.SETTLE_S", 0)
+    node.mover.work()
+    assert (await node.may_attest(name(raw)), node.prefix.hashes()) == (True, set())
+    assert node.store.uploads() == []
+
+
+async def test_a_bucket_that_is_restored_under_a_running_node_loses_erased_objects(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    raw = node.moved()
+    node.store.erase([name(raw)])
+    node.mover.work()
+    node.prefix.put(name(raw), raw)
+    assert not await node.may_attest(name(raw))
+    node.mover.work()
+    assert (await node.may_attest(name(raw)), node.prefix.hashes()) == (True, set())
+
+    node.prefix.put(name(raw), raw)  # Only the periodic comparison finds it after the attestation.
+    monkeypatch.setattr("node.objects.RECONCILE_ROUNDS", 2)
+    for _ in range(2):
+        node.mover.work()
+    assert node.prefix.hashes() == set()
+
+
+async def test_a_silent_store_holds_one_thread_of_readers_that_did_not_expect_an_object(
+    node: Node,
+) -> None:
+    raw = node.moved()
+    node.relay.fault = "silent"
+    with ThreadPoolExecutor(4) as threads:
+        reads = [threads.submit(node.store.read, name(raw)) for _ in range(4)]
+        try:
+            await async_until(lambda: node.relay.withheld + sum(it.done() for it in reads) == 4)
+            assert node.relay.withheld == 1
+        finally:
+            node.relay.fault = ""
+    assert sum(isinstance(each.exception(), ObjectStoreProblem) for each in reads) == 3
+    assert node.store.read(name(raw)) == raw
+
+
+def test_a_backup_is_outdated_once_the_object_store_changes(tmp_path: Path) -> None:
+    directory = Directory(tmp_path)
+    with closing(AttachmentStore.create(directory.attachments_path, lambda: 0)) as store:
+        record_backup(directory, 0, {})
+        for prefix in (server().new_prefix(), server().new_prefix()):
+            assert list(backup_warnings(directory)) == []
+            with closing(ObjectStore(prefix.url, ACCESS_KEY, SECRET_KEY, "a node")) as copied:
+                copied.check(may_claim=True)
+            with closing(mover_for(prefix.url, tmp_path, store)) as mover:
+                mover.check()
+            (warning,) = backup_warnings(directory)
+            assert (warning.code, "storage.objects" in warning.cause) == ("backup.outdated", True)
+            record_backup(directory, 0, {"objects": directory.objects_path.read_bytes()})
+
+
+def test_inspection_reports_content_of_blocks_that_the_chain_lacks(tmp_path: Path) -> None:
+    network, prefix = Testnet(tmp_path / "testnet", NODES[:1]), server().new_prefix()
+    network.make()
+    directory = Directory(network.path / A)
+    write_credentials(directory.path / "s3")
+    write(directory, "storage", f'objects = "{prefix.url}"\nobjects_credentials_file = "s3"')
+    config, lost = directory.load_config({}, {}).config, random_bytes(LARGE_BYTES_MIN)
+    prefix.put(name(lost), lost)
+
+    def found() -> dict[str, Any]:
+        return inspect_directory(directory, lambda _: None, deep=True)[-1].found
+
+    with (
+        closing(AttachmentStore.create(directory.attachments_path, lambda: 0)) as store,
+        open_mover(directory, config, A, store),
+    ):
+        pass
+    assert found().get("unnamed_objects") == [name(lost).hex()]
+    assert "delete them" in found()["warning"]
+    with closing(AttachmentStore.open(directory.attachments_path, lambda: 0)) as store:
+        store.put(name(lost), lost)
+        store.mark_committed([name(lost)], Position(7, bytes(32)))
+    assert "unnamed_objects" not in found()
+    assert "delete DIR/attachments" in found()["warning"]
 
 
 def test_a_file_that_a_restore_puts_back_beside_its_object_is_deleted(node: Node) -> None:
@@ -461,6 +572,7 @@ async def test_a_silent_store_delays_neither_votes_nor_commits(
         prefixes[holders[0]].put(name(old), new)
         with pytest.raises(AttachmentDamaged):
             await read(backends[0])
+        four.nodes[holders[0]].node.replication.retain(())  # Housekeeping does this every second.
         await async_until(lambda: backends[0].attachments.is_moved(name(old)))
         assert await read(backends[0]) == old
         assert not four.board.penalties

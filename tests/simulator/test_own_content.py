@@ -14,6 +14,7 @@ from p2p.wire import AttachmentChunk, AttachmentPart, AttachmentRequest, Kind, d
 from simulator.runtime.machine import NodeProcess
 from simulator.runtime.network import Frame
 from simulator.simulation import Simulation
+from storage.errors import AttachmentDamaged
 
 SMALL, LARGE = 1_000, 6 << 20
 
@@ -23,7 +24,7 @@ class Network:
 
     def __init__(self, simulation: Simulation) -> None:
         self.simulation = simulation
-        self.keeps_all = False
+        self.keeps_own = {"e"}
 
     @property
     def observer(self) -> NodeProcess:
@@ -57,7 +58,7 @@ class Network:
 @pytest.fixture
 def network(monkeypatch: pytest.MonkeyPatch) -> Iterator[Network]:
     def parts(me: str, *others: Any, **named: Any) -> Parts:
-        return Parts(me, *others, **named, keeps_all=me != "e" or made.keeps_all)
+        return Parts(me, *others, **named, keeps_all=me not in made.keeps_own)
 
     def everything(_: object, __: str, transaction: Transaction) -> set[bytes]:
         return {each.hash for each in transaction.attachments}
@@ -104,9 +105,10 @@ def test_read_succeeds_while_one_holder_answers_and_fails_in_time_without(
     assert network.error_of(network.obtain(other)) is None
 
 
+@pytest.mark.parametrize("has_reader", [True, False])
 @pytest.mark.parametrize("size", [SMALL, LARGE])
-def test_validator_that_keeps_sending_wrong_bytes_does_not_hold_up_a_reader(
-    network: Network, size: int, monkeypatch: pytest.MonkeyPatch
+def test_validator_that_keeps_sending_wrong_bytes_does_not_hold_up_a_download(
+    network: Network, size: int, has_reader: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     digest = network.write(size)
     monkeypatch.setattr("node.network.replication.DOWNLOADS_OWNER_MAX", 1)
@@ -128,9 +130,49 @@ def test_validator_that_keeps_sending_wrong_bytes_does_not_hold_up_a_reader(
         return True
 
     simulation.drop(lie)
-    assert network.error_of(network.obtain(digest)) is None
+    store = observer.backend.attachments
+    if has_reader:
+        assert network.error_of(network.obtain(digest)) is None
+    else:
+        observer.node.replication.want_committed(store.mark_committed([digest]))
+        simulation.until(lambda: store.has(digest), within_s=40)
     assert faulty
-    assert observer.backend.attachments.has(digest)
+    assert store.has(digest)
+
+
+def test_idle_node_fetches_an_attachment_that_it_finds_damaged(network: Network) -> None:
+    digest, process = network.write(SMALL), network.simulation.machines["b"].process
+    assert process is not None
+    store = process.backend.attachments
+    store._files.overwrite([store._location(digest)])
+    with pytest.raises(AttachmentDamaged):
+        store.read(digest)
+    network.simulation.until(lambda: store.has(digest), within_s=5)
+
+
+def test_founder_with_only_its_own_content_syncs_but_never_votes(network: Network) -> None:
+    simulation = network.simulation
+    network.write(SMALL)
+    network.keeps_own = {"d"}
+    simulation.crash("d", "kept")
+    simulation.wipe("d", "data")
+    simulation.start("d")
+    process = simulation.machines["d"].process
+    assert process is not None
+    network.write(SMALL)
+    simulation.until(lambda: simulation.height("d") == simulation.height("a"))
+    assert not process.node.engine.replica.can_sign
+    assert [each.code for each in process.node.health.warnings()] == ["validator.own_content"]
+
+    simulation.membership.remove("d", forced=True)
+    simulation.until(lambda: "d" not in simulation.validators.current.members)
+    simulation.crash("d", "kept")
+    simulation.wipe("d", "all")
+    simulation.start("d")
+    simulation.until(lambda: simulation.height("d") == simulation.height("a"))
+    process = simulation.machines["d"].process
+    assert process is not None
+    assert not process.node.health.warnings()
 
 
 def test_erasure_reaches_a_download_whose_source_has_stalled(network: Network) -> None:
@@ -161,7 +203,7 @@ def test_node_can_become_a_validator_only_once_it_keeps_and_has_everything(
     simulation.advance(20)
     assert not network.is_fit()
 
-    network.keeps_all = True
+    network.keeps_own = set()
     simulation.drop(lambda frame, _: frame.kind == Kind.ATTACHMENT_CHUNK)
     network.restart()
     simulation.advance(20)

@@ -21,8 +21,9 @@ from ledger.access.emergencies import overdue_review
 from ledger.actions import decode_action
 from ledger.governance.rates import RATES
 from ledger.ids import organization_owner
+from ledger.queries import principal
 from ledger.schema.consent import CONSENT, ConsentGrant
-from ledger.schema.consortium import RECENT_ACTIONS
+from ledger.schema.consortium import RECENT_ACTIONS, RecentActionsEntry
 from ledger.state import DecodedState, ScannedState, decoded
 from node.api.auth.access import SUBMITTERS, Scope, scoped
 from node.api.routes.consents import exemptions_of
@@ -75,7 +76,7 @@ async def submit_transaction(call: Call) -> web.Response:
     try:
         transaction_id = await call.backend.submit(submission.transaction, submission.attachments)
     except Rejected as error:
-        raise await _explained(call, error) from None
+        raise await _explained(call, error, submission.transaction) from None
     if call.arguments["wait"] != "committed":
         return call.reply(AcceptedTransaction(transaction_id, "accepted"), status=202)
     timeout_ms: int = call.arguments["timeout_ms"]
@@ -121,14 +122,21 @@ async def _exemptions(call: Call, raw: bytes) -> tuple[ExplainedExemption, ...]:
     return await read_state(call, read)
 
 
-async def _explained(call: Call, error: Rejected) -> Problem:
+async def _explained(call: Call, error: Rejected, raw: bytes) -> Problem:
     """Converts a rejection to a `Problem`, and adds what the code alone cannot say: which
     break-glass access is overdue for review, or when a rate-limited action is possible again."""
     problem, member = problems.of(error), call.authenticated.member
-    if rate := next((each for each in RATES if each.code == error.code), None):
-        recent = await read_state(
-            call, lambda state: RECENT_ACTIONS.get(DecodedState(state), rate.name, member)
-        )
+    rate = next((each for each in RATES if each.code == error.code), None)
+    # The caller may have relayed another member's transaction, whose actions are common data.
+    if rate is not None and (call.may(Scope.LEDGER_COMMON) or _may_see(call, raw)):
+
+        def recent_actions(state: StateSnapshot) -> RecentActionsEntry | None:
+            sender = principal(state, BODY.decode(SIGNED.decode(raw).body).sender)
+            if sender is None:
+                return None
+            return RECENT_ACTIONS.get(DecodedState(state), rate.name, sender.organization)
+
+        recent = await read_state(call, recent_actions)
         # The time is 0 if the earlier actions are still pending or in the same transaction.
         if allowed_ms := rate.allowed_from_ms(recent):
             when = dt.datetime.fromtimestamp(allowed_ms // 1_000 + 1, dt.UTC)

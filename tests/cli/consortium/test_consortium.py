@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -32,6 +33,7 @@ from ledger.actions import Action
 from ledger.schema.consortium import NodeAnnounce
 from ledger.schema.identity import OrganizationRekey
 from ledger.schema.policies import DAY_MS
+from node.api.auth.access import SCOPES_OF_KIND, Scope
 from node.operator.directory import read_card
 from tests.cli.member_commands import (
     STAFF,
@@ -410,7 +412,9 @@ def test_proposing_rules_requires_software_that_supports_them(cli: GovernanceCom
     assert "rules.not_ready" in cli.rejected_vote(made["proposal"], "hospital-a")
 
 
-async def test_rejection_says_when_a_key_change_is_possible(cli: GovernanceCommands) -> None:
+async def test_rejection_says_when_a_key_change_is_possible(
+    cli: GovernanceCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
     staffed = cli.staffed_consortium
     wallet, genesis_hash = staffed.wallets["hospital-a-administrator"], staffed.genesis.hash
 
@@ -430,6 +434,17 @@ async def test_rejection_says_when_a_key_change_is_possible(cli: GovernanceComma
             await api.commit(announcing(B_KEY))
         allowed = format_time(await api.time_ms() + 30 * 86_400_000 + 1_000)
         assert f"possible again at {allowed}" in str(caught.value)
+
+    # Another member relays it. Only callers who may read common data learn the time.
+    other = staffed.wallets["hospital-b-administrator"]
+    async with connect(cli.address, (other.principal, other.signing_key)) as api:
+        with pytest.raises(ClientError, match=re.escape(f"possible again at {allowed}")):
+            await api.commit(announcing(B_KEY))
+    monkeypatch.setitem(SCOPES_OF_KIND, "administrator", frozenset({Scope.LEDGER_SUBMIT}))
+    async with connect(cli.address, (other.principal, other.signing_key)) as api:
+        with pytest.raises(ClientError, match="too_many_key_changes") as caught:
+            await api.submit(announcing(B_KEY).sign(now_ms() + 60_000).raw)
+        assert "possible again" not in str(caught.value)
 
 
 def test_restore_needs_a_card_for_that_member_and_network(cli: GovernanceCommands) -> None:

@@ -212,6 +212,16 @@ def test_replaced_key_is_named(medlock: Terminal, command: str, file: str, key: 
     assert warnings(NODE) == []
 
 
+def test_backup_from_before_the_object_store_is_outdated(medlock: Terminal) -> None:
+    shutil.rmtree(NODE / "gateway")
+    (NODE / "gateway").mkdir()
+    (NODE / "objects").write_text("https://s3.hospital.example/medlock/node-1\n")
+    error = backup(medlock, "verify", FILE, "--dir", NODE).error
+    assert (error["code"], "storage.objects" in error["cause"]) == ("E075", True)
+    assert backup(medlock, "create", "other", "--dir", NODE).code == 0
+    assert (backup(medlock, "verify", "other", "--dir", NODE).code, warnings(NODE)) == (0, [])
+
+
 def test_backup_from_before_the_first_start_gives_a_gateway_that_opens(medlock: Terminal) -> None:
     shutil.rmtree(NODE / "gateway")
     (NODE / "keys" / "gateway.key").unlink()

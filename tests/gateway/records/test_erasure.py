@@ -1,5 +1,7 @@
 """Tests that erased data is deleted from disk before the node attests the erasure."""
 
+from functools import partial
+
 import pytest
 
 from client.wallets.wallet import recipient
@@ -10,6 +12,7 @@ from ledger.access import patient_queries
 from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import AccessRequest
 from node.backend import Busy
+from node.blocks.references import erased_by
 from storage.errors import AttachmentErased
 from tests.gateway.following import Consumers, approve, attested, log, on_disk, request_erasure
 from tests.gateway.harness import Harness
@@ -108,6 +111,26 @@ async def test_erasing_one_record_keeps_the_others(consumers: Consumers) -> None
     assert cleaned == [(harness.anna.principal, None, record)]
     (opened,) = await harness.a.reader.open(harness.a.requester(), [other])
     assert opened.content == b"stays"
+
+
+async def test_each_attestation_first_checks_the_attachments_of_its_erasure(
+    consumers: Consumers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    harness, checked = consumers.harness, []
+
+    async def check(erasure: bytes | None = None) -> None:
+        if erasure is not None and not attested(harness, erasure):
+            checked.append(erased_by(harness.solo.store, erasure))
+
+    monkeypatch.setattr(harness.solo, "finish_erasures", check)
+    records = await harness.register(TEXT, b"another")
+    expected = [list(ciphertexts(harness, each)) for each in records]
+    async with consumers.following():
+        for record in records:
+            erasure = await request_erasure(harness, record=record)
+            await approve(harness, erasure)
+            await async_until(partial(attested, harness, erasure))
+    assert checked == expected
 
 
 async def test_nothing_is_attested_until_the_erasure_is_complete(consumers: Consumers) -> None:

@@ -311,7 +311,7 @@ class Solo:
     def reading(self, hashes: Iterable[bytes]) -> AbstractContextManager[None]:
         return nullcontext()
 
-    async def finish_erasures(self) -> None:
+    async def finish_erasures(self, erasure: bytes | None = None) -> None:
         self.attachments.finish_erasures()
 
     def status(self) -> NodeStatus:
