@@ -116,6 +116,13 @@ def _from(document: Any, kind: inspect.Type, field: str, *, lenient: bool) -> An
                 _from(each, bare.item_type, f"{field}[{index}]", lenient=lenient)
                 for index, each in enumerate(document)
             ]
+        case inspect.TupleType(item_types=kinds):
+            if not isinstance(document, list) or len(document) != len(kinds):
+                raise InvalidMessage("document.wrong_type", field, f"expected {len(kinds)} items")
+            return [
+                _from(document[index], each, f"{field}[{index}]", lenient=lenient)
+                for index, each in enumerate(kinds)
+            ]
         case inspect.BytesType():
             return _bytes_from(document, hexadecimal=_is_hex(kind), field=field)
         case _:
