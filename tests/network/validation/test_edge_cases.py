@@ -26,7 +26,7 @@ from client.errors import ApiError
 from ledger.actions import ACTION, Action
 from ledger.ids import organization_owner
 from ledger.rules import attachments_of
-from ledger.schema.care import EmergencyOpen
+from ledger.schema.care import EmergencyClose, EmergencyOpen
 from ledger.schema.consent import AccessLog
 from ledger.schema.consortium import OrganizationPrefixes, ProposalOpen, ProposalVote
 from ledger.schema.fields import Deferred
@@ -103,6 +103,7 @@ class ScenarioRunner:
         self._offered: dict[bytes, bytes] = {}
         """Maps the hash of each handover and record in a scenario to its hash on the chain."""
         self._openers = cycle(OPENERS)
+        self._opened_by: dict[bytes, str] = {}
         self._log = asyncio.Lock()
         """Serializes accesses, because each refers to the previous one in the local log."""
         self._slots = asyncio.Semaphore(CONCURRENCY)
@@ -210,8 +211,10 @@ class ScenarioRunner:
 
     async def _submit(self, api: Client, step: Step) -> tuple[str, int]:
         """Submits a step, and returns its result code and the block's timestamp."""
-        if isinstance(step.actions[0], EmergencyOpen):
-            step = step._replace(sender=next(self._openers))
+        if isinstance(first := step.actions[0], EmergencyOpen | EmergencyClose):
+            if first.emergency not in self._opened_by:
+                self._opened_by[first.emergency] = next(self._openers)
+            step = step._replace(sender=self._opened_by[first.emergency])
         actions = tuple(self._attached(step.sender, each) for each in step.actions)
         raw = self.harness.signed(step._replace(actions=actions))
         contents = []
