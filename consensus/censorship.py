@@ -109,9 +109,9 @@ class CensorshipWatch:
 
     @property
     def has_skipped(self) -> bool:
-        """Whether a block has left out a transaction that is still being monitored for
-        censorship."""
-        return bool(self._passed)
+        """Whether blocks have repeatedly left out a transaction that is still being monitored for
+        censorship. A busy network leaves many out once."""
+        return any(each.blocks >= PASSED_OVER_BLOCKS for each in self._passed.values())
 
     def suspect(self, now: float) -> str | None:
         """Returns the primary if it is suspected of censorship. Reports each transaction once."""

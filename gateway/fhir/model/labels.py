@@ -29,10 +29,12 @@ def is_labeled(value: Value, more: Collection[str]) -> bool:
 
 def _labels(value: Value) -> Iterator[tuple[str, Value]]:
     if isinstance(value, dict):
-        for _, each in objects_at(value, ("security", "securityLabel.coding")):
-            yield str(each.get("system", "")), each.get("code")
+        if "security" in value or "securityLabel" in value:
+            for _, each in objects_at(value, ("security", "securityLabel.coding")):
+                yield str(each.get("system", "")), each.get("code")
         if "confidentiality" in value:  # Composition has this code instead of a Coding.
             yield "", value["confidentiality"]
     if isinstance(value, dict | list):
         for inner in value.values() if isinstance(value, dict) else value:
-            yield from _labels(inner)
+            if isinstance(inner, dict | list):
+                yield from _labels(inner)
