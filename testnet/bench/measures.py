@@ -6,7 +6,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import cycle
@@ -215,8 +215,8 @@ async def failover_s(testnet: Testnet, author: Author) -> float:
 async def catch_up(testnet: Testnet, author: Author, count: int) -> tuple[float, float]:
     """Returns the transactions per second of the network and of a node that is catching up.
 
-    One node is down while the others commit `count` transactions. Its timer starts at its first
-    response after the restart, to exclude Python's startup time.
+    One node is down while the others commit `count` transactions. Its timer starts when it opens
+    its port for peers, to exclude Python's startup time. Its API may respond only after it is done.
     """
     names = [node.name for node in testnet.nodes]
     primary = await _primary(testnet)
@@ -232,12 +232,11 @@ async def catch_up(testnet: Testnet, author: Author, count: int) -> tuple[float,
     network = count / (time.perf_counter() - started)
     height = await height_of(testnet, present)
     start(testnet, [away])
-    await _first_height(testnet, away)
-    already = await committed(testnet, away)
+    await _until_listening(next(node.p2p for node in testnet.nodes if node.name == away))
     started = time.perf_counter()
+    await _first_height(testnet, away)
     await _until_height(testnet, away, height)
-    behind = (count - already) / (time.perf_counter() - started)
-    return network, behind
+    return network, count / (time.perf_counter() - started)
 
 
 async def join_s(testnet: Testnet, *, by_import: bool) -> float:
@@ -300,6 +299,18 @@ async def _until_height(testnet: Testnet, name: str, height: int) -> None:
         api = Client(transport)
         while True:
             if int((await api.get_json("/v1/status"))["height"]) >= height:
+                return
+            await asyncio.sleep(POLL_S)
+
+
+async def _until_listening(address: str) -> None:
+    """Waits until a process accepts connections at `address`, given as HOST:PORT."""
+    host, _, port = address.rpartition(":")
+    async with asyncio.timeout(WAIT_S):
+        while True:
+            with suppress(ConnectionRefusedError):
+                _, writer = await asyncio.open_connection(host, int(port))
+                writer.close()
                 return
             await asyncio.sleep(POLL_S)
 
