@@ -87,7 +87,9 @@ def press(page: Page | Locator, button: str) -> None:
 
 
 def go(page: Page, link: str) -> None:
+    """Follows a link, and waits until the previous page is gone, so that it receives no input."""
     page.get_by_role("link", name=link, exact=True).click()
+    page.wait_for_function("() => document.querySelector('main')?.dataset.address == location.hash")
 
 
 def shows(page: Page, *texts: str) -> None:

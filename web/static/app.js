@@ -33,7 +33,7 @@ function App({ network, first = null, failure }) {
 
   return html`
     <${Header} menu=${menu} page=${page} />
-    <main>
+    <main data-address=${address}>
       ${
         network
           ? html` <${Condition} />
@@ -41,7 +41,7 @@ function App({ network, first = null, failure }) {
               ${
                 path
                   ? html`<${Module}
-                      key=${[path, address, language].join()}
+                      key=${[path, search, language].join()}
                       ...${{ path, session, network, query, signIn }}
                       isGuarded=${page?.guarded && session?.locked}
                     />`
