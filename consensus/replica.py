@@ -189,12 +189,13 @@ class Replica:
         """Returns a candidate block of the current height, for peers that request it."""
         return self._state.candidates.block(block_hash)
 
-    def supported_blocks(self) -> list[bytes]:
-        """Returns the hashes of the blocks at this height that this replica has voted for or knows
-        to be decided. Other nodes may have committed one of them already."""
-        state = self._state
-        votes = (state.record.accepted, state.record.prepared, state.certificate)
-        return [each.block_hash for each in votes if each is not None]
+    @property
+    def read_index(self) -> int | None:
+        """The highest height that this validator has committed or sent a Commit for (rule 30). It
+        is None for an observer, and if the vote record may lack a vote or is ahead of the chain."""
+        if not self._is_recorded:
+            return None
+        return self.height if self._state.record.prepared is not None else self.height - 1
 
     def explain(self) -> Explanation:
         """Returns what this replica is waiting for before it can decide the current height."""
@@ -445,11 +446,7 @@ class Replica:
     def _detect_unrecorded_votes(self, votes: Iterable[Message]) -> None:
         """Stops voting if a vote signed with this node's key contradicts the node's vote record."""
         for vote in votes:
-            is_recorded = (
-                self._signer.can_sign and self._abstention is None and not self._is_below_record
-            )
-            is_excused = self.tip.header.timestamp_ms <= self.unrecorded_ms
-            if is_recorded and not is_excused and rules_out(self._state.record, vote):
+            if self._is_recorded and rules_out(self._state.record, vote):
                 self._abstention = Abstention(self.me)
                 self._state.own.clear()
                 self._emit(Distrust(vote))
@@ -654,6 +651,16 @@ class Replica:
     @property
     def _is_below_record(self) -> bool:
         return self._saved_record is not None and self._saved_record.height > self.height
+
+    @property
+    def _is_recorded(self) -> bool:
+        """Whether this height's vote record has every vote that this validator has sent."""
+        return (
+            self._signer.can_sign
+            and self._abstention is None
+            and not self._is_below_record
+            and self.tip.header.timestamp_ms > self.unrecorded_ms
+        )
 
     @property
     def _can_vote(self) -> bool:

@@ -90,10 +90,9 @@ class Backend(Protocol):
     def pending(self, transaction_id: bytes) -> bool:
         """Returns whether the transaction is in the mempool."""
 
-    def is_restriction_pending(self) -> bool:
-        """Returns whether another node may have committed the end of a permission to read. That
-        is so if such a transaction is in the mempool or in a block that this node has voted for,
-        or if this node lacks a decided block."""
+    async def confirm_current(self) -> bool:
+        """Returns whether the store has every block that any node had committed before this call.
+        Asks the validators, and returns False if a quorum does not confirm it within a second."""
 
     async def receipt(self, transaction_id: bytes) -> bytes | None:
         """Returns the encoded receipt, or None if the transaction is not committed."""

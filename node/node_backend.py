@@ -15,7 +15,7 @@ from ledger.execute import defect_error
 from limits.usage import Tables
 from node.backend import Busy, Committed, FreshBlock
 from node.blocks.admission import Offered, OnChain, Outcome, is_light
-from node.blocks.mempool import Entry, is_restricting
+from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
 from node.blocks.references import erased_by
 from node.blocks.stall import explain_stall
@@ -151,14 +151,11 @@ class NodeBackend:
         assert results is not None, "the results of a committed block are missing"
         return Committed(height, index, results[index])
 
-    def is_restriction_pending(self) -> bool:
-        if self._node.parts.mempool.restricting or self.health.is_behind():
-            return True
-        # A proposed transaction need not have passed through the mempool.
-        return any(
-            block is None or any(map(is_restricting, block.prepared))
-            for block in self._node.engine.next_blocks()
-        )
+    async def confirm_current(self) -> bool:
+        # The validators before a checkpoint may have been replaced because their keys were stolen.
+        if self._node.engine.is_before_checkpoint or not self.can_commit():
+            return False
+        return await self._node.read_index.confirm()
 
     def pending(self, transaction_id: bytes) -> bool:
         return transaction_id in self._node.parts.mempool

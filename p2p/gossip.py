@@ -100,12 +100,7 @@ class Gossip:
                 self._ask_next(identifier, wanted, wanted.due_s)
 
     def add(
-        self,
-        identifier: bytes,
-        *,
-        source: str | None = None,
-        direct: Collection[str] = (),
-        to_observers: bool = False,
+        self, identifier: bytes, *, source: str | None = None, direct: Collection[str] = ()
     ) -> None:
         """Queues a new transaction for gossip. `source` is the peer that sent it (None for a
         client). Peers in `direct` are skipped, because the source is connected to them."""
@@ -113,7 +108,7 @@ class Gossip:
             self._settle(identifier)
         for member, peer in self._peers.items():
             is_informed = member == source or (source is not None and member in direct)
-            if not is_informed and (to_observers or member in self.validators):
+            if not is_informed and member in self.validators:
                 self._enqueue(peer.full if self.pushes else peer.announced, identifier)
 
     def offer(self, ids: Collection[bytes], to: Container[str] | None = None) -> None:

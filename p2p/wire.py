@@ -13,7 +13,7 @@ from chain.block import BLOCK_BYTES_MAX
 from chain.codec import Codec, Record
 from chain.errors import InvalidMessage
 from chain.transaction import ATTACHMENTS_MAX, INLINE_ATTACHMENT_BYTES_MAX, TRANSACTION_BYTES_MAX
-from chain.types import BlockHash, Hash, Height, TransactionId
+from chain.types import BlockHash, Hash, Height, TransactionId, Unsigned
 from p2p.limits import BULK_FRAME_BYTES_MAX
 
 BATCH_TRANSACTIONS_MAX: Final = 4_096
@@ -40,6 +40,8 @@ class Kind(IntEnum):
     BLOCK_REQUEST = 48
     BLOCK_BY_HASH_REQUEST = 49
     BLOCK_RANGE = 50
+    READ_INDEX_REQUEST = 51
+    READ_INDEX_RESPONSE = 52
     ATTACHMENT_REQUEST = 64
     ATTACHMENT_CHUNK = 65
     ATTACHMENT_HAVE = 66
@@ -118,6 +120,19 @@ class BlockRange(Record, frozen=True):
     blocks: Annotated[tuple[CertifiedBlock, ...], Meta(max_length=RANGE_BLOCKS_MAX)]
 
 
+class ReadIndexRequest(Record, frozen=True):
+    """Asks a validator which blocks may be committed. The response is a `ReadIndexResponse`."""
+
+    round: Unsigned
+
+
+class ReadIndexResponse(Record, frozen=True):
+    """The highest height that the sender has committed or sent a Commit vote for."""
+
+    round: Unsigned
+    height: Height
+
+
 class AttachmentRequest(Record, frozen=True):
     """A request for the content of the attachments in `hashes`, up to `length` bytes in total.
     `offset` is the byte position to start at in the first. The response is an `AttachmentChunk`."""
@@ -186,6 +201,8 @@ BulkMessage = (
     | BlockRequest
     | BlockByHashRequest
     | BlockRange
+    | ReadIndexRequest
+    | ReadIndexResponse
     | AttachmentRequest
     | AttachmentChunk
     | AttachmentHave
@@ -202,6 +219,8 @@ CODECS: Final[dict[Kind, Codec[Any]]] = {
     Kind.BLOCK_REQUEST: Codec(BlockRequest, name="block_request", bytes_max=64),
     Kind.BLOCK_BY_HASH_REQUEST: Codec(BlockByHashRequest, name="block_by_hash", bytes_max=64),
     Kind.BLOCK_RANGE: Codec(BlockRange, name="block_range", bytes_max=BULK_FRAME_BYTES_MAX),
+    Kind.READ_INDEX_REQUEST: Codec(ReadIndexRequest, name="read_index_request", bytes_max=64),
+    Kind.READ_INDEX_RESPONSE: Codec(ReadIndexResponse, name="read_index_response", bytes_max=64),
     Kind.ATTACHMENT_REQUEST: Codec(
         AttachmentRequest, name="attachment_request", bytes_max=ASKED_ATTACHMENTS_MAX * 34 + 64
     ),
@@ -224,6 +243,8 @@ _KINDS: Final[dict[type[Record], Kind]] = {
     BlockRequest: Kind.BLOCK_REQUEST,
     BlockByHashRequest: Kind.BLOCK_BY_HASH_REQUEST,
     BlockRange: Kind.BLOCK_RANGE,
+    ReadIndexRequest: Kind.READ_INDEX_REQUEST,
+    ReadIndexResponse: Kind.READ_INDEX_RESPONSE,
     AttachmentRequest: Kind.ATTACHMENT_REQUEST,
     AttachmentChunk: Kind.ATTACHMENT_CHUNK,
     AttachmentHave: Kind.ATTACHMENT_HAVE,

@@ -7,7 +7,16 @@ access, emergency summaries.
 """
 
 import hashlib
-from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Callable,
+    Collection,
+    Hashable,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeVar
@@ -111,7 +120,7 @@ class AuditedReader:
         self._awaited_keys = AwaitedKeys(submitter, keyring, grant_timeout_s)
         self.access_logger = AccessLogger(submitter, commit_s)
         self._recent = FairTable[bytes, Hashable, _Recent](RECENT_MAX)
-        """Each reader's latest accesses, by their digest and by each group and purpose."""
+        """Each reader's latest accesses, by their digest and by each owner or group and purpose."""
         self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
         local_log.follow(self._committed_local_log())
 
@@ -161,6 +170,7 @@ class AuditedReader:
         limit = list if to_move else self._apply_size_limit
         outcomes = await self._execute(
             requester,
+            {owner_of(record) for record, _ in wanted},
             lambda permissions: limit([_plan_or_error(permissions, *it) for it in wanted]),
             list,
             may_repeat=not to_move,
@@ -179,6 +189,7 @@ class AuditedReader:
         decrypted the record."""
         return await self._execute(
             requester,
+            [owner_of(record)],
             lambda permissions: self._apply_size_limit([permissions.plan(record, version)]),
             lambda outcomes: use(*_all_opened(outcomes)),
         )
@@ -197,11 +208,11 @@ class AuditedReader:
             records.extend(each.record for each in plans)
             return self._apply_size_limit(plans)
 
-        outcomes = await self._execute(requester, plan, list)
+        outcomes = await self._execute(requester, [owner], plan, list)
         return dict(zip(records, outcomes, strict=True))
 
     async def log_search(
-        self, requester: Requester, patients: Iterable[bytes]
+        self, requester: Requester, patients: Collection[bytes]
     ) -> tuple[frozenset[GroupKey], dict[bytes, ReadError]]:
         """Logs the accesses that `open_groups` would for `patients`, unless they were just logged.
 
@@ -211,7 +222,7 @@ class AuditedReader:
         groups: set[GroupKey] = set()
         due: list[ReadPlan] = []
         since_ms = self._submitter.clock.wall_ms() - REPEAT_MS
-        is_current = self._is_current()
+        is_current = await self._may_repeat(requester, patients)
 
         def plan(permissions: Permissions) -> list[ReadPlan]:
             plans: list[ReadPlan] = []
@@ -225,7 +236,8 @@ class AuditedReader:
                     due.extend(covered)
             return due
 
-        outcomes = zip(await self._log(requester, plan), due, strict=True)
+        logged = await self._log(requester, patients, plan, may_repeat=is_current)
+        outcomes = zip(logged, due, strict=True)
         failed = {each: error for error, each in outcomes if isinstance(error, ReadError)}
         errors = {each.record: error for each, error in failed.items()}
         return frozenset(groups - set(map(_group_of, failed))), errors
@@ -234,8 +246,12 @@ class AuditedReader:
         self, requester: Requester, record: bytes, version: int | None = None
     ) -> OpenedStream:
         """Opens a record version of any size as a stream of chunks. Raises `ReadError`."""
+        owners = [owner_of(record)]
         (permitted,) = await self._log(
-            requester, lambda permissions: [permissions.plan(record, version)]
+            requester,
+            owners,
+            lambda permissions: [permissions.plan(record, version)],
+            may_repeat=await self._may_repeat(requester, owners),
         )
         if isinstance(permitted, ReadError):
             raise permitted
@@ -269,6 +285,7 @@ class AuditedReader:
     async def _execute(
         self,
         requester: Requester,
+        owners: Collection[bytes],
         planner: _Planner,
         use: Callable[[Sequence[_Outcome]], T],
         *,
@@ -277,7 +294,8 @@ class AuditedReader:
         """Takes one trip to a thread before the log entry and one after it, unless a key or
         content is missing. Raises `Busy`, so that no result is shorter because of where content is
         stored."""
-        logged = await self._log(requester, planner, may_repeat=may_repeat)
+        is_current = may_repeat and await self._may_repeat(requester, owners)
+        logged = await self._log(requester, owners, planner, may_repeat=is_current)
         hashes = ciphertexts(each.plan.entry for each in logged if isinstance(each, _Permitted))
         await self._backend.obtain(hashes, required=False)
         wanted = [_wanted(it) for it in logged if isinstance(it, _Permitted) and it.key is None]
@@ -336,10 +354,10 @@ class AuditedReader:
     # Access logging, which always precedes decryption.
 
     async def _log(
-        self, requester: Requester, planner: _Planner, *, may_repeat: bool = True
+        self, requester: Requester, owners: Iterable[bytes], planner: _Planner, *, may_repeat: bool
     ) -> list[_Permitted | ReadError]:
-        """Plans and logs reads, and returns each with its log entry, or else an error."""
-        may_repeat &= self._is_current()
+        """Plans and logs reads of the records of `owners`, and returns each with its log entry, or
+        else an error."""
 
         def decide(permissions: Permissions) -> list[ReadPlan | _Permitted | ReadError]:
             plans = planner(permissions)
@@ -359,20 +377,30 @@ class AuditedReader:
             settled |= zip(again, await self._replan(requester, again), strict=True)
             outcomes = [settled[each] if isinstance(each, ReadPlan) else each for each in outcomes]
         self._remember(
-            requester, [it for it in outcomes if isinstance(it, _Permitted) and it.plan.basis]
+            requester,
+            owners,
+            [it for it in outcomes if isinstance(it, _Permitted) and it.plan.basis],
         )
         unsettled = Unavailable(
             "access.unsettled", "the patient's consents changed during the read; try again"
         )
         return [unsettled if isinstance(each, ReadPlan) else each for each in outcomes]
 
-    def _is_current(self) -> bool:
-        """Returns whether an earlier access may be relied on. A node that is cut off, behind or
-        about to commit a revocation lets the ledger decide instead."""
-        return self._backend.can_commit() and not self._backend.is_restriction_pending()
+    async def _may_repeat(self, requester: Requester, owners: Iterable[bytes]) -> bool:
+        """Returns whether an earlier access to the records of `owners` may be relied on. Decide the
+        read only afterward, so that it sees every revocation that was committed before it came."""
+        since_ms = self._submitter.clock.wall_ms() - REPEAT_MS
+        found = (self._recent.get(requester.principal, (it, requester.purpose)) for it in owners)
+        # A first read needs no confirmation, because the ledger decides it.
+        is_recent = any(each is not None and each.logged_ms > since_ms for each in found)
+        return is_recent and await self._backend.confirm_current()
 
-    def _remember(self, requester: Requester, reads: Sequence[_Permitted]) -> None:
+    def _remember(
+        self, requester: Requester, owners: Iterable[bytes], reads: Sequence[_Permitted]
+    ) -> None:
         now_ms, reader = self._submitter.clock.wall_ms(), requester.principal
+        for owner in owners if reads else ():
+            self._recent.put(reader, (owner, requester.purpose), _Recent(now_ms, None))
         for claim, _ in _claims(requester, [each.plan for each in reads]):
             self._recent.put(reader, _digest(claim), _Recent(now_ms, None))
         for group, logged in {_group_of(each.plan): each.logged for each in reads}.items():

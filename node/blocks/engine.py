@@ -189,6 +189,9 @@ class EngineHost(Protocol):
     async def commit(self, executed: Executed, certificate: Certificate) -> Tip:
         """Makes the block durable, notifies waiting clients and returns the new tip."""
 
+    def adopted(self) -> None:
+        """Reports that the replica has moved on to the height after the committed block."""
+
     def flush(self) -> None:
         """Syncs the store's high-water mark. Called in a thread."""
 
@@ -255,8 +258,6 @@ class Engine:
         self._timer: tuple[float, asyncio.TimerHandle] | None = None
         """The engine's wake-up time and timer. It is never later than the replica's deadline."""
         self._executed: OrderedDict[bytes, Executed] = OrderedDict()
-        self._certified_height = -1
-        """The height of the latest block that arrived from a peer with a valid certificate."""
         self._flush_s = math.inf
         self._building: tuple[int, int] | None = None
         self._validators_since = _validators_since(tip)
@@ -276,13 +277,6 @@ class Engine:
         all of those heights are decided, and their validators may have been replaced."""
         checkpoint = self._checkpoint
         return checkpoint is not None and self.tip.header.height < checkpoint.header.height
-
-    def next_blocks(self) -> list[Executed | None]:
-        """Returns the blocks that other nodes may have committed on top of this node's tip, with
-        None for one that this node has not executed yet."""
-        if self._certified_height == self.replica.height:
-            return [None]
-        return [self._executed.get(each) for each in set(self.replica.supported_blocks())]
 
     @property
     def waiting_inputs(self) -> int:
@@ -504,7 +498,6 @@ class Engine:
             except InvalidMessage as error:
                 self._refuse(item.source, error)
                 return
-            self._certified_height = block.header.height
             await self._commit(await self._replay(block, certificate), certificate, tasks)
 
     async def _replay(self, block: Block, certificate: Certificate) -> Executed:
@@ -618,7 +611,9 @@ class Engine:
         self._building = None
         now = self._clock.monotonic_s()
         self._flush_s = min(self._flush_s, now + FLUSH_S)
-        await self._perform(self.replica.adopt(self.tip, now), tasks)
+        effects = self.replica.adopt(self.tip, now)
+        self._host.adopted()
+        await self._perform(effects, tasks)
         await self._perform(self.replica.set_work(self._host.has_work(), now), tasks)
 
     def _start_due_work(self, tasks: asyncio.TaskGroup) -> list[Effect]:

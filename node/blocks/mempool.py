@@ -19,7 +19,6 @@ from itertools import islice
 from typing import Final
 
 from chain.errors import InvalidMessage
-from ledger.actions import RESTRICTING
 from ledger.execute import defect_error
 from ledger.prepare import Prepared
 from ledger.rules import Lane
@@ -27,7 +26,6 @@ from limits.budget import FairBudget, Path
 from node.backend import Busy
 from p2p.gossip import Seen
 
-_RESTRICTING: Final = frozenset(RESTRICTING)
 COMMITTED_ALREADY: Final = "attachment.committed_already"
 """The error code for naming an attachment that another transaction has committed."""
 SETTLED_MAX: Final = 16_384
@@ -37,11 +35,6 @@ BANNED_MAX: Final = 16_384
 """How many transactions that hit a defect are remembered, because peers may still offer them."""
 LANES: Final = tuple(sorted(int(lane) for lane in Lane))
 """The transaction priorities (urgent, normal, bulk), highest first."""
-
-
-def is_restricting(prepared: Prepared) -> bool:
-    """Returns whether a transaction may end someone's permission to read."""
-    return not _RESTRICTING.isdisjoint(map(type, prepared.actions))
 
 
 class Entry:
@@ -288,8 +281,6 @@ class Mempool:
         """Each sender's share of the mempool's bytes. Small transactions are charged a minimum
         size, which also limits their number."""
         self.bytes = 0
-        self.restricting: set[bytes] = set()
-        """The IDs of the transactions that may end someone's permission to read."""
         self._attachment_index = _AttachmentIndex()
         self._settled = _Settled()
         self.banned = Seen(BANNED_MAX)
@@ -400,8 +391,6 @@ class Mempool:
         self._by_id[entry.id] = entry
         if entry.is_own:
             self._own[entry.id] = entry
-        if is_restricting(entry.prepared):
-            self.restricting.add(entry.id)
         self._attachment_index.add(entry)
         self.budget.take(_path(entry), self._size(entry))
         self.bytes += entry.bytes
@@ -416,7 +405,6 @@ class Mempool:
                 continue
             removed.append(entry)
             self._own.pop(entry.id, None)
-            self.restricting.discard(entry.id)
             del self._by_raw[entry.prepared.raw]
             parked = self._unready.pop(entry.id, None) or self._unexamined.pop(entry.id, None)
             if parked is None:

@@ -151,13 +151,9 @@ class Gossip:
     # Sending.
 
     def spread(self, ids: Sequence[bytes]) -> None:
-        """Sends these mempool entries to the validators in the next iteration of the event loop.
-
-        Observers also get those that may end a permission, so that they stop repeating reads
-        before the block reaches them.
-        """
+        """Sends these mempool entries to the validators in the next iteration of the event loop."""
         for each in ids:
-            self._protocol.add(each, to_observers=each in self._mempool.restricting)
+            self._protocol.add(each)
         self._own.add(ids, self._clock.monotonic_s())
         self._to_send.set()
 

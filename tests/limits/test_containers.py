@@ -170,7 +170,6 @@ GROWING = {
         "Mempool._unexamined": "mempool",
         "Mempool._by_raw": "mempool",
         "Mempool._by_id": "mempool",
-        "Mempool.restricting": "mempool",
         "_AttachmentIndex.first": "mempool",
         "_AttachmentIndex._later": "mempool",
         "_Settled.hashes": "SETTLED_MAX",
@@ -195,6 +194,7 @@ GROWING = {
         "Gossip._queue": "arriving transactions",
         "Gossip._arriving": "arriving transactions",
     },
+    "node/network/read_index.py": {"ReadIndex._rounds": CALL, "_Round.heights": MEMBERS},
     "node/network/source.py": {
         "Source.holdings": "announced attachments",
         "Source.offers": "offered attachments",

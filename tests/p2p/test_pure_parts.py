@@ -22,6 +22,8 @@ MESSAGES = [
     wire.Request((HASH, HASH)),
     wire.BlockRequest(2**32 - 1, 2**63 - 1, wire.RANGE_BLOCKS_MAX),
     wire.BlockByHashRequest(1, HASH),
+    wire.ReadIndexRequest(2**63 - 1),
+    wire.ReadIndexResponse(2**63 - 1, 2**63 - 1),
     wire.BlockRange(1, ()),
     wire.BlockRange(1, (wire.CertifiedBlock(b"b", b"c"), wire.CertifiedBlock(b"b", None))),
     wire.AttachmentRequest(

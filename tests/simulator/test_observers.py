@@ -116,14 +116,3 @@ def test_new_validator_learns_of_pending_transactions_and_their_holders() -> Non
         assert newcomer.replication.holders(sha256(*waiting.attachments).digest(), "ab") == 2
         simulation.heal()
         simulation.until(lambda: {it.state for it in simulation.submissions} == {"acknowledged"})
-
-
-def test_observers_receive_transactions_that_may_end_a_permission() -> None:
-    """A gateway must not repeat a read while a revocation may be committed elsewhere."""
-    with with_observers(2) as simulation:
-        simulation.drop(lambda frame, _: frame.channel is Channel.CONSENSUS and frame.target == "f")
-        mempool = node(simulation, "f").parts.mempool
-        commit(simulation, "e")
-        assert not mempool
-        simulation.membership.remove("d")  # A proposal can also suspend a member.
-        simulation.until(lambda: bool(mempool.restricting), 2)

@@ -1,59 +1,206 @@
-"""A node stops repeating reads as soon as it can know that a permission may have ended."""
+"""A node confirms that it has every committed block before it repeats a read.
 
-from collections.abc import Iterator
+See rule 30 of docs/consensus.md.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterator
 
 import pytest
 
-from consensus.messages import Commit, Packet, PrePrepare, Status
-from node.node_backend import NodeBackend
+from consensus.messages import Commit, Packet
+from node.network.read_index import CONFIRM_S
 from p2p.mesh import Channel
+from p2p.wire import Kind, ReadIndexRequest, ReadIndexResponse, decode, encode
 from simulator.runtime.network import Frame
 from simulator.simulation import Simulation
+
+READ_KINDS = (Kind.READ_INDEX_REQUEST, Kind.READ_INDEX_RESPONSE)
 
 
 @pytest.fixture
 def network() -> Iterator[Simulation]:
-    """Four validators, of which `c` receives neither transactions nor decided blocks."""
     with Simulation() as simulation:
         simulation.start()
         simulation.advance(2)
-        simulation.drop(lambda frame, _: frame.target == "c" and frame.channel != Channel.CONSENSUS)
         yield simulation
 
 
-def backend(simulation: Simulation) -> NodeBackend:
-    process = simulation.machines["c"].process
+def begin(network: Simulation, name: str) -> asyncio.Task[int | None]:
+    """Starts a read. Its result is the height that it is decided on, or None if it is refused."""
+    process = network.machines[name].process
     assert process is not None
-    return process.backend
+
+    async def read() -> int | None:
+        return network.height(name) if await process.backend.confirm_current() else None
+
+    return network.loop.create_task(read(), context=process.context)
 
 
-def withhold(simulation: Simulation, *kinds: type) -> None:
-    def is_lost(frame: Frame, packet: Packet | None) -> bool:
-        return frame.target == "c" and packet is not None and type(packet.signed.message) in kinds
-
-    simulation.drop(is_lost)
-
-
-@pytest.mark.parametrize("restricts", [True, False])
-def test_block_that_the_node_voted_for(network: Simulation, *, restricts: bool) -> None:
-    withhold(network, Commit, Status)
-    if restricts:
-        network.membership.remove("d")  # A proposal can also suspend a member.
-    else:
-        network.submit("a")
-    network.until(lambda: network.height("a") > 0)
-    assert network.height("c") == 0
-    assert backend(network).is_restriction_pending() == restricts
+def read_at(network: Simulation, name: str) -> int | None:
+    task = begin(network, name)
+    network.until(task.done, CONFIRM_S + 0.1)
+    return task.result()
 
 
-@pytest.mark.parametrize("missed", [(PrePrepare, Status), (PrePrepare, Commit)])
-def test_decided_block_that_the_node_lacks(network: Simulation, missed: tuple[type, ...]) -> None:
-    withhold(network, *missed)
-    assert not backend(network).is_restriction_pending()
+def commit(network: Simulation) -> int:
+    height = network.height("a") + 1
     network.submit("a")
-    network.until(lambda: network.height("a") > 0)
-    network.until(backend(network).is_restriction_pending, 1.5)
-    assert network.height("c") == 0
+    network.until(lambda: network.height("a") == height)
+    return height
+
+
+def withhold_blocks(network: Simulation, *names: str) -> None:
+    network.drop(lambda frame, _: frame.target in names and frame.kind not in READ_KINDS)
+
+
+def lie(network: Simulation, name: str, height: int) -> None:
+    """Makes a node report `height`, twice, for the current round and for the next one."""
+
+    def rewrite(frame: Frame) -> list[Frame]:
+        if frame.kind != Kind.READ_INDEX_RESPONSE:
+            return [frame]
+        response = decode(frame.kind, frame.payload)
+        assert isinstance(response, ReadIndexResponse)
+        lies = [ReadIndexResponse(response.round + ahead, height) for ahead in (0, 0, 1)]
+        return [Frame(name, frame.target, frame.channel, *encode(each)) for each in lies]
+
+    process = network.machines[name].process
+    assert process is not None
+    process.endpoint.rewrite = rewrite
+
+
+def record(network: Simulation, is_wanted: Callable[[Frame], bool]) -> list[Frame]:
+    """Returns a list to which the wanted frames are added as they are sent."""
+    frames: list[Frame] = []
+
+    def is_lost(frame: Frame, _: Packet | None) -> bool:
+        frames.extend([frame] * is_wanted(frame))
+        return False
+
+    network.drop(is_lost)
+    return frames
+
+
+def test_silently_partitioned_node_confirms_nothing(network: Simulation) -> None:
+    assert read_at(network, "c") == 0
+    network.isolate("c")
+    height = commit(network)
+    assert network.network.is_linked("a", "c")
+    assert read_at(network, "c") is None
+    assert read_at(network, "b") == height
     network.heal()
-    network.until(lambda: network.height("c") == network.height("a"))
-    network.until(lambda: not backend(network).is_restriction_pending(), 1)
+    network.until(lambda: network.height("c") == height)
+    assert read_at(network, "c") == height
+
+
+def test_node_that_is_one_block_behind_waits_for_it(network: Simulation) -> None:
+    withhold_blocks(network, "c")
+    height = commit(network)
+    assert read_at(network, "c") is None
+    network.heal()
+    assert read_at(network, "c") == height
+
+
+def test_block_that_only_a_byzantine_node_has_committed_is_not_missed(network: Simulation) -> None:
+    """`b` and `d` have not seen the decision, so only their Commit votes reveal the block."""
+    withhold_blocks(network, "c")
+    network.drop(
+        lambda frame, packet: (
+            frame.target != "a"
+            and frame.kind not in READ_KINDS
+            and (
+                frame.channel is Channel.BULK
+                or network.height("a") > 0
+                or (packet is not None and isinstance(packet.signed.message, Commit))
+            )
+        )
+    )
+    lie(network, "a", 0)
+    commit(network)
+    assert [network.height(name) for name in "bcd"] == [0, 0, 0]
+    assert [read_at(network, name) for name in "bc"] == [None, None]
+    network.crash("d")
+    network.start("d")
+    network.until(lambda: network.network.is_linked("c", "d"))
+    assert read_at(network, "c") is None, "the vote record keeps the Commit"
+
+
+def test_byzantine_node_cannot_block_reads(network: Simulation) -> None:
+    lie(network, "a", 2**62)
+    height = commit(network)
+    assert read_at(network, "c") == height
+
+
+@pytest.mark.parametrize("lost", ["data", "all"])
+def test_validator_that_lost_a_block_does_not_vouch(network: Simulation, lost: str) -> None:
+    withhold_blocks(network, "c")
+    lie(network, "a", 0)
+    commit(network)
+    commit(network)
+    network.crash("d")
+    network.wipe("d", "data" if lost == "data" else "all")
+    withhold_blocks(network, "d")
+    network.start("d")
+    network.until(
+        lambda: network.network.is_linked("c", "d") and network.network.is_linked("a", "d")
+    )
+    assert [read_at(network, name) for name in "cd"] == [None, None]
+
+
+def test_reads_share_rounds_but_never_join_one_that_has_begun(network: Simulation) -> None:
+    asked = record(network, lambda it: it.kind == Kind.READ_INDEX_REQUEST and it.target == "a")
+    reads = [begin(network, "c") for _ in range(50)]
+    network.until(lambda: all(each.done() for each in reads))
+    assert {each.result() for each in reads} == {0}
+    rounds = [decode(each.kind, each.payload) for each in asked]
+    assert rounds == [ReadIndexRequest(1), ReadIndexRequest(2)]
+
+
+def test_replayed_responses_confirm_nothing(network: Simulation) -> None:
+    answers = record(network, lambda frame: frame.kind == Kind.READ_INDEX_RESPONSE)
+    assert read_at(network, "c") == 0
+    network.drop(lambda frame, _: frame.kind == Kind.READ_INDEX_REQUEST)
+    read = begin(network, "c")
+    network.advance(0.01)
+    for frame in answers[:]:
+        process = network.machines[frame.source].process
+        assert process is not None
+        network.network.inject(process.endpoint, frame)
+    network.until(read.done)
+    assert read.result() is None
+
+
+def test_reads_see_every_commit_under_steady_load(network: Simulation) -> None:
+    network.slow("c", 3)
+    reads = []
+    for _ in range(60):
+        network.submit("a")
+        network.advance(0.005)
+        reads.append((max(map(network.height, "abcd")), begin(network, "c")))
+    assert sum(read.done() for _, read in reads) > 30, "reads must not wait for the load to end"
+    network.until(lambda: all(read.done() for _, read in reads))
+    assert reads[-1][0] > 5
+    for committed, read in reads:
+        height = read.result()
+        assert height is not None
+        assert height >= committed
+
+
+def test_only_current_validators_vouch(network: Simulation) -> None:
+    withhold_blocks(network, "d")
+    network.membership.remove("d")
+    network.until(lambda: not network.membership.pending)
+    assert read_at(network, "d") is None, "the change itself is a block that it lacks"
+    network.heal()
+    network.until(lambda: network.height("d") == network.height("a"))
+    assert read_at(network, "d") == network.height("a")
+    network.isolate("a", "b")
+    read = begin(network, "c")
+    network.advance(0.01)
+    observer = network.machines["d"].process
+    assert observer is not None
+    forged = Frame("d", "c", Channel.BULK, *encode(ReadIndexResponse(1, 0)))
+    network.network.inject(observer.endpoint, forged)
+    network.until(read.done)
+    assert read.result() is None

@@ -3,7 +3,7 @@
 import asyncio
 import shutil
 from collections.abc import Awaitable, Callable
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -186,12 +186,36 @@ async def test_next_read_is_denied_and_earlier_ones_reach_the_chain(
     assert [each.records for each in await committed(harness)] == [(records[1],)]
 
 
-async def test_read_waits_for_a_block_while_a_revocation_is_pending(
+async def test_unconfirmed_read_waits_for_a_block(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    confirm = AsyncMock(return_value=False)
+    monkeypatch.setattr(harness.solo, "confirm_current", confirm)
     records, _ = await chart(harness)
-    monkeypatch.setattr(harness.solo, "is_restriction_pending", lambda: True)
+    assert confirm.await_count == 0, "a first read must not wait for a round"
     assert await blocks_for(harness, records[1]) == 1
+    assert confirm.await_count == 1
+
+
+@pytest.mark.parametrize("how", ["open", "open_version", "open_groups", "stream", "log_search"])
+async def test_read_is_decided_after_the_confirmation(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, how: str
+) -> None:
+    (record, *_), consent = await chart(harness)
+    reader, requester, anna = harness.b.reader, harness.b.requester(), harness.anna.principal
+    assert (await reader.log_search(requester, [anna]))[0]
+
+    async def catch_up() -> bool:
+        await revoke(harness, consent)
+        return True
+
+    monkeypatch.setattr(harness.solo, "confirm_current", catch_up)
+    if how == "log_search":
+        assert await reader.log_search(requester, [anna]) == (frozenset(), {})
+        return
+    arguments = {"open": ([record],), "open_groups": (anna,)}.get(how, (record, 1))
+    with pytest.raises(Denied):
+        await getattr(reader, how)(requester, *arguments)
 
 
 async def test_killed_gateway_loses_no_read(

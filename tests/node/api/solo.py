@@ -281,8 +281,8 @@ class Solo:
             return Committed(*place, results[place[1]])
         return await self._waiting.transaction(transaction_id, timeout_s)
 
-    def is_restriction_pending(self) -> bool:
-        return False
+    async def confirm_current(self) -> bool:
+        return self.can_commit()
 
     def pending(self, transaction_id: bytes) -> bool:
         return transaction_id in self._pool

@@ -9,10 +9,6 @@ from typing import Any
 import pytest
 
 from chain.errors import InvalidMessage
-from ledger.schema.consent import ConsentRevoke, ProxyRevoke
-from ledger.schema.identity_change import IdentityApprove, IdentityCancel, IdentityComplete
-from ledger.schema.person import PatientMerge
-from ledger.schema.succession import HandoverAccept
 from node.backend import Busy
 from node.blocks.mempool import SETTLED_MAX, Entry, Mempool, MempoolLimits
 
@@ -25,7 +21,6 @@ def entry(
     lane: int = 1,
     weight: int = 1,
     attachments: tuple[bytes, ...] = (),
-    actions: tuple[object, ...] = (),
 ) -> Entry:
     raw = b"%d" % number
     refs = [SimpleNamespace(hash=each) for each in attachments]
@@ -33,7 +28,7 @@ def entry(
         sender=b"%d" % sender, valid_until_ms=valid_until_ms, attachments=refs
     )
     prepared: Any = SimpleNamespace(
-        raw=raw, id=raw, lane=lane, weight=weight, transaction=transaction, actions=actions
+        raw=raw, id=raw, lane=lane, weight=weight, transaction=transaction
     )
     return Entry(prepared, b"", member, float(number))
 
@@ -59,27 +54,6 @@ def test_attachment_stays_named_until_its_last_transaction_leaves() -> None:
         assert b"own " + order[0] not in pool.named
         assert [each.id for each in pool.settle([b"shared"])] == sorted(order[1:])
         assert b"shared" not in pool.named
-
-
-@pytest.mark.parametrize(
-    "action",
-    [
-        ConsentRevoke(bytes(48)),
-        IdentityCancel(bytes(32)),  # Revokes what provisional keys have granted.
-        IdentityApprove(bytes(32), bytes(16)),  # A merge extends denials to the other ID.
-        IdentityComplete(bytes(32)),
-        PatientMerge(bytes(32), None, bytes(16)),  # A feed's merge needs no approval.
-        ProxyRevoke(bytes(16), bytes(16)),
-        HandoverAccept(bytes(16), bytes(32)),  # Removes a member.
-    ],
-)
-def test_tracks_transactions_that_may_end_a_permission(action: object) -> None:
-    pool = Mempool(MempoolLimits())
-    pool.add(entry(1))
-    pool.add(entry(2, actions=(action,)))
-    assert pool.restricting == {b"2"}
-    pool.remove([b"2"])
-    assert not pool.restricting
 
 
 def test_remembers_only_recently_committed_attachments() -> None:

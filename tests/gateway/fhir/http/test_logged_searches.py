@@ -3,6 +3,7 @@
 import re
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -267,7 +268,7 @@ async def test_repeated_search_relies_on_its_entry_only_while_the_node_is_curren
     assert (await harness.b.get(count)).document["total"] == 1
     state = harness.b.solo.store.state
     before = len(patient_queries.accesses_of(state, liz, 99))
-    monkeypatch.setattr(harness.b.solo, "is_restriction_pending", lambda: True)
+    monkeypatch.setattr(harness.b.solo, "confirm_current", AsyncMock(return_value=False))
     assert (await harness.b.get(count)).document["total"] == 1
     assert len(patient_queries.accesses_of(state, liz, 99)) > before, "the ledger decides"
     monkeypatch.undo()

@@ -1,0 +1,88 @@
+"""Confirms that this node has every committed block, without waiting for a new one.
+
+A block is committed only after a quorum has sent Commit votes for it, and any other quorum includes
+an honest one of those validators. So if a quorum reports no Commit vote above this node's tip, no
+later block was committed when the round began (rule 30 of docs/consensus.md).
+"""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from consensus.replica import Replica
+from p2p.mesh import Channel, Mesh
+from p2p.wire import ReadIndexRequest, ReadIndexResponse, encode
+
+CONFIRM_S: Final = 1.0
+"""The longest time that a read waits for the validators' reports and the blocks that they name."""
+
+
+@dataclass(slots=True)
+class _Round:
+    timer: asyncio.TimerHandle
+    heights: dict[str, int] = field(default_factory=dict)
+    done: asyncio.Event = field(default_factory=asyncio.Event)
+    is_confirmed: bool = False
+
+
+class ReadIndex:
+    """Runs this node's rounds and responds to those of peers. Use it only from the event loop."""
+
+    def __init__(self, mesh: Mesh, replica: Callable[[], Replica]) -> None:
+        self._mesh = mesh
+        self._replica = replica
+        self._rounds: dict[int, _Round] = {}
+        self._begun = 0
+        """The number of the latest round that has begun. New reads share the next one."""
+
+    async def confirm(self) -> bool:
+        """Returns whether this node has every block that was committed anywhere before the call."""
+        number = self._begun + 1
+        if (shared := self._rounds.get(number)) is None:
+            timer = asyncio.get_running_loop().call_later(CONFIRM_S, self._expire, number)
+            shared = self._rounds[number] = _Round(timer)
+            self.advance()
+        await shared.done.wait()
+        return shared.is_confirmed
+
+    def respond(self, member: str, request: ReadIndexRequest) -> None:
+        """Reports this validator's height, unless it may have forgotten a vote."""
+        if (height := self._replica().read_index) is not None:
+            self._mesh.send(member, Channel.BULK, *encode(ReadIndexResponse(request.round, height)))
+
+    def on_response(self, member: str, response: ReadIndexResponse) -> None:
+        """Counts a report, unless its round has ended or not yet begun."""
+        if response.round <= self._begun and response.round in self._rounds:
+            self._rounds[response.round].heights[member] = response.height
+            self.advance()
+
+    def advance(self) -> None:
+        """Begins the next round if it is due, and ends those that the tip satisfies."""
+        replica = self._replica()
+        validators, tip = replica.tip.validators, replica.tip.header.height
+        latest = self._rounds.get(self._begun)
+        # A round that only waits for a block must not delay the next, since one may always be due.
+        is_answered = latest is None or len(latest.heights) >= validators.quorum
+        if is_answered and self._begun + 1 in self._rounds:
+            self._begun += 1
+            if (own := replica.read_index) is not None:
+                self._rounds[self._begun].heights[replica.me] = own
+            request = encode(ReadIndexRequest(self._begun))
+            for member in validators.members:
+                if member != replica.me:
+                    self._mesh.send(member, Channel.BULK, *request)
+        for number, each in list(self._rounds.items()):
+            reached = [it for it, at in each.heights.items() if at <= tip and it in validators]
+            if len(reached) >= validators.quorum:
+                each.is_confirmed = True
+                self._end(number)
+
+    def _expire(self, number: int) -> None:
+        self._end(number)
+        self.advance()
+
+    def _end(self, number: int) -> None:
+        ended = self._rounds.pop(number)
+        ended.timer.cancel()
+        ended.done.set()
