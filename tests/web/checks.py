@@ -11,6 +11,8 @@ AXE = ROOT / "web" / "node_modules" / "axe-core" / "axe.min.js"
 PHONE = {"width": 375, "height": 740}
 FINDINGS = """async (options) => (await axe.run({...options, resultTypes: ["violations"]}))
     .violations.flatMap((rule) => rule.nodes.map((node) => `${rule.id}: ${node.html}`))"""
+CRAMPED_MENUS = """[...document.querySelectorAll("header nav")].filter((menu) =>
+    menu.scrollWidth > menu.clientWidth || menu.offsetHeight > 72).map((menu) => menu.innerText)"""
 LANDMARKS = ("banner", "main", "contentinfo")
 
 
@@ -21,8 +23,8 @@ def loaded(page: Page) -> None:
 
 
 def check(page: Page) -> None:
-    """Checks for axe-core findings on a light desktop and a dark phone, for horizontal scrolling on
-    the phone, and for a sensible screen reader order."""
+    """Checks for axe-core findings on a light desktop and a dark phone, for horizontal scrolling
+    and menus that do not fit one row on the phone, and for a sensible screen reader order."""
     loaded(page)
     if not page.evaluate("'axe' in window"):
         page.evaluate(AXE.read_text("utf-8"))
@@ -33,6 +35,7 @@ def check(page: Page) -> None:
     assert page.evaluate(FINDINGS, {"rules": {"target-size": {"enabled": True}}}) == []
     width = page.evaluate("document.documentElement.scrollWidth")
     assert width <= PHONE["width"], f"{page.url} scrolls sideways"
+    assert page.evaluate(CRAMPED_MENUS) == []
     page.set_viewport_size(size)
     page.emulate_media(color_scheme="light")
     _check_order(page)

@@ -8,10 +8,10 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from cli.dev.samples import PACKS
-from tests.web.checks import check, loaded
+from tests.web.checks import PHONE, check, loaded
 from tests.web.every_page import every_page
 from tests.web.harness import ROOT, Consortium, Devices
-from tests.web.patients import REQUEST, Patient, shows
+from tests.web.patients import REQUEST, Patient, go, shows
 
 
 @pytest.fixture(scope="module")
@@ -44,6 +44,17 @@ def test_navigates_with_the_keyboard_alone(devices: Devices, consortium: Consort
     page.keyboard.press("Enter")
     expect(page.locator("h1")).not_to_have_text(first)
     expect(page.locator("h1")).to_be_focused()
+
+    go(page, "Keys")
+    loaded(page)
+    page.set_viewport_size(PHONE)
+    last = page.get_by_role("link", name="Organization", exact=True)
+    expect(last).to_be_hidden()
+    page.get_by_role("button", name="More").focus()
+    for key in ("Enter", "Tab", "Tab", "Enter"):
+        page.keyboard.press(key)
+    expect(page).to_have_url(re.compile("#/account/organization$"))
+    expect(last).to_be_hidden()
 
 
 def test_takes_the_readme_pictures(

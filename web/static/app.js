@@ -3,6 +3,7 @@
 import { render } from "preact";
 import { useEffect, useErrorBoundary, useLayoutEffect, useState } from "preact/hooks";
 import { demoSession, takeDemoKey } from "./lib/demo.js";
+import { Icon } from "./lib/icons.js";
 import { NODES, knownNetwork, nodeCondition, ownNode } from "./lib/node.js";
 import { Problem } from "./lib/problems.js";
 import { Button, Failure, Field, Loaded, Page, href, html, useLoad } from "./lib/ui.js";
@@ -13,6 +14,8 @@ import { pagesFor } from "./sections.js";
 /** @import {PageProps} from "./lib/ui.js" */
 
 const SIGN_IN = "account/sign-in";
+/** The number of tabs that fit a phone, including "More". */
+const TABS = 5;
 const CONDITION_EVERY_MS = 5000;
 /** Automatic logoff (HIPAA §164.312(a)(2)(iii)). */
 const IDLE_MS = 15 * 60_000;
@@ -107,12 +110,21 @@ function useAddress() {
 function Header({ menu, page }) {
   const sections = menu.filter((each, index) => each.section !== menu[index - 1]?.section);
   const siblings = menu.filter((each) => each.section === page?.section);
+  const links = siblings.map(
+    ({ section, name, path }) =>
+      html`<a href=${href(path)} aria-current=${path === page?.path ? "page" : undefined}
+        ><${Icon} name=${name} />${t(`${section}.${name}.nav`)}</a
+      >`,
+  );
+  const more = links.length > TABS ? links.splice(TABS - 1) : null;
   return html`<header>
     <button class="skip" onClick=${() => document.querySelector("h1")?.focus()}>
       ${t("app.skip")}
     </button>
     <div class="bar">
-      <a class="brand" href="#/"><img src="icon.svg" alt="" width="24" height="24" />Medlock</a>
+      <a class="brand" href="#/"
+        ><img src="icon.svg" alt="" width="24" height="24" /><span>Medlock</span></a
+      >
       ${
         sections.length > 0 &&
         html`<nav aria-label=${t("app.sections")}>
@@ -122,8 +134,19 @@ function Header({ menu, page }) {
     </div>
     ${
       siblings.length > 1 &&
-      html`<nav aria-label=${t("app.pages")}>
-        ${siblings.map(({ section, name, path }) => html`<a href=${href(path)} aria-current=${path === page?.path ? "page" : undefined}>${t(`${section}.${name}.nav`)}</a>`)}
+      html`<nav class="pages" aria-label=${t("app.pages")}>
+        ${links}
+        ${
+          more &&
+          html`<button popovertarget="more"><${Icon} name="more" />${t("app.more")}</button>
+            <div
+              id="more"
+              popover="auto"
+              onClick=${(/** @type {any} */ event) => event.currentTarget.hidePopover()}
+            >
+              ${more}
+            </div>`
+        }
       </nav>`
     }
   </header>`;

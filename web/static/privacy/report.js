@@ -52,7 +52,7 @@ export default function ReportPage({ session, query }) {
         <${Button} action=${() => print()}>${t("privacy.report.print")}<//>
       </div>
       ${!report.isComplete && html`<p class="notice warning">${t("privacy.report.incomplete")}</p>`}
-      <div class="report">
+      <div class="report grid">
         ${Object.entries(figures(report, member)).map(([name, rows]) => html`<${Figures} name=${name} rows=${rows} />`)}
       </div>
       <p class="muted">
