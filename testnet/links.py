@@ -12,5 +12,9 @@ def link(api: str, wallet: Wallet, page: str = "") -> str:
     The private keys are in the URL fragment, which browsers do not send. The web app accepts them
     only from nodes in development mode.
     """
-    key = to_base64url(WALLET.encode(replace(wallet, category_keys=())))
-    return f"{api}/app/#/{page}?key={key}"
+    return f"{api}/app/#/{page}?key={link_key(wallet)}"
+
+
+def link_key(wallet: Wallet) -> str:
+    """Returns the wallet's private keys as they appear in a link."""
+    return to_base64url(WALLET.encode(replace(wallet, category_keys=())))

@@ -1,63 +1,66 @@
-"""The demo users and sample packs that a new test network starts with, all at hospital A."""
+"""Loads the sample data of a new test network, and describes it for the web app's start page."""
 
 import asyncio
 import datetime as dt
 import json
 import os
-import time
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from typing import Final
 
-from chain.types import PrincipalKind
-from cli.connection import ConnectionOptions, resolve
-from cli.session import Invocation, Session
-from cli.supply.capture import CaptureOptions, capture_file
-from client.wallets.wallet import card, new_wallet, save_wallet
+from cli.dev.sample_care import load_care
+from cli.dev.sample_users import HOSPITAL, OTHER, STAFF, Users, demo_wallet
+from cli.records.bundle_submission import now_ms
+from cli.supply.capture import CaptureOptions, EventKeys, LedgerContext, add_capture, read_events
+from client.files import write_atomically
+from client.wallets.wallet import card, card_code, new_wallet
 from ledger.actions import Action
-from ledger.ids import RANDOM_BYTES
+from ledger.ids import RANDOM_BYTES, device_of
 from ledger.schema.goods import PartyRegister, ProductRegister
-from ledger.schema.policies import DAY_MS
-from ledger.schema.quality import RecallOpen, SuspectReport
-from node.operator.keys import RANDOM_PASSPHRASE
+from ledger.schema.identity import PrincipalEnroll
+from ledger.schema.policies import DAY_MS, HOUR_MS
+from ledger.schema.quality import RecallAcknowledge, RecallOpen, SuspectReport
+from ledger.schema.supply_fields import Amount
 from testnet.creation import ADMINISTRATOR
 from testnet.goods import events, names
-from testnet.links import link
-from testnet.state import PASSPHRASE, Testnet
+from testnet.links import link_key
+from testnet.patients import PEOPLE
+from testnet.state import Testnet
 
 MANUFACTURER: Final = "manufacturer"
-HOSPITAL: Final = "hospital-a"
+WHOLESALER: Final = "wholesaler"
 PRODUCT: Final = names.gtin(10_200)
 """The GTIN of the sample packs. It differs from those in the demos and docs, to avoid conflicts."""
 PATIENT: Final = "bed 7"
 """Hospital A's own identifier for the patient who received a pack of the recalled lot."""
-_STAFF: Final[dict[str, tuple[str, PrincipalKind, str]]] = {
-    "goods/scan": ("demo-pharmacist", "clinician", "Sam Okafor"),
-    "privacy/todo": ("demo-privacy-officer", "auditor", "Robin Weber"),
-    "clinician/find": ("demo-doctor", "clinician", "Dr Alex Moreau"),
-}
-"""The wallet name, kind and display name of the demo user for each start page of the web app."""
-_PATIENT_FILE: Final = "demo-patient"
-"""The file that stores the sample patient's pseudonym."""
+_PARTIES: Final = {names.gln(each): each for each in names.PARTIES if each != "regulator"}
+_CHILLED: Final = names.gtin(10_201)
+_CASE: Final = names.sscc(999_999_001)
+_LOGGER: Final = names.asset(999_999_001)
+_CELSIUS: Final = (4.6, 4.9, 5.2, 5.0, 5.8, 7.4, 10.9, 12.3, 9.1, 6.2, 5.1, 4.8)
+"""The logger's hourly readings on the way to hospital A. The permitted range is 2 to 8 °C."""
 _DISTANT_EXPIRY: Final = dt.date(2039, 12, 31)
 
 
 @dataclass(frozen=True, slots=True)
 class SamplePack:
-    """The label data of a pack of `PRODUCT`."""
+    """The label data of a pack."""
 
     serial: str
     lot: str
     expiry: dt.date = _DISTANT_EXPIRY
+    product: str = PRODUCT
 
     @property
     def name(self) -> str:
         """The pack's identifier on the ledger."""
-        return names.pack(PRODUCT, self.serial)
+        return names.pack(self.product, self.serial)
 
     @property
     def barcode(self) -> str:
         """The pack's barcode as a human-readable GS1 element string."""
-        return f"(01){PRODUCT}(17){self.expiry:%y%m%d}(10){self.lot}(21){self.serial}"
+        return f"(01){self.product}(17){self.expiry:%y%m%d}(10){self.lot}(21){self.serial}"
 
 
 PACKS: Final = {
@@ -66,112 +69,135 @@ PACKS: Final = {
     "expired": SamplePack("1003", "H08", dt.date(2024, 6, 30)),
     "stolen": SamplePack("1004", "K41"),
     "dispensed": SamplePack("1005", "K17"),
+    "warm": SamplePack("2001", "C05", product=_CHILLED),
 }
+"""The packs that hospital A has received, by their condition."""
+_ELSEWHERE: Final = tuple(SamplePack(str(serial), "K17") for serial in range(1101, 1113))
+"""The rest of the recalled lot, which goes to the wholesaler."""
 
 
-def load_goods(network: Testnet) -> int:
-    """Creates sample packs in various conditions, such as recalled. Returns the last block's
-    height."""
-    now_ms = time.time_ns() // 1_000_000
-    made_ms, sent_ms, received_ms, given_ms = (now_ms - days * DAY_MS for days in (9, 5, 4, 1))
-    expired = PACKS["expired"].name
-    usable = [each.name for each in PACKS.values() if each.name != expired]
-    product = ProductRegister(
-        PRODUCT, None, 0, None, packs_expire=True, shelf_life_ms=None, seals=None
-    )
-    _submit(network, HOSPITAL, PartyRegister(names.gln(HOSPITAL)))
-    _submit(network, MANUFACTURER, PartyRegister(names.gln(MANUFACTURER)), product)
-    _capture(
-        network,
-        MANUFACTURER,
-        *(
-            events.commissioning(
-                MANUFACTURER, [each.name], each.lot, each.expiry.isoformat(), made_ms
-            )
-            for each in PACKS.values()
-        ),
-        events.shipping(MANUFACTURER, usable, HOSPITAL, sent_ms),
-        # The ledger allows shipping an expired pack only for return or disposal.
-        events.shipping(MANUFACTURER, [expired], HOSPITAL, sent_ms) | {"disposition": "returned"},
-    )
-    deliveries = (events.receiving(HOSPITAL, each, received_ms) for each in (usable, [expired]))
-    _capture(network, HOSPITAL, *deliveries)
-    given = events.dispensing(HOSPITAL, [PACKS["dispensed"].name], given_ms)
-    _capture(network, HOSPITAL, given, patient=PATIENT)
-    lot = names.lot(PRODUCT, PACKS["recalled"].lot)
-    return _submit(
-        network,
-        MANUFACTURER,
-        RecallOpen(os.urandom(RANDOM_BYTES), (lot,), outcomes=True, recall_class="II", note=None),
-        SuspectReport(os.urandom(RANDOM_BYTES), PACKS["stolen"].name, "stolen", None),
-    )
-
-
-def enroll_people(network: Testnet, patient: str) -> None:
-    """Enrolls the demo staff at hospital A and saves the demo patient's pseudonym."""
-    from gateway.records.staff_names import STAFF_FILE  # noqa: PLC0415 - slow, and seldom needed
-
-    passphrase = (network.wallets / PASSPHRASE).read_bytes().strip()
-
-    async def enroll(session: Session) -> None:
-        builder, lines = session.builder(), []
-        for file, kind, name in _STAFF.values():
-            wallet = new_wallet(kind, HOSPITAL, os.urandom)
-            save_wallet(
-                network.wallets / f"{file}.wallet",
-                wallet,
-                passphrase,
-                os.urandom,
-                RANDOM_PASSPHRASE,
-            )
-            builder.enroll(card(wallet))
-            lines.append(f'{wallet.principal.hex()} = "{name}"\n')
-        (network.directory(HOSPITAL).path / STAFF_FILE).write_text("".join(lines), "utf-8")
-        await session.commit(builder)
-
-    Invocation(_options(network, HOSPITAL + ADMINISTRATOR)).run(enroll)
-    (network.path / _PATIENT_FILE).write_text(patient, "utf-8")
-
-
-def demo_links(network: Testnet) -> dict[str, str]:
-    """Returns a sign-in link for each section of the web app that has a demo user."""
-    wallets = {}
-    if (file := network.path / _PATIENT_FILE).exists():
-        wallets["patient/home"] = f"patient-{file.read_text('utf-8')}"
-    wallets["network/now"] = HOSPITAL + ADMINISTRATOR
-    wallets |= {page: name for page, (name, _, _) in _STAFF.items()}
-    return {
-        page.partition("/")[0]: link_as(network, name, page)
-        for page, name in wallets.items()
-        if network.wallet(name) is not None
+async def load_samples(network: Testnet) -> None:
+    """Commits the sample data through the API, and gives each node the start page's data."""
+    async with AsyncExitStack() as stack:
+        users = Users(network, stack)
+        (patient, duplicate), recall = await asyncio.gather(load_care(users), _load_goods(users))
+    people = {
+        "patient": (f"patient-{patient.hex()}", f"{PEOPLE[0].given} {PEOPLE[0].family}"),
+        "clinician": ("demo-doctor", STAFF[HOSPITAL]["demo-doctor"][1]),
+        "pharmacist": ("demo-pharmacist", STAFF[HOSPITAL]["demo-pharmacist"][1]),
+        "officer": ("demo-privacy-officer", STAFF[HOSPITAL]["demo-privacy-officer"][1]),
+        "operator": (HOSPITAL + ADMINISTRATOR, "Hospital A"),
     }
+    wallets = {role: demo_wallet(network, file) for role, (file, _) in people.items()}
+    demo = {
+        "member": HOSPITAL,
+        "api": network.node(HOSPITAL).api,
+        "users": {
+            role: {"name": name, "key": link_key(wallets[role])}
+            for role, (_, name) in people.items()
+        },
+        "patient": patient.hex(),
+        "duplicate": duplicate.hex(),
+        "card": card_code(patient, card(wallets["patient"]).encryption_key),
+        "names": sorted({each.family for each in PEOPLE if each.hospital == HOSPITAL}),
+        "packs": {state: pack.barcode for state, pack in PACKS.items()},
+        "recall": recall.hex(),
+        "recipient": PATIENT,
+    }
+    for node in network.nodes:
+        write_atomically(network.directory(node.name).demo_path, json.dumps(demo).encode())
 
 
-def link_as(network: Testnet, name: str, page: str = "") -> str:
-    """Returns a web app link that signs in with the demo wallet `name` and opens `page`."""
-    wallet = resolve(_options(network, name)).unlocked.wallet
-    own = [node for node in network.nodes if node.org == wallet.organization]
-    return link((own[0] if own else network.node(HOSPITAL)).api, wallet, page)
+async def _load_goods(users: Users) -> bytes:
+    """Makes, ships and recalls the sample packs. Returns the recall's ID."""
+    made, sent, arrived, forwarded, received, given = (
+        now_ms() - days * DAY_MS for days in (9, 7, 6, 5, 4, 1)
+    )
+    expired, warm = [PACKS["expired"].name], [PACKS["warm"].name]
+    direct = [each.name for each in PACKS.values() if each.name not in expired + warm]
+    rest = [each.name for each in _ELSEWHERE]
+    logger = card(new_wallet("device", WHOLESALER, os.urandom))
+    enroll = PrincipalEnroll(
+        device_of(_LOGGER), "device", logger.signing_key, logger.encryption_key
+    )
+    lots: dict[tuple[str, dt.date], list[str]] = {}
+    for pack in (*PACKS.values(), *_ELSEWHERE):
+        lots.setdefault((pack.lot, pack.expiry), []).append(pack.name)
+
+    await asyncio.gather(
+        _submit(users, WHOLESALER + ADMINISTRATOR, [enroll]),
+        *(_submit(users, each, [PartyRegister(names.gln(each))]) for each in _PARTIES.values()),
+    )
+    await _submit(
+        users,
+        MANUFACTURER,
+        [
+            ProductRegister(gtin, limits, HOUR_MS, None, True, None, None)
+            for gtin, limits in ((PRODUCT, None), (_CHILLED, (2_000, 8_000)))
+        ],
+        *(
+            events.commissioning(MANUFACTURER, packs, lot, expiry.isoformat(), made)
+            for (lot, expiry), packs in lots.items()
+        ),
+        events.packing(MANUFACTURER, _CASE, warm, made + HOUR_MS),
+        events.shipping(MANUFACTURER, [_CASE, *rest], WHOLESALER, sent),
+        events.shipping(MANUFACTURER, direct, HOSPITAL, sent),
+        # The ledger allows shipping an expired pack only for return or disposal.
+        events.shipping(MANUFACTURER, expired, HOSPITAL, sent) | {"disposition": "returned"},
+    )
+    await _submit(
+        users,
+        WHOLESALER,
+        [],
+        events.receiving(WHOLESALER, [_CASE, *rest], arrived),
+        events.attaching(WHOLESALER, _CASE, _LOGGER, forwarded - HOUR_MS),
+        events.shipping(WHOLESALER, [_CASE], HOSPITAL, forwarded),
+        events.shipping(WHOLESALER, rest[:5], OTHER, forwarded),
+        events.shipping(WHOLESALER, rest[5:7], "pharmacy", given),
+        *(_reading(forwarded + hour * HOUR_MS, each) for hour, each in enumerate(_CELSIUS)),
+    )
+    await asyncio.gather(
+        _submit(
+            users,
+            HOSPITAL,
+            [],
+            *(events.receiving(HOSPITAL, each, received) for each in (direct, expired, [_CASE])),
+            events.unpacking(HOSPITAL, _CASE, received + HOUR_MS),
+            events.dispensing(HOSPITAL, [PACKS["dispensed"].name], given),
+        ),
+        _submit(users, OTHER, [], events.receiving(OTHER, rest[:5], received)),
+    )
+    recall, lot = os.urandom(RANDOM_BYTES), names.lot(PRODUCT, PACKS["recalled"].lot)
+    reports: list[Action] = [
+        RecallOpen(recall, (lot,), outcomes=True, recall_class="II", note=None),
+        SuspectReport(os.urandom(RANDOM_BYTES), PACKS["stolen"].name, "stolen", None),
+    ]
+    await _submit(users, MANUFACTURER + ADMINISTRATOR, reports)
+    returned = events.shipping(OTHER, rest[:2], MANUFACTURER, now_ms())
+    answer = RecallAcknowledge(recall, (Amount(3, 0, ""),), (), 0, 0)
+    await _submit(users, OTHER, [answer], returned | {"disposition": "returned"})
+    return recall
 
 
-def _options(network: Testnet, wallet: str) -> ConnectionOptions:
-    # Use a single node, so that each transaction sees the block of the previous one.
-    return ConnectionOptions(node=HOSPITAL, directory=network.path, wallet=wallet)
+def _reading(start_ms: int, celsius: float) -> events.Event:
+    span_ms = (start_ms, start_ms + HOUR_MS)
+    return events.measuring(WHOLESALER, _CASE, _LOGGER, (str(celsius), str(celsius)), span_ms)
 
 
-def _submit(network: Testnet, member: str, *actions: Action) -> int:
-    async def submit(session: Session) -> int:
-        builder = session.builder()
-        for each in actions:
-            builder.add(each)
-        return int((await session.submit(builder))["height"])
-
-    return Invocation(_options(network, member + ADMINISTRATOR)).run(submit)
-
-
-def _capture(
-    network: Testnet, member: str, *made: events.Event, patient: str | None = None
+async def _submit(
+    users: Users, wallet: str, actions: Sequence[Action], *made: events.Event
 ) -> None:
-    raw = json.dumps(events.document(made, time.time_ns() // 1_000_000)).encode()
-    endpoint = resolve(_options(network, member))
-    asyncio.run(capture_file(endpoint, raw, CaptureOptions(patient=patient)))
+    """Commits `actions` and then the EPCIS events `made`, in one transaction."""
+    session = await users.session(wallet)
+    builder = session.builder()
+    for action in actions:
+        builder.add(action)
+    if made:
+        context = LedgerContext(_PARTIES, {}, await session.api.members(), {})
+        keys = EventKeys(session.api, session.wallet, session.network, "consortium", context)
+        key, _ = await keys.shared_key(builder)
+        parsed = read_events(json.dumps(events.document(made, now_ms())).encode())
+        for raw, event in zip(made, parsed, strict=True):
+            options = CaptureOptions(patient=PATIENT if raw["bizStep"] == "dispensing" else None)
+            add_capture(builder, event, key, options, context)
+    await session.commit(builder)

@@ -15,10 +15,11 @@ from typing import Any, Final
 
 import click
 
-from cli.connection import ConnectionOptions, testnet_directory
+from cli.connection import testnet_directory
 from cli.dev.demo import run_patient_demo
 from cli.dev.demo_runner import StepResult
-from cli.dev.samples import HOSPITAL, PACKS, demo_links, enroll_people, link_as, load_goods
+from cli.dev.sample_users import HOSPITAL, link_as
+from cli.dev.samples import load_samples
 from cli.output import (
     Bar,
     json_option,
@@ -28,10 +29,7 @@ from cli.output import (
     table,
     wants_json,
 )
-from cli.records.bundle_submission import Destination, put_bundle
-from cli.session import Invocation
 from cli.supply.demo import run_supply_demo
-from ledger.ids import owner_of
 from node.operator.errors import (
     Exit,
     InvalidArgument,
@@ -40,7 +38,7 @@ from node.operator.errors import (
     TestnetExists,
 )
 from testnet import processes
-from testnet.creation import Settings, make_testnet
+from testnet.creation import ADMINISTRATOR, Settings, make_testnet
 from testnet.network import (
     NodeStatus,
     await_agreement,
@@ -293,28 +291,17 @@ def _bring_up(
     total = len(network.nodes)
     with Bar(f"Waiting for {total} nodes", total) as bar:
         asyncio.run(await_ready(network, started, bar.to))
-    statuses = asyncio.run(node_statuses(network))
-    height = max((each.height or 0 for each in statuses), default=0)
+    height = _highest_block(network)
     if samples and height == 0:
-        height = _load_samples(network)
+        with Bar("Loading the sample data"):
+            asyncio.run(load_samples(network))
+        height = _highest_block(network)
     with Bar(f"Waiting for height {height} on all nodes", height) as bar:
         return asyncio.run(await_agreement(network, height, bar.to))
 
 
-def _load_samples(network: Testnet) -> int:
-    """Commits the sample patient, demo staff and sample goods, and returns the last height."""
-    file = SAMPLES / "demo-patient.json"
-    options = ConnectionOptions(directory=network.path, wallet=HOSPITAL)
-    put = Invocation(options).run(lambda it: put_bundle(it.api, file.read_bytes(), Destination()))
-    print_progress(
-        f"Committed {file.name}: {len(put['records'])} records at height {put['height']}"
-    )
-    enroll_people(network, owner_of(bytes.fromhex(put["records"][0]["id"])).hex())
-    height = load_goods(network)
-    print_progress(f"Committed {len(PACKS)} packs at height {height}; try them on the Scan page:")
-    for state, pack in PACKS.items():
-        print_progress(f"  {state:<9}  {pack.barcode}")
-    return height
+def _highest_block(network: Testnet) -> int:
+    return max(each.height or 0 for each in asyncio.run(node_statuses(network)))
 
 
 def _run_in_foreground(
@@ -343,18 +330,18 @@ def _run_in_foreground(
 
 
 def _show(network: Testnet, statuses: list[NodeStatus]) -> None:
-    _print_nodes(statuses)
-    voting = {node.name for node in network.nodes}
-    rows = [
-        (name, "with a node" if name in voting else "without a node", network.wallet(name) or "-")
-        for name in network.organizations
-    ]
-    print_progress("\n" + table(("demo identity", "organization", "wallet"), rows))
-    print_progress(
-        "\n" + table(("web app", "sign-in link for a demo user"), list(demo_links(network).items()))
-    )
+    """Prints the web app's address and what to do next."""
+    program = f"{_program_name()} testnet"
     directory = "" if network.path == DEFAULT_DIRECTORY else f" --dir {network.path}"
-    print_progress(f"\nTry: {_program_name()} record put BUNDLE.json --as hospital-a{directory}")
+    if network.directory(HOSPITAL).demo_path.exists():
+        advice = "Try it as a patient, clinician, pharmacist, privacy officer or operator."
+    else:
+        advice = f"To sign in, run: {program} link {HOSPITAL}{ADMINISTRATOR}{directory}"
+    print_document(
+        {"nodes": [each.document() for each in statuses]},
+        f"The web app is at {network.node(HOSPITAL).api}/app\n{advice}\n"
+        f"To list the nodes, run: {program} ps{directory}",
+    )
 
 
 def _program_name() -> str:

@@ -59,6 +59,7 @@ class Directory:
         self.path = path
         self.config_path = path / "node.toml"
         self.genesis_path = path / "genesis.json"
+        self.demo_path = path / "demo.json"
         self.card_path = path / "card.json"
         self.address_path = path / "address"
         self.members_path = path / "members.json"

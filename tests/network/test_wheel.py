@@ -179,7 +179,7 @@ def test_the_tutorial_works_with_the_installed_wheel(
 
 
 def test_a_network_runs_with_its_samples_and_demos(testnet: Project) -> None:
-    assert "Committed demo-patient.json" in testnet.run("medlock", "testnet", "up", "--detach")
+    assert "Try it as a patient" in testnet.run("medlock", "testnet", "up", "--detach")
     assert "steps: passed" in testnet.run("medlock", "testnet", "demo")
     assert "steps: passed" in testnet.run("medlock", "testnet", "demo", "supply")
 
@@ -190,7 +190,7 @@ def test_every_page_is_served_without_node_js(testnet: Project) -> None:
     consortium = Consortium(testnet.path / ".medlock" / "testnet", testnet.programs / "medlock")
     with sync_playwright() as playwright, launch(playwright) as browser:
         devices = Devices(browser, consortium)
-        for page in every_page(devices, printed, "en-GB"):
+        for _, page in every_page(devices, printed, "en-GB"):
             if "/goods/scan" in page.url:  # The barcode reader is loaded only on demand.
                 page.evaluate("import('/app/lib/barcodes.js').then(Boolean)")
         assert devices.faults() == []

@@ -1,17 +1,28 @@
 """Checks every page, including future ones, in each language."""
 
+import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from playwright.sync_api import Page, expect
 
-from cli.dev.samples import PACKS
 from tests.web.checks import PHONE, check, loaded
 from tests.web.every_page import every_page
 from tests.web.harness import ROOT, Consortium, Devices
-from tests.web.patients import REQUEST, Patient, go, shows
+from tests.web.patients import go, press, shows
+from web.libraries import STATIC
+
+CONTENT = "li, tbody tr, article, dl, option + option, .samples, .card:not(:has(form))"
+"""The elements in which pages show data."""
+FORMS = {
+    *(f"account/{each}" for each in ("join", "restore", "new-key", "sheet", "stolen", "replace")),
+    *("account/organization", "patient/appoint", "patient/erase"),
+    *("clinician/emergency", "privacy/proof"),
+}
+"""The pages that only take input, and look the same with and without data."""
 
 
 @pytest.fixture(scope="module")
@@ -23,15 +34,43 @@ def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]
     network.down()
 
 
+def empty_answers(texts: dict[str, Any]) -> Iterator[str]:
+    """Yields a pattern for each text that says that there is nothing to show."""
+    for key, text in texts.items():
+        if isinstance(text, dict):
+            yield from empty_answers(text)
+        elif re.fullmatch(r"zero|no_\w+|(\w+_)?(none|nobody|nothing|empty)", key) and " " in text:
+            yield ".+".join(map(re.escape, re.split(r"\{\w+\}", text)))
+
+
+def check_content(target: str, page: Page) -> None:
+    """Checks that a page shows data or sample values, unless it is listed as a mere form."""
+    if target.partition("?")[0] not in FORMS:
+        files = (STATIC / "locales").glob("en.*.json")
+        empty = [each for file in files for each in empty_answers(json.loads(file.read_bytes()))]
+        answer = page.inner_text("h1 + .answer")
+        is_empty = any(re.fullmatch(each, answer) for each in empty)
+        assert not is_empty or answer == "Yes, the network is working.", (target, answer)
+        expect(page.locator("main").locator(CONTENT), target).not_to_have_count(0)
+
+
 @pytest.mark.parametrize("locale", ["en-GB", "de-DE"])
-def test_every_page_renders_and_is_accessible(
+def test_every_page_has_content_and_is_accessible(
     devices: Devices, consortium: Consortium, locale: str
 ) -> None:
-    for page in every_page(devices, consortium.testnet("up").err, locale):
+    is_english, checked = locale == "en-GB", set()
+    printed = consortium.testnet("up").out.decode()
+    assert len(printed.splitlines()) <= 5
+    for target, page in every_page(devices, printed, locale, as_each_user=is_english):
         assert page.locator("html").get_attribute("lang") == locale[:2]
         assert page.locator("h1").inner_text().endswith("?")
         assert not {"undefined", "null", "NaN"} & set(re.findall(r"\w+", page.inner_text("body")))
-        check(page)
+        if is_english:
+            check_content(target, page)
+            assert "never been backed up" not in page.inner_text("main")
+        if target not in checked:
+            checked.add(target)
+            check(page)
 
 
 def test_navigates_with_the_keyboard_alone(devices: Devices, consortium: Consortium) -> None:
@@ -57,35 +96,49 @@ def test_navigates_with_the_keyboard_alone(devices: Devices, consortium: Consort
     expect(last).to_be_hidden()
 
 
-def test_takes_the_readme_pictures(
+def test_follows_the_start_page_and_takes_the_readme_pictures(
     devices: Devices, consortium: Consortium, pytestconfig: pytest.Config, tmp_path: Path
 ) -> None:
     folder = pytestconfig.getoption("--pictures") or tmp_path
+    devices.origins += [consortium.base(each) for each in ("hospital-a", "wholesaler")]
+    page = devices.new(device_scale_factor=1.5, locale="en-US")
 
-    def take(name: str, page: Page, *texts: str) -> None:
+    def take(name: str, width: int, *texts: str) -> None:
+        page.set_viewport_size({"width": width, "height": 760})
         shows(page, *texts)
         loaded(page)
         page.screenshot(path=folder / f"{name}.png")
 
-    patient = Patient(consortium, devices)
-    doctor = consortium.new_staff("clinician", "hospital-b")
-    staff = f"{consortium.wallet(doctor).principal.hex()} = 'Dr Bo Lind'"
-    (consortium.path / "hospital-b" / "staff.toml").write_text(staff, "utf-8")
-    patient.ask()
-    phone = {"viewport": {"width": 375, "height": 760}, "device_scale_factor": 1.5}
-    take("home", patient.open("home", **phone), REQUEST)
+    def follow(suggestion: str) -> None:
+        with page.expect_event("load"):
+            page.get_by_role("link", name=suggestion).click()
+        loaded(page)
 
-    patient.do("consent", "grant", "hospital-b")
-    records = patient.do("record", "list")["records"]
-    for reader, record in zip((doctor, doctor, "demo-doctor"), records, strict=False):
-        consortium.run("record", "get", record["id"], "--as", reader)
-    wide = phone | {"viewport": {"width": 900, "height": 760}}
-    take("who-looked", patient.open("accesses", **wide), "Dr Bo Lind", "Dr Alex Moreau")
+    # Any node's start page leads to hospital A, where the demo users work.
+    page.goto(f"{consortium.base('wholesaler')}/app")
+    follow("Continue as the patient")
+    assert page.url == f"{consortium.base('hospital-a')}/app/#/patient/home"
+    take("home", 375, "Pharmacy")
 
-    scanner = devices.open("demo-pharmacist", "goods/scan", color_scheme="dark", **phone)
-    scanner.get_by_role("textbox").fill(PACKS["recalled"].barcode)
-    scanner.keyboard.press("Enter")
-    take("scan", scanner, "recall")
+    go(page, "Switch user")
+    follow("See who read your record")
+    take("who-looked", 900, "Dr Bo Lind", "Dr Alex Moreau")
+
+    page.go_back()
+    follow("Continue as the clinician")
+    press(page, "Marsh")
+    shows(page, "Elena Marsh (born", "Peter Marsh (born")
+    press(page, "Elena Marsh's card")
+    shows(page, "Allergy to penicillin")
+
+    go(page, "Switch user")
+    follow("Continue as the pharmacist")
+    for sample, verdict in (("Good pack", "Yes, you may"), ("Too warm", "No, do not")):
+        press(page, sample)
+        shows(page, verdict)
+    press(page, "Recalled")
+    page.emulate_media(color_scheme="dark")
+    take("scan", 375, "It has been recalled")
 
     named = re.findall(r"docs/pictures/([\w.-]+)", (ROOT / "README.md").read_text("utf-8"))
     assert sorted(named) == sorted(path.name for path in folder.iterdir())

@@ -2,7 +2,7 @@
 
 import { render } from "preact";
 import { useEffect, useErrorBoundary, useLayoutEffect, useState } from "preact/hooks";
-import { demoSession, takeDemoKey } from "./lib/demo.js";
+import { START_PAGE, demo, demoSession, loadDemo, takeDemoKey } from "./lib/demo.js";
 import { Icon } from "./lib/icons.js";
 import { NODES, knownNetwork, nodeCondition, ownNode } from "./lib/node.js";
 import { Problem } from "./lib/problems.js";
@@ -30,7 +30,7 @@ function App({ network, first = null, failure }) {
   const menu = session ? pages.filter((page) => !page.unlisted) : [];
   const isStart = !asked || asked === SIGN_IN;
   const page = isStart ? menu[0] : pages.find((each) => each.path === asked);
-  const path = page?.path ?? (session ? null : SIGN_IN);
+  const path = page?.path ?? (session ? null : demo && !asked ? START_PAGE : SIGN_IN);
   const query = Object.fromEntries(new URLSearchParams(search));
   useEffect(() => void (session && begin(session)), [session]);
 
@@ -131,6 +131,7 @@ function Header({ menu, page }) {
           ${sections.map(({ section, path }) => html`<a href=${href(path)} aria-current=${section === page?.section || undefined}>${t(`${section}.nav`)}</a>`)}
         </nav>`
       }
+      ${demo && menu.length > 0 && html`<a class="switch" href=${href(START_PAGE)}><${Icon} name="switch" /><span>${t("demo.switch")}</span></a>`}
     </div>
     ${
       siblings.length > 1 &&
@@ -225,4 +226,8 @@ async function start() {
 }
 
 const [started] = await Promise.all([start(), loadTexts()]);
+await loadDemo(started.network);
+// Name the start page in the address, so that the Back button returns to it after signing in.
+if (demo && !started.first && ["", "#/"].includes(location.hash))
+  history.replaceState(null, "", href(START_PAGE));
 render(html`<${App} ...${started} />`, /** @type {HTMLElement} */ (document.getElementById("app")));

@@ -73,6 +73,7 @@ export const SECTIONS = {
       devices: { kinds: ["administrator"], guarded: true },
       services: { kinds: ["administrator"], guarded: true },
       organization: { kinds: ["administrator"], guarded: true },
+      demo: { public: true, unlisted: true },
       join: { public: true, unlisted: true },
       restore: { public: true, unlisted: true },
       "new-key": { public: true, unlisted: true },

@@ -1,5 +1,6 @@
 """Routes that serve the web app (package `web`) and tell it which network it is on."""
 
+import re
 from dataclasses import replace
 from typing import Final
 
@@ -18,6 +19,9 @@ from web.files import content_security_policy, files
 
 ROUTES: Final = Router()
 _FILE: Final = replace(named("file", str, "the file's path", "path"), has_slashes=True)
+_LOOPBACK: Final = re.compile(r"(localhost|127\.0\.0\.1|::1|\[::1\])(:[0-9]+)?")
+_FROM_ELSEWHERE: Final = ("Forwarded", "Origin", "Via", "X-Forwarded-For", "X-Real-IP")
+"""The headers that a proxy adds, or that a browser adds for a script from another origin."""
 
 
 @ROUTES.get(endpoints.NETWORK, PUBLIC)
@@ -40,6 +44,35 @@ async def get_network(call: Call) -> NetworkInfo:
 async def open_web_app(_: Call) -> web.Response:
     """Redirects to the web app. Its URLs are all relative, so a proxy may add a path prefix."""
     return web.Response(status=308, headers={"Location": "app/"})
+
+
+@ROUTES.route(
+    "GET /app/demo.json",
+    PUBLIC,
+    responds_as("application/json", {}, "The demo users and sample values"),
+    problems=(404,),
+    development=True,
+)
+async def get_demo(call: Call) -> web.Response:
+    """Returns the demo users of a test network, with their private keys, to a local browser."""
+    path = call.api.demo_path
+    if path is None or not _is_local(call) or not await call.backend.in_thread(path.is_file):
+        raise not_found("file", "path.file")
+    content = await call.backend.in_thread(path.read_bytes)
+    return web.Response(body=content, content_type="application/json")
+
+
+def _is_local(call: Call) -> bool:
+    """Returns whether a request comes from this machine, and not from another site's page."""
+    api, request = call.api, call.request
+    return (
+        api.public_url is None
+        and not api.trusted_proxies
+        # With DNS rebinding, another site's page connects from this machine under its own name.
+        and all(_LOOPBACK.fullmatch(each or "") for each in (request.remote, request.host))
+        and not any(each in request.headers for each in _FROM_ELSEWHERE)
+        and request.headers.get("Sec-Fetch-Site", "same-origin") == "same-origin"
+    )
 
 
 @ROUTES.route(

@@ -7,6 +7,7 @@ are never allowed, so an app must present a token.
 from collections.abc import Awaitable, Callable, Sequence
 from functools import cache, partial
 from ipaddress import ip_network
+from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -66,6 +67,7 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     trusted_proxies: Sequence[str] = (),
     cors_origins: Sequence[str] = (),
     web_app_url: str | None = None,
+    demo_path: Path | None = None,
 ) -> web.Application:
     """Creates the application. Raises `InvalidRouteError` if a route has no access rule.
 
@@ -88,6 +90,7 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
         trusted_proxies=[ip_network(each) for each in trusted_proxies],
         cors_origins=frozenset(cors_origins),
         web_app_url=web_app_url,
+        demo_path=demo_path,
     )
     backend.tables.add(api.usage)
     api.reindex = extension.reindex if extension is not None else None

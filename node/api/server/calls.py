@@ -5,6 +5,7 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
@@ -134,6 +135,8 @@ class ApiState:
     cors_origins: frozenset[str] = frozenset()
     web_app_url: str | None = None
     """The URL of the web app that invitations open, if it is not this node's."""
+    demo_path: Path | None = None
+    """The file with a test network's demo keys, which only a development node serves."""
     started_s: float = field(init=False)
     closing: asyncio.Event = field(default_factory=asyncio.Event)
     openapi: Callable[[], bytes] = field(init=False)

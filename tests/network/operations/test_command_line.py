@@ -129,7 +129,7 @@ def test_inspect_does_not_modify_a_stopped_store(tmp_path: Path) -> None:
 
 def test_a_foreground_network_stops_with_its_command(tmp_path: Path) -> None:
     path = tmp_path / "net"
-    command = [sys.executable, "-P", "-m", "cli", "testnet", "up", "-n", "1"]
+    command = [sys.executable, "-P", "-m", "cli", "testnet", "up", "-n", "1", "--no-samples"]
     with subprocess.Popen(
         [*command, "--json", "--dir", str(path)],
         stdout=subprocess.PIPE,

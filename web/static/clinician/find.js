@@ -26,6 +26,7 @@ export default function Find({ session }) {
     <section class="card">
       <h2>${t("clinician.find.by_card")}</h2>
       <${Scanner}
+        samples="cards"
         label=${t("clinician.find.code")}
         submit=${t("clinician.find.open")}
         onCode=${open}

@@ -3,6 +3,7 @@
 import { useState } from "preact/hooks";
 import { patientOf, shortId } from "../lib/cases.js";
 import { Problem } from "../lib/problems.js";
+import { Samples } from "../lib/samples.js";
 import { Field, Form, Page, href, html } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
 /** @import {Session} from "../lib/session.js" */
@@ -133,6 +134,7 @@ export function PatientSearch({ session, children }) {
         <${Field} name="name" autocomplete="off" label=${t("clinician.search.name")} />
         <${Field} name="birthdate" type="date" label=${t("clinician.search.born")} />
         <${Field} name="identifier" autocomplete="off" label=${t("clinician.search.number")} />
+        <${Samples} kind="names" name="name" />
       <//>
     </div>
     <p aria-live="polite">

@@ -5,6 +5,7 @@
 
 import { useState } from "preact/hooks";
 import { Problem } from "../lib/problems.js";
+import { Samples } from "../lib/samples.js";
 import { Field, Form, Table, html } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
 import { conditionText, goodsName, stockText } from "./wording.js";
@@ -44,6 +45,7 @@ export function Patients({ session, id, count, onFound }) {
               label=${t("goods.patients.names")}
               hint=${t("goods.patients.hint")}
             />
+            <${Samples} kind="recipients" name="names" />
           <//>`
         : html`<p>${t("goods.patients.not_permitted")}</p>`
     }

@@ -30,6 +30,7 @@ export default function Scan({ session, query }) {
   >
     ${scan && html`<${Loaded} load=${load}>${load.data && html`<${Verdict} session=${session} verdict=${load.data} />`}<//>`}
     <${Scanner}
+      samples="packs"
       label=${t("goods.scan.code")}
       submit=${t("goods.scan.check")}
       onStart=${() => setScan(null)}

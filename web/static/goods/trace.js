@@ -19,6 +19,7 @@ export default function Trace({ session, query: { code, after = "0" } }) {
       >${load.data && html`<${Legs} session=${session} trace=${load.data} code=${code} />`}<//
     >
     <${Scanner}
+      samples="packs"
       label=${t("goods.trace.code")}
       submit=${t("goods.trace.show")}
       onCode=${(/** @type {string} */ code) => location.assign(href("goods/trace", { code }))}

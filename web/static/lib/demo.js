@@ -1,16 +1,43 @@
-/** Handles the links from `medlock testnet`, whose URL fragment contains a demo wallet. */
+/** A test network's demo users, and the links whose URL fragment contains a demo wallet. */
 
 import { base64url, fromBase64url } from "./bytes.js";
+import { loadPart } from "./i18n.js";
+import { request } from "./node.js";
 import { Problem } from "./problems.js";
 import { Session } from "./session.js";
 import { decodeWallet, encodeWallet } from "./wallet.js";
 /** @import {Network} from "./node.js" */
 
+/**
+ * @typedef {object} Demo The sample data of a test network, as `cli/dev/samples.py` describes it.
+ * @property {string} member The organization of the demo users, whose node is at `api`.
+ * @property {string} api
+ * @property {Record<string, {name: string, key: string}>} users
+ * @property {string} patient
+ * @property {string} duplicate
+ * @property {string} card
+ * @property {string[]} names
+ * @property {Record<string, string>} packs
+ * @property {string} recall
+ * @property {string} recipient
+ */
+
+export const START_PAGE = "account/demo";
 const ITEM = "demo wallet";
+/** @type {Demo | null} */
+export let demo = null;
+
+/** Loads `demo`, which stays null unless the node offers it. @param {Network} [network] */
+export async function loadDemo(network) {
+  if (!network?.development) return;
+  const options = { signal: AbortSignal.timeout(8000) };
+  const response = await request("/demo.json", options, ".").catch(() => null);
+  if (response) [demo] = await Promise.all([response.json(), loadPart("demo")]);
+}
 
 /** Moves a demo wallet from the URL to this tab's storage. Returns whether there was one. */
 export function takeDemoKey() {
-  const [, page, key] = location.hash.match(/^(.*)\?key=([\w-]+)$/) ?? [];
+  const [, page, key] = location.hash.match(/^(.*)[?&]key=([\w-]+)$/) ?? [];
   if (!key) return false;
   sessionStorage.setItem(ITEM, key);
   history.replaceState(null, "", page);

@@ -22,6 +22,7 @@ const PATHS = {
   find: "M4 10a6 6 0 1 0 12 0 6 6 0 0 0-12 0m11 5 5 5",
   home: "m3 11 9-8 9 8M5 10v11h5v-6h4v6h5V10",
   members: PEOPLE,
+  switch: "M4 8h15m-4-4 4 4-4 4M20 16H5m4-4-4 4 4 4",
   more: "M4 6h16M4 12h16M4 18h16",
   now: "M2 12h5l3-8 4 16 3-8h5",
   organization: "M3 21h18M6 21V4h12v17M10 9h4m-4 4h4m-2 8v-4",

@@ -2,6 +2,7 @@
 
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Problem } from "./problems.js";
+import { Samples } from "./samples.js";
 import { Button, Failure, Field, Form, html } from "./ui.js";
 import { t } from "./i18n.js";
 
@@ -11,11 +12,11 @@ const GROUP_SEPARATOR = "\x1d";
 /**
  * A barcode input. `onCode` may throw a `Problem`. `onStart` is called when a new scan begins, so
  * that the previous result is not mistaken for that of a failed scan. With `isLong`, the field has
- * several lines and keeps its text for correction.
+ * several lines and keeps its text for correction. `samples` is the kind of sample value to offer.
  * @param {{label: string, submit: string, onCode: (text: string) => unknown, onStart?: () => void,
- *   isLong?: boolean}} props
+ *   isLong?: boolean, samples?: string}} props
  */
-export function Scanner({ label, submit, onCode, onStart, isLong }) {
+export function Scanner({ label, submit, onCode, onStart, isLong, samples }) {
   const [isFilming, setFilming] = useState(false);
   const [error, setError] = useState(/** @type {unknown} */ (null));
   const root = useRef(/** @type {HTMLElement | null} */ (null));
@@ -79,6 +80,7 @@ export function Scanner({ label, submit, onCode, onStart, isLong }) {
         onInput=${start}
         onKeyDown=${typeSeparator}
       />
+      ${samples && html`<${Samples} kind=${samples} name="code" />`}
     <//>
     <div class="actions">
       <${Button} kind="secondary" action=${toggleCamera}

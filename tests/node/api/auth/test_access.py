@@ -28,6 +28,7 @@ OPERATORS = {"administrator", "service"}
 PUBLIC = {
     "/v1/network",
     "/app",
+    "/app/demo.json",
     "/app/{file}",
     "/healthz",
     "/readyz",

@@ -1,0 +1,142 @@
+"""Loads the sample patients, with their consents, accesses and open cases.
+
+Steps that do not depend on each other run concurrently, so that they share blocks.
+"""
+
+import asyncio
+import datetime as dt
+from collections.abc import Sequence
+from typing import Any
+
+from cli.dev.sample_users import HOSPITAL, OTHER, Users
+from cli.records.bundle_submission import Destination, put_bundle
+from cli.session import Session
+from client.builder import Provision, ProxyScope
+from client.wallets.wallet import card
+from ledger.ids import organization_owner, owner_of
+from ledger.schema.care import EmergencyClose
+from ledger.schema.consortium import ParametersChange, ParameterValue
+from testnet.creation import ADMINISTRATOR
+from testnet.network import READY_S
+from testnet.patients import PEOPLE, Person, bundle, history_at, records_of
+
+
+async def load_care(users: Users) -> tuple[bytes, bytes]:
+    """Commits the sample patients and their cases. Returns the pseudonyms of the demo patient and
+    of a patient who is registered twice."""
+    has_other = any(node.name == OTHER for node in users.network.nodes)
+    # Patients without keys are there for the front desk to connect a phone.
+    keyless = [each for each in PEOPLE[2:] if each.hospital == HOSPITAL]
+    at_other = [each for each in PEOPLE if each.hospital == OTHER and has_other]
+    records, others, *_ = await asyncio.gather(
+        _register(users, PEOPLE[:2], with_keys=True),
+        _register(users, keyless),
+        _register(users, at_other),
+        _enroll(users, HOSPITAL),
+        _enroll(users, OTHER),
+    )
+    first = {each["type"]: bytes.fromhex(each["id"]) for each in reversed(records)}
+    patient = owner_of(first["Patient"])
+    doctor, pharmacist = [await users.session(each) for each in ("demo-doctor", "demo-pharmacist")]
+    seen = [bytes.fromhex(each["id"]) for each in others if each["type"] == "Observation"]
+    await asyncio.gather(
+        _share(users, patient, first, has_other=has_other),
+        _request_access(await users.session("pharmacy"), patient),
+        _propose_plan(doctor, first["CarePlan"]),
+        _request_erasure(await users.session(f"patient-{records[-1]['patient']}")),
+        pharmacist.api.content(first["MedicationRequest"], None, "TREAT"),
+        *(doctor.api.content(each, None, "TREAT") for each in seen),
+    )
+    return patient, owner_of(seen[-1])
+
+
+async def _register(
+    users: Users, people: Sequence[Person], *, with_keys: bool = False
+) -> list[dict[str, Any]]:
+    """Stores the records of people of one hospital. Returns each one's ID, patient and type."""
+    if not people:
+        return []
+    now, hospital = dt.datetime.now(dt.UTC), people[0].hospital
+    session = await users.session(hospital, hospital)
+    raw = bundle([each for person in people for each in records_of(person, now)])
+    return list((await put_bundle(session.api, raw, Destination(demo_wallet=with_keys)))["records"])
+
+
+async def _enroll(users: Users, hospital: str) -> None:
+    """Enrolls a hospital's staff. Hospital B also opens a proposal, and votes for it."""
+    administrator = await users.session(hospital + ADMINISTRATOR)
+    builder = administrator.builder()
+    users.enroll_staff(builder, hospital)
+    if hospital == OTHER:
+        change = ParametersChange((ParameterValue("idle_timeout_ms", 10_000),))
+        builder.vote(builder.open_proposal(change), "for")
+    await administrator.commit(builder)
+
+
+async def _share(users: Users, patient: bytes, first: dict[str, bytes], *, has_other: bool) -> None:
+    """Commits the demo patient's consents, and what hospital B then reads and writes. `first` is
+    the patient's first record of each type."""
+    own = await users.session(f"patient-{patient.hex()}")
+    builder = own.builder()
+    for hospital in (HOSPITAL, OTHER):
+        builder.grant_consent(
+            patient, organization_owner(hospital), Provision("permit", ("TREAT",))
+        )
+    builder.grant_consent(patient, organization_owner("manufacturer"), Provision("deny"))
+    proxy = users.new_wallet("demo-proxy", "proxy", None)
+    builder.appoint_proxy(card(proxy), proxy.signing_key, ProxyScope(("read",)), new=True)
+    responder = await users.session("demo-emergency-doctor")
+    shared, (emergency, height) = await asyncio.gather(
+        own.submit(builder), _open_emergency(responder, patient)
+    )
+    if has_other:
+        await _await_height(await users.session(OTHER, OTHER), max(shared["height"], height))
+        gateway, cardiologist, reader = [
+            (await users.session(each, OTHER)).api
+            for each in (OTHER, "demo-cardiologist", "demo-emergency-doctor")
+        ]
+        subject = {"reference": f"Patient/{patient.hex()}"}
+        visits = bundle(list(history_at(OTHER, subject, dt.datetime.now(dt.UTC))))
+        await asyncio.gather(
+            put_bundle(gateway, visits, Destination(patient)),
+            cardiologist.content(first["Observation"], None, "TREAT"),
+            reader.content(first["AllergyIntolerance"], None, "ETREAT"),
+        )
+    await responder.submit(EmergencyClose(emergency))
+
+
+async def _await_height(session: Session, height: int) -> None:
+    """Waits until the session's node has committed the block at `height`."""
+    async with asyncio.timeout(READY_S):
+        while (await session.api.get_json("/v1/status"))["height"] < height:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+
+
+async def _open_emergency(clinician: Session, patient: bytes) -> tuple[bytes, int]:
+    """Opens emergency access. Returns its ID and the block's height."""
+    builder = clinician.builder()
+    readers = await clinician.note_readers(patient, HOSPITAL, regulators=True)
+    reason = builder.note(
+        "Collapsed at the station and cannot name her allergies.", patient, readers
+    )
+    emergency = builder.open_emergency(patient, reason)
+    return emergency, (await clinician.submit(builder))["height"]
+
+
+async def _request_access(pharmacy: Session, patient: bytes) -> None:
+    builder = pharmacy.builder()
+    text = "We would like to check your new prescription against your other medicines."
+    builder.request_access(patient, ("TREAT",), note=await pharmacy.note(builder, text, patient))
+    await pharmacy.commit(builder)
+
+
+async def _propose_plan(clinician: Session, record: bytes) -> None:
+    builder = clinician.builder()
+    builder.propose_plan(owner_of(record), await clinician.api.reference(record))
+    await clinician.commit(builder)
+
+
+async def _request_erasure(patient: Session) -> None:
+    builder = patient.builder()
+    builder.request_erasure(patient.wallet.principal)
+    await patient.commit(builder)

@@ -1,0 +1,74 @@
+"""The demo users of a test network, and their connections while the sample data is loaded."""
+
+import os
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from typing import Final
+
+from chain.types import PrincipalKind
+from cli.connection import ConnectionOptions, resolve
+from cli.session import Invocation, Session
+from client.builder import TransactionBuilder
+from client.wallets.wallet import Wallet, card, new_wallet, save_wallet
+from node.operator.keys import RANDOM_PASSPHRASE
+from testnet.links import link
+from testnet.state import PASSPHRASE, Testnet
+
+HOSPITAL: Final = "hospital-a"
+OTHER: Final = "hospital-b"
+STAFF: Final[dict[str, dict[str, tuple[PrincipalKind, str]]]] = {
+    HOSPITAL: {
+        "demo-doctor": ("clinician", "Dr Alex Moreau"),
+        "demo-pharmacist": ("clinician", "Sam Okafor"),
+        "demo-privacy-officer": ("auditor", "Robin Weber"),
+        "demo-refrigerator": ("device", "Pharmacy refrigerator"),
+    },
+    OTHER: {
+        "demo-cardiologist": ("clinician", "Dr Bo Lind"),
+        "demo-emergency-doctor": ("clinician", "Dr Noor Aziz"),
+    },
+}
+"""The kind and display name of each hospital's staff, by the name of their demo wallet."""
+
+
+@dataclass(frozen=True, slots=True)
+class Users:
+    """Opens sessions on a test network, which stay open until `stack` is closed."""
+
+    network: Testnet
+    stack: AsyncExitStack
+
+    async def session(self, wallet: str, node: str = HOSPITAL) -> Session:
+        """Connects a demo wallet, by default to one node so that it sees all earlier commits."""
+        options = ConnectionOptions(node=node, directory=self.network.path, wallet=wallet)
+        return await self.stack.enter_async_context(Invocation(options).session(resolve(options)))
+
+    def new_wallet(self, name: str, kind: PrincipalKind, member: str | None) -> Wallet:
+        """Creates and saves the demo wallet `name`."""
+        wallet, folder = new_wallet(kind, member, os.urandom), self.network.wallets
+        passphrase = (folder / PASSPHRASE).read_bytes().strip()
+        save_wallet(folder / f"{name}.wallet", wallet, passphrase, os.urandom, RANDOM_PASSPHRASE)
+        return wallet
+
+    def enroll_staff(self, builder: TransactionBuilder, member: str) -> None:
+        """Adds the enrollment of a hospital's `STAFF`, and gives their names to its gateway."""
+        from gateway.records.staff_names import STAFF_FILE  # noqa: PLC0415 - slow to import
+
+        lines = []
+        for file, (kind, name) in STAFF[member].items():
+            wallet = self.new_wallet(file, kind, member)
+            builder.enroll(card(wallet))
+            lines.append(f'{wallet.principal.hex()} = "{name}"\n')
+        (self.network.path / member / STAFF_FILE).write_text("".join(lines), "utf-8")
+
+
+def demo_wallet(network: Testnet, name: str) -> Wallet:
+    options = ConnectionOptions(node=HOSPITAL, directory=network.path, wallet=name)
+    return resolve(options).unlocked.wallet
+
+
+def link_as(network: Testnet, name: str) -> str:
+    """Returns a web app link that signs in with the demo wallet `name`."""
+    wallet = demo_wallet(network, name)
+    own = [node for node in network.nodes if node.org == wallet.organization]
+    return link((own[0] if own else network.node(HOSPITAL)).api, wallet)

@@ -1,0 +1,223 @@
+"""Generates the FHIR resources of a test network's fictitious patients.
+
+The values depend only on a fixed seed. The dates count back from `now`, so they stay recent.
+"""
+
+import datetime as dt
+import json
+import random
+import uuid
+from collections.abc import Iterator
+from typing import Any, Final, NamedTuple
+
+Resource = dict[str, Any]
+_HL7: Final = "http://terminology.hl7.org/CodeSystem/"
+_LOINC: Final = "http://loinc.org"
+_SNOMED: Final = "http://snomed.info/sct"
+_RXNORM: Final = "http://www.nlm.nih.gov/research/umls/rxnorm"
+_HOSPITALS: Final = {"hospital-a": "Hospital A", "hospital-b": "Hospital B"}
+
+
+class Person(NamedTuple):
+    given: str
+    family: str
+    gender: str
+    born: str
+    hospital: str = "hospital-a"
+
+
+PEOPLE: Final = (
+    Person("Elena", "Marsh", "female", "1961-03-21"),
+    Person("Tomas", "Novak", "male", "1978-11-02"),
+    Person("Amara", "Diallo", "female", "1990-06-14"),
+    Person("Peter", "Marsh", "male", "1957-08-30"),
+    Person("Mei", "Tanaka", "female", "1984-01-09"),
+    Person("Jonas", "Berg", "male", "1949-12-17"),
+    Person("Jon", "Berg", "male", "1949-12-17"),  # registered twice by mistake
+    Person("Priya", "Nair", "female", "1972-04-25", "hospital-b"),
+    Person("Omar", "Haddad", "male", "1966-09-05", "hospital-b"),
+    Person("Lucia", "Ferraro", "female", "1995-02-18", "hospital-b"),
+    Person("Daniel", "Osei", "male", "1953-07-11", "hospital-b"),
+)
+"""The first person is the demo patient, who has a history of five years at both hospitals."""
+
+
+class _Measure(NamedTuple):
+    """A measurement that drifts from `first` to `last` over the demo patient's history."""
+
+    code: str
+    name: str
+    unit: str
+    first: float
+    last: float
+    normal: dict[str, float]
+    digits: int | None = None
+
+
+_LABORATORY: Final = (
+    _Measure("2093-3", "Total cholesterol", "mg/dL", 262, 182, {"high": 200}),
+    _Measure("4548-4", "Hemoglobin A1c", "%", 8.2, 6.6, {"low": 4, "high": 5.6}, 1),
+    _Measure("33914-3", "Estimated GFR", "mL/min/{1.73_m2}", 88, 74, {"low": 60}),
+)
+_WEIGHT: Final = _Measure("29463-7", "Body weight", "kg", 84, 75, {}, 1)
+_PRESSURES: Final = (
+    _Measure("8480-6", "Systolic blood pressure", "mm[Hg]", 156, 126, {"low": 90, "high": 139}),
+    _Measure("8462-4", "Diastolic blood pressure", "mm[Hg]", 96, 80, {"low": 60, "high": 89}),
+)
+_VISITS: Final = 11
+_AT_HOSPITAL_B: Final = (3, 6, 9)
+_DAYS_BETWEEN_VISITS: Final = 183
+
+
+def bundle(resources: list[Resource]) -> bytes:
+    """Returns a FHIR Bundle, in which `reference(resource)` refers to each resource."""
+    entries = [{"fullUrl": reference(each)["reference"], "resource": each} for each in resources]
+    return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
+
+
+def reference(resource: Resource) -> Resource:
+    return {"reference": f"urn:uuid:{resource['id']}"}
+
+
+def records_of(person: Person, now: dt.datetime) -> list[Resource]:
+    """Returns a person's records at their own hospital, starting with the Patient."""
+    number = PEOPLE.index(person)
+    patient = _resource(
+        "Patient",
+        identifier=[
+            {"system": f"urn:example:{person.hospital}:mrn", "value": f"P-{1001 + number}"}
+        ],
+        name=[{"family": person.family, "given": [person.given]}],
+        gender=person.gender,
+        birthDate=person.born,
+    )
+    subject = reference(patient)
+    if person == PEOPLE[0]:
+        return [patient, *_summary(subject, now), *history_at(person.hospital, subject, now)]
+    when = now - dt.timedelta(days=7 * number)
+    return [patient, *_visit(subject, person.hospital, when, number, ())]
+
+
+def history_at(hospital: str, subject: Resource, now: dt.datetime) -> Iterator[Resource]:
+    """Yields the demo patient's visits to `hospital`, with their results and bills."""
+    for number in range(_VISITS):
+        if (number in _AT_HOSPITAL_B) == (hospital == "hospital-b"):
+            when = now - dt.timedelta(days=6 + (_VISITS - 1 - number) * _DAYS_BETWEEN_VISITS)
+            visit, *results = _visit(subject, hospital, when, number, (*_LABORATORY, _WEIGHT))
+            yield from (visit, *results, _bill(visit, 96.5 + 7 * number))
+
+
+def _visit(
+    subject: Resource, hospital: str, when: dt.datetime, number: int, tests: tuple[_Measure, ...]
+) -> Iterator[Resource]:
+    """Yields an Encounter, a blood pressure and the results of `tests`."""
+    noise = random.Random(number)  # noqa: S311 - sample data, not a secret
+    start = when.replace(hour=9, minute=15, second=0, microsecond=0)
+
+    def result(measure: _Measure) -> Resource:
+        trend = measure.first + (measure.last - measure.first) * number / (_VISITS - 1)
+        value = round(trend * noise.uniform(0.97, 1.03), measure.digits)
+        limits = {side: _quantity(limit, measure.unit) for side, limit in measure.normal.items()}
+        return {
+            "code": _concept(_LOINC, measure.code, measure.name),
+            "valueQuantity": _quantity(value, measure.unit),
+            **({"referenceRange": [limits]} if limits else {}),
+        }
+
+    def observation(category: str, **content: Any) -> Resource:
+        return _resource(
+            "Observation",
+            status="final",
+            category=[_concept(_HL7 + "observation-category", category)],
+            subject=subject,
+            encounter=reference(visit),
+            effectiveDateTime=start.isoformat(),
+            **content,
+        )
+
+    reason = "Cardiology consultation" if hospital == "hospital-b" else "Checkup"
+    visit = _resource(
+        "Encounter",
+        status="finished",
+        type=[{"text": reason}],
+        subject=subject,
+        period={"start": start.isoformat(), "end": start.replace(minute=45).isoformat()},
+        serviceProvider={"display": _HOSPITALS[hospital]},
+    ) | {"class": {"system": _HL7 + "v3-ActCode", "code": "AMB"}}
+    yield visit
+    panel = _concept(_LOINC, "85354-9", "Blood pressure")
+    yield observation("vital-signs", code=panel, component=[result(each) for each in _PRESSURES])
+    for each in tests:
+        yield observation("laboratory" if each in _LABORATORY else "vital-signs", **result(each))
+
+
+def _bill(visit: Resource, euros: float) -> Resource:
+    return _resource(
+        "Claim",
+        status="active",
+        type=_concept(_HL7 + "claim-type", "institutional"),
+        use="claim",
+        patient=visit["subject"],
+        created=visit["period"]["end"],
+        provider=visit["serviceProvider"],
+        priority=_concept(_HL7 + "processpriority", "normal"),
+        insurance=[{"sequence": 1, "focal": True, "coverage": {"display": "Example Health"}}],
+        item=[
+            {"sequence": 1, "productOrService": visit["type"][0], "encounter": [reference(visit)]}
+        ],
+        total={"value": euros, "currency": "EUR"},
+    )
+
+
+def _summary(subject: Resource, now: dt.datetime) -> Iterator[Resource]:
+    """Yields the demo patient's care plan, allergy, diagnoses and medication."""
+    since = (now - dt.timedelta(days=6 + (_VISITS - 1) * _DAYS_BETWEEN_VISITS)).date().isoformat()
+    yield _resource(
+        "CarePlan",
+        status="active",
+        intent="plan",
+        title="Lowering your blood sugar",
+        description="Walk for 30 minutes on five days a week. We will test again in three months.",
+        subject=subject,
+        created=now.date().isoformat(),
+    )
+    yield _resource(
+        "AllergyIntolerance",
+        clinicalStatus=_concept(_HL7 + "allergyintolerance-clinical", "active"),
+        code=_concept(_SNOMED, "91936005", "Allergy to penicillin"),
+        criticality="high",
+        patient=subject,
+        recordedDate=since,
+    )
+    for diagnosis, drug, dosage in (
+        (("44054006", "Type 2 diabetes"), ("861007", "Metformin 500 mg"), "One tablet twice a day"),
+        (("55822004", "High cholesterol"), ("617310", "Atorvastatin 20 mg"), "One tablet at night"),
+    ):
+        yield _resource(
+            "Condition",
+            clinicalStatus=_concept(_HL7 + "condition-clinical", "active"),
+            code=_concept(_SNOMED, *diagnosis),
+            subject=subject,
+            onsetDateTime=since,
+        )
+        yield _resource(
+            "MedicationRequest",
+            status="active",
+            intent="order",
+            medicationCodeableConcept=_concept(_RXNORM, *drug),
+            subject=subject,
+            authoredOn=since,
+            dosageInstruction=[{"text": dosage}],
+        )
+
+
+def _resource(kind: str, **content: Any) -> Resource:
+    return {"resourceType": kind, "id": str(uuid.uuid4()), **content}
+
+
+def _concept(system: str, code: str, name: str | None = None) -> Resource:
+    return {"coding": [{"system": system, "code": code, **({"display": name} if name else {})}]}
+
+
+def _quantity(value: float, unit: str) -> Resource:
+    return {"value": value, "unit": unit, "system": "http://unitsofmeasure.org", "code": unit}

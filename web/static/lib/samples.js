@@ -1,0 +1,35 @@
+/** Sample values to click, which only a test network with sample data has. */
+
+import { demo } from "./demo.js";
+import { Button, html } from "./ui.js";
+import { t } from "./i18n.js";
+/** @import {Demo} from "./demo.js" */
+
+/** The label and value of each sample, by kind. @type {Record<string, (demo: Demo) => string[][]>} */
+const SAMPLES = {
+  cards: ({ users, card }) => [[t("demo.card", users.patient), card]],
+  names: ({ names }) => names.map((name) => [name, name]),
+  packs: ({ packs }) =>
+    Object.entries(packs).map(([each, code]) => [t(`demo.packs.${each}`), code]),
+  recipients: ({ recipient }) => [[recipient, recipient]],
+};
+
+/**
+ * Buttons that each put a value into the enclosing form's field `name`, and submit the form.
+ * @param {{kind: string, name: string}} props
+ */
+export function Samples({ kind, name }) {
+  /** @param {HTMLFormElement} form @param {string} value */
+  function submit(form, value) {
+    form.reset();
+    /** @type {HTMLInputElement} */ (form.elements.namedItem(name)).value = value;
+    form.requestSubmit();
+  }
+  return (
+    demo &&
+    html`<div class="samples" role="group" aria-label=${t("demo.samples")}>
+      <span class="muted">${t("demo.samples")}</span>
+      ${SAMPLES[kind](demo).map(([label, value]) => html`<${Button} kind="secondary" onClick=${(/** @type {any} */ event) => submit(event.currentTarget.form, value)}>${label}<//>`)}
+    </div>`
+  );
+}
