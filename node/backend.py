@@ -11,7 +11,7 @@ from chain.block import Result
 from chain.codec import Value
 from chain.genesis import Genesis
 from chain.readiness import SignedReadiness
-from client.models.node import NodeStatus, PeerStatus
+from client.models.node import ActivitySample, NodeStatus, PeerStatus
 from consensus.evidence import VerifiedEvidence
 from ledger.prepare import Prepared
 from limits.usage import Tables
@@ -136,6 +136,9 @@ class Backend(Protocol):
 
     def consensus(self) -> dict[str, Any]:
         """Returns the response body of `GET /v1/consensus`."""
+
+    def activity(self) -> tuple[ActivitySample, ...]:
+        """Returns the samples for `GET /v1/activity`."""
 
     def peers(self) -> list[PeerStatus]:
         """Returns the response body of `GET /v1/peers`."""

@@ -125,6 +125,12 @@ class Metrics:
             buckets=_SECONDS,
             registry=self.registry,
         )
+        self.commit_latency = Histogram(
+            "medlock_commit_latency_seconds",
+            "Longest time that one of a block's transactions spent in this node's mempool",
+            buckets=_SECONDS,
+            registry=self.registry,
+        )
         self.block_transactions = Histogram(
             "medlock_block_transactions",
             "Transactions in a block",

@@ -9,7 +9,7 @@ from msgspec.structs import asdict
 
 from chain.errors import InvalidMessage, Rejected
 from chain.readiness import SignedReadiness
-from client.models.node import DiskStatus, NodeStatus, PeerStatus
+from client.models.node import ActivitySample, DiskStatus, NodeStatus, PeerStatus
 from consensus.evidence import VerifiedEvidence
 from ledger.execute import defect_error
 from limits.usage import Tables
@@ -272,6 +272,9 @@ class NodeBackend:
         peers, override = self._node.parts.mesh.peers(), self._node.vote_override
         stall = explain_stall(explanation, peers, now, override).document(now)
         return {**stall, "reasons": [reason.document() for reason in self.reasons()]}
+
+    def activity(self) -> tuple[ActivitySample, ...]:
+        return self._node.activity.samples()
 
     def peers(self) -> list[PeerStatus]:
         now = self._node.parts.clock.monotonic_s()

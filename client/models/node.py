@@ -151,6 +151,26 @@ class PeerList(TypedDict):
     peers: list[PeerStatus]
 
 
+class ActivitySample(Record, frozen=True):
+    """A node's activity in the seconds before `time_ms`. All values are null if the node could not
+    measure, for example because it was paused.
+
+    `commit_latency_ms` is the longest time that one of a block's transactions spent in the node's
+    mempool, averaged over the blocks. It is null if no transaction from the mempool was committed.
+    """
+
+    time_ms: Milliseconds
+    transactions_per_s: float | None
+    commit_latency_ms: float | None
+    mempool_transactions: Unsigned | None
+
+
+class Activity(Record, frozen=True):
+    """A node's recent activity, oldest sample first."""
+
+    samples: tuple[ActivitySample, ...]
+
+
 class TokenResponse(Record, frozen=True):
     """An access token (RFC 6749 §5.1)."""
 

@@ -219,6 +219,7 @@ GROWING = {
         "Wanted._asked": "wanted attachments",
         "Wanted._backing_off": "wanted attachments",
     },
+    "node/activity.py": {"ActivityLog._samples": "SAMPLES_MAX"},
     "node/observations.py": {
         "Observations._lagging": SETTINGS,
         "Observations._verdicts": "candidate blocks",

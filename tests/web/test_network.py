@@ -1,15 +1,21 @@
 """The network pages for administrators."""
 
+import base64
+import math
 import re
+import time
 from collections.abc import Iterator
+from itertools import combinations
 from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Locator, Page, Route, expect
 
 from chain.card import card_fingerprint
-from client.genesis_file import save_card
+from chain.receipt import RECEIPT, verify_receipt
+from client.genesis_file import load_genesis, save_card
+from ledger.schema.identity import PrincipalEnroll
 from node.operator.keys import for_restore, new_organization
 from testnet.network import partition
 from testnet.state import load_testnet
@@ -34,6 +40,8 @@ POLL_INTERVAL_MS = """() => new Promise((resolve) => {
   };
 })"""
 """Evaluates to the delay of the timer that starts a poll of the node's condition."""
+PLOTTED = """() => [...document.querySelectorAll(".plot")].map((each) => each.plot?.data)"""
+FIELDS = ("transactions_per_s", "commit_latency_ms", "mempool_transactions")
 
 
 @pytest.fixture(scope="module")
@@ -57,13 +65,111 @@ def test_blocks_are_listed_newest_first_back_to_genesis(now: Page, consortium: C
     height = max(wait(consortium.commit("hospital-a")) for _ in range(41))
     expect(now.get_by_text(f"Block {height} was recorded")).to_be_visible()
     expect(now.locator(".marks .proposed")).to_have_count(40)
+    shows_links(now, up=6)
     check(now)
     now.get_by_role("link", name="Blocks").click()
+    rows = now.locator("tbody tr")
     for first in (height, height - 20):
-        expect(now.get_by_role("listitem").first).to_contain_text(f"Block {first} ")
-        expect(now.get_by_role("listitem").first).to_contain_text("One transaction, proposed by")
+        expect(rows.first.get_by_role("link")).to_have_text(f"Block {first}")
+        expect(rows.first.get_by_role("cell").last).to_have_text("1")
         now.get_by_role("link", name="Earlier blocks").click()
-    expect(now.get_by_role("listitem").last).to_contain_text("The network was founded.")
+    expect(rows.last).to_contain_text("The network was founded.")
+    now.get_by_role("link", name="Block 0").click()
+    expect(now.locator(".answer")).to_contain_text("without transactions")
+
+
+def find(page: Page, text: object, answer: str) -> None:
+    """Searches the blocks, and waits for an `answer` that differs from the previous one."""
+    page.get_by_label("Block height or transaction ID").fill(str(text))
+    page.get_by_role("button", name="Search").click()
+    expect(page.locator(".answer")).to_contain_text(answer)
+
+
+def test_explorer_finds_a_transaction_and_verifies_its_receipt(
+    devices: Devices, consortium: Consortium, tmp_path: Path
+) -> None:
+    earlier, height = (wait(consortium.commit("hospital-a")) for _ in range(2))
+    other, block = (
+        wait(consortium.get("hospital-a", f"/v1/blocks/{n}")) for n in (earlier, height)
+    )
+    (entry,) = block["transactions"]
+    page = devices.open(ADMINISTRATOR, "network/blocks")
+    for text, answer in (
+        ("../status", "neither a block height"),
+        (height + 1_000, "no such block"),
+        ("-1", "neither a block height"),
+        ("0" * 64, "no such block"),
+        (other["hash"], f"Block {earlier} was recorded"),
+        ("9" * 30, "neither a block height"),
+        (f" {entry['id'].upper()} ", f"took effect in block {height}"),
+        (height, f"Block {height} was recorded"),
+    ):
+        find(page, text, answer)
+    row = page.get_by_role("row", name=f"{PrincipalEnroll.__struct_config__.tag} Took effect")
+    check(page)
+    row.get_by_role("link").click()
+    expect(page.get_by_role("status")).to_contain_text("This receipt is genuine")
+    check(page)
+    with page.expect_download() as saved:
+        page.get_by_role("button", name="Download the receipt").click()
+    raw = saved.value.path().read_bytes()
+    receipt = RECEIPT.decode(raw)
+    verified = verify_receipt(receipt, load_genesis(consortium.path / "genesis.json"))
+    assert verified.transaction_id.hex() == entry["id"]
+
+    # The node lies: it changes a receipt, or sends a genuine one for another transaction.
+    tampered = raw.replace(b"clinician", b"clinicial")
+    encoded = base64.urlsafe_b64encode(tampered).rstrip(b"=").decode()
+    foreign = wait(consortium.get("hospital-a", f"/v1/receipts/{other['transactions'][0]['id']}"))
+    for document, alert in (
+        ({"receipt": encoded}, "was changed"),
+        (foreign, "another transaction"),
+    ):
+        respond(page, "receipts/*", document)
+        page.reload()
+        expect(page.get_by_role("alert")).to_contain_text(alert)
+        expect(page.get_by_text("This receipt is genuine")).to_have_count(0)
+
+    rejected = entry | {"result": {"code": "principal.exists", "field": "actions[0]"}}
+    respond(page, "blocks/*", block | {"transactions": [entry] * 50 + [rejected] * 974})
+    find(page, height, "with 1,024 transactions")
+    expect(page.locator("tbody tr")).to_have_count(50)
+    page.get_by_role("button", name="Show more transactions").click()
+    expect(page.get_by_role("row", name="Rejected principal.exists")).to_have_count(50)
+
+    (tmp_path / "receipt").write_bytes(tampered)
+    find(page, entry["id"], "took effect")
+    page.get_by_role("link", name="Verify a receipt").click()
+    page.get_by_label("Receipt or export").set_input_files(tmp_path / "receipt")
+    expect(page.locator(".answer")).to_contain_text("was changed")
+
+
+def respond(page: Page, path: str, document: object) -> None:
+    """Answers the page's requests for `/v1/PATH` in place of the node."""
+
+    def fulfill(route: Route) -> None:
+        route.fulfill(json=document)
+
+    page.route(f"**/v1/{path}", fulfill)
+
+
+def shows_links(page: Page, up: int, down: int = 0, unknown: int = 0) -> None:
+    """Waits until the diagram's key and its lines show these numbers of links."""
+    counts = {"down": down, "up": up, "unknown": unknown}
+    key = page.get_by_role("list", name="Links").get_by_role("listitem")
+    expect(key).to_have_text([f"Links {state}: {count}" for state, count in counts.items()])
+    for state, count in counts.items():
+        lines = re.compile(f"^(M[^M]+){{{count}}}$")
+        expect(page.locator(f".diagram > svg > .{state}")).to_have_attribute("d", lines)
+
+
+def marked(page: Page, mark: str) -> Locator:
+    """Returns the names of the diagram's nodes that have the class `mark`."""
+    return page.locator(f".node.{mark} > title")
+
+
+def name_of(member: str) -> str:
+    return member.replace("-", " ").title()
 
 
 def test_the_page_polls_often_enough_to_show_a_partition_promptly(
@@ -75,12 +181,15 @@ def test_the_page_polls_often_enough_to_show_a_partition_promptly(
 
 
 def test_partition_shows_the_same_reasons_as_why_stalled(now: Page, consortium: Consortium) -> None:
-    wait(partition(load_testnet(consortium.path), HALVES))
+    consortium.testnet("partition", "/".join(map(",".join, HALVES)))
     expect(now.locator(".answer")).to_have_text(STOPPED)
+    shows_links(now, up=1, down=4, unknown=1)
+    expect(marked(now, "bad")).to_have_text(["Manufacturer", "Wholesaler"])
+    explanation = now.locator("#explanation + ul > li")
 
     def matching_output() -> Any:
         output = consortium.do(ADMINISTRATOR, "why-stalled", "--node", "hospital-a")
-        return now.get_by_role("listitem").all_inner_texts() == output["explanation"] and output
+        return explanation.all_inner_texts() == output["explanation"] and output
 
     # The explanation changes again if the primary is in the other half and is replaced.
     message = until(matching_output)
@@ -91,17 +200,100 @@ def test_partition_shows_the_same_reasons_as_why_stalled(now: Page, consortium: 
     expect(now.get_by_role("row", name="Hospital B Connected")).to_contain_text("Only Hospital A")
     check(now)
     now.get_by_role("button", name="Deutsch").click()
-    expect(now.get_by_role("listitem").last).to_contain_text("mit dem Testschalter getrennt")
+    expect(explanation.last).to_contain_text("mit dem Testschalter getrennt")
     check(now)
     consortium.testnet("heal")
     expect(now.locator(".answer")).to_have_text("Ja, das Netz funktioniert.")
+    expect(marked(now, "good")).to_have_count(4)
 
 
-def test_one_unreachable_member_does_not_stop_the_network(
+def test_an_unreachable_primary_is_named_and_replaced(
+    now: Page, devices: Devices, consortium: Consortium
+) -> None:
+    def shown_primary(member: str) -> Any:
+        """Returns the primary if the diagram and its list agree with the node of `member`."""
+        primary = wait(consortium.get(member))["primary"]
+        listed = nodes.filter(has_text="Primary").locator("bdi")
+        shown = marked(now, "primary").all_text_contents() + listed.all_text_contents()
+        return shown == [name_of(primary)] * 2 and primary
+
+    nodes = now.get_by_role("list", name="Nodes").get_by_role("listitem")
+    wait(consortium.wait_for_agreement(wait(consortium.commit("hospital-a"))))
+    old = until(lambda: shown_primary("hospital-a"))
+    member = "hospital-b" if old == "hospital-a" else "hospital-a"
+    if member != "hospital-a":
+        now.goto(devices.url(f"{member}-administrator", "network/now"))
+        shows_links(now, up=6)
+    wait(consortium.isolate(old))
+    wait(consortium.commit(member))
+    expect(now.locator(".answer")).to_have_text(f"Yes, but {name_of(old)} cannot be reached.")
+    expect(marked(now, "bad")).to_have_text(name_of(old))
+    shows_links(now, up=3, down=3)
+    until(lambda: shown_primary(member) not in {False, old}, "another primary")
+    expect(nodes.first).to_have_text(f"{name_of(old)} Unreachable")
+
+
+def test_diagram_of_34_nodes_claims_only_what_the_node_knows(
     now: Page, consortium: Consortium
 ) -> None:
-    wait(consortium.isolate("wholesaler"))
-    expect(now.locator(".answer")).to_have_text("Yes, but Wholesaler cannot be reached.")
+    """Twenty validators and an observer are in reach, one validator is behind a broken link, and
+    eleven validators and an observer are out of reach."""
+    near = ["hospital-a", *(f"near-{n}" for n in range(19))]
+    far = [*(f"far-{n}" for n in range(10)), "\u05d0" * 500]
+    hears = dict.fromkeys(near, (*near, "aside")) | {"hospital-a": near}
+    stall = wait(consortium.why_stalled("hospital-a"))
+    validators = [
+        {"member": each, "connected": each in near, "hears": hears.get(each), "height": None}
+        for each in (*near, "aside", *far)
+    ]
+    observers = [{"member": each, "connected": each == "watching"} for each in ("watching", "gone")]
+    respond(now, "consensus", stall | {"validators": validators, "primary": "near-7"})
+    respond(now, "peers", {"peers": observers})
+    shows_links(now, up=190 + 19 + 1, down=20 * 11 + 1 + 1, unknown=66)
+    expect(marked(now, "warning")).to_have_text("aside")
+    expect(marked(now, "bad")).to_have_count(12)
+    expect(marked(now, "primary")).to_have_text("near-7")
+    shows(now, "aside Reachable only through others", "gone Observer Unreachable")
+    circles = now.locator(".node > circle:not(.halo)").evaluate_all(
+        "(all) => all.map((each) => each.getBoundingClientRect().toJSON())"
+    )
+    assert len(circles) == 34
+    for a, b in combinations(circles, 2):
+        assert math.dist((a["x"], a["y"]), (b["x"], b["y"])) >= a["width"]
+    shows(now, "19 of 31 others")
+    check(now)
+    now.unroute_all(behavior="ignoreErrors")
+
+
+def test_charts_survive_a_reload_and_are_cleared_by_a_restart(
+    now: Page, consortium: Consortium
+) -> None:
+    def plotted() -> Any:
+        """Returns the node's samples if they include a commit and the charts show exactly them."""
+        samples = wait(consortium.get("hospital-a", "/v1/activity"))["samples"]
+        times = [each["time_ms"] for each in samples]
+        expected = [[times, [each[field] for each in samples]] for field in FIELDS]
+        has_commit = any(each["transactions_per_s"] for each in samples)
+        return has_commit and now.evaluate(PLOTTED) == expected and samples
+
+    wait(consortium.commit("hospital-a"))
+    before = until(plotted, poll_s=0.5)
+    now.reload()
+    assert before[-1] in until(plotted, poll_s=0.5)
+
+    consortium.kill_and_wait("hospital-a")
+    killed_ms = time.time() * 1_000
+    try:
+        expect(now.locator(".answer")).to_contain_text("(Hospital A) is not responding")
+        expect(now.locator(".diagram, .chart")).to_have_count(0)
+    finally:
+        consortium.testnet("restart", "hospital-a")
+    wait(consortium.commit("hospital-a"))
+    for sample in until(plotted, poll_s=0.5):
+        assert sample["time_ms"] > killed_ms
+        assert all((sample[field] or 0) >= 0 for field in FIELDS)
+    expect(now.locator(".answer")).to_have_text(WORKS)
+    shows_links(now, up=6)
 
 
 def test_a_node_that_hangs_is_not_shown_as_working(now: Page, consortium: Consortium) -> None:
@@ -109,6 +301,7 @@ def test_a_node_that_hangs_is_not_shown_as_working(now: Page, consortium: Consor
     try:
         expect(now.get_by_role("alert")).to_contain_text("cannot be reached")
         expect(now.get_by_text(WORKS)).to_have_count(0)
+        expect(now.locator(".diagram, .chart")).to_have_count(0)
     finally:
         consortium.testnet("resume", "hospital-a")
     expect(now.locator(".answer")).to_have_text(WORKS)

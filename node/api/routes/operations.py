@@ -14,6 +14,7 @@ from chain.types import MemberId
 from chain.validators import VALIDATORS_MAX
 from client import endpoints
 from client.models.node import (
+    Activity,
     ChainTime,
     ConflictingVote,
     Equivocation,
@@ -93,6 +94,15 @@ async def get_consensus(call: Call) -> web.Response:
 async def get_peers(call: Call) -> PeerList:
     """Lists the node's connections to other members."""
     return {"peers": call.backend.peers()}
+
+
+@ROUTES.get(endpoints.ACTIVITY, _OPERATE)
+async def get_activity(call: Call) -> Activity:
+    """Returns the node's throughput, commit latency and mempool size over the last 15 minutes.
+
+    The node takes a sample about every five seconds, and loses all samples when it restarts.
+    """
+    return Activity(call.backend.activity())
 
 
 @ROUTES.get(endpoints.EVIDENCE, _OPERATE)

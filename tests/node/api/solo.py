@@ -22,7 +22,7 @@ from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transport import transport_certificate
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.crypto.category import CategoryKey, Recipient
-from client.models.node import NodeStatus, PeerStatus
+from client.models.node import ActivitySample, NodeStatus, PeerStatus
 from client.wallets.wallet import Wallet, card, new_wallet
 from consensus.evidence import VerifiedEvidence
 from ledger import queries
@@ -324,6 +324,9 @@ class Solo:
 
     def consensus(self) -> dict[str, Any]:
         return {"view": 0}
+
+    def activity(self) -> tuple[ActivitySample, ...]:
+        return (ActivitySample(5_000, 0.5, None, 3),)
 
     def peers(self) -> list[PeerStatus]:
         return []

@@ -116,8 +116,12 @@ export class Session {
 
   /** @param {string} path @param {Options} options @returns {Promise<Bytes>} */
   async bytes(path, { offline, ...options } = {}) {
-    const fetched = async () =>
-      new Uint8Array(await (await this.request(path, options)).arrayBuffer());
+    const fetched = async () => {
+      const body = await (await this.request(path, options)).arrayBuffer().catch((cause) => {
+        throw new Problem("node.unreachable", { cause }); // The node stopped while it responded.
+      });
+      return new Uint8Array(body);
+    };
     return offline && this.store ? this.#kept(path, fetched) : fetched();
   }
 

@@ -1,24 +1,40 @@
-/** Describes recent blocks, newest first. */
+/** The block explorer: a table of blocks, newest first, and a search for one block or transaction. */
 
-import { Details, Page, href, html, useLoad } from "../lib/ui.js";
-import { date, dateTime, listed, t } from "../lib/i18n.js";
-import { RECOVERY_VIEW } from "../privacy/verifier.js";
+import { Field, Form, Page, Table, href, html, useLoad } from "../lib/ui.js";
+import { date, dateTime, number, t } from "../lib/i18n.js";
+import { Found, answerOfSearch, linkTo, search } from "./block.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
 /** @param {PageProps} props */
-export default function Blocks({ session, query: { from } }) {
+export default function Blocks({ session, query: { from, find } }) {
   const load = useLoad(() =>
-    session.get(`/v1/blocks?${new URLSearchParams({ order: "newest", ...(from && { from }) })}`),
+    find
+      ? search(session, find)
+      : session.get(
+          `/v1/blocks?${new URLSearchParams({ order: "newest", ...(from && { from }) })}`,
+        ),
   );
-  return html`<${Page} title=${t("network.blocks.title")} load=${load} answer=${answerOf}>
-    ${(/** @type {{items: any[], next: number | null}} */ { items: blocks, next }) =>
-      html` <ol class="list">
-          ${blocks.map((block) => html`<${Block} session=${session} block=${block} />`)}
-        </ol>
+  /** @param {Record<string, string>} values */
+  function submit({ find: text }) {
+    if (text.trim() === find) return load.reload();
+    location.hash = href("network/blocks", { find: text.trim() });
+  }
+  return html`<${Page}
+    title=${t("network.blocks.title")}
+    load=${load}
+    answer=${find ? answerOfSearch : answerOf}
+  >
+    ${(/** @type {any} */ data) =>
+      html`<div class="filter">
+          <${Form} submit=${t("network.blocks.search")} action=${submit}>
+            <${Field} name="find" label=${t("network.blocks.find")} defaultValue=${find} required />
+          <//>
+        </div>
+        ${find ? html`<${Found} session=${session} ...${data} />` : html`<${Summaries} session=${session} blocks=${data.items} />`}
         <div class="actions">
-          ${next !== null && html`<a class="button secondary" href=${href("network/blocks", { from: String(next) })}>${t("network.blocks.earlier")}</a>`}
-          ${from && html`<a class="button secondary" href=${href("network/blocks")}>${t("network.blocks.newest")}</a>`}
+          ${!find && data.next !== null && html`<a class="button secondary" href=${href("network/blocks", { from: String(data.next) })}>${t("network.blocks.earlier")}</a>`}
+          ${(from || find) && html`<a class="button secondary" href=${href("network/blocks")}>${t("network.blocks.newest")}</a>`}
         </div>`}
   <//>`;
 }
@@ -33,22 +49,18 @@ function answerOf({ items: blocks }) {
   });
 }
 
-/** @param {{session: Session, block: {hash: string, header: any, view: number, signers: string[], transactions: number, rejected: any[]}}} props */
-function Block({ session, block: { hash, header, view, signers, transactions, rejected } }) {
-  const values = {
-    count: transactions,
-    who: session.nameOf(header.proposer),
-    signers: listed(signers.map((each) => session.nameOf(each))),
-  };
-  return html`<li>
-    <strong>${t("network.blocks.block", header)}</strong>${" "}
-    <span class="muted"
-      >${date(header.timestamp_ms, { dateStyle: "medium", timeStyle: "medium" })}</span
-    >
-    <p>${t(header.height ? "network.blocks.proposed" : "network.blocks.genesis", values)}</p>
-    ${view > 0 && html`<p>${view === RECOVERY_VIEW ? t("network.blocks.recovery") : t("network.blocks.attempts", { attempts: view + 1 })}</p>`}
-    ${header.height > 0 && header.validators_hash !== header.next_validators_hash && html`<p>${t("network.blocks.new_voters")}</p>`}
-    ${rejected.map((each) => html`<p><span class="badge warning">${t("network.blocks.rejected", each)}</span> <code>${each.code}</code></p>`)}
-    <${Details}><code>${hash}</code><//>
-  </li>`;
+/** @param {{session: Session, blocks: any[]}} props */
+function Summaries({ session, blocks }) {
+  const rows = blocks.map(({ header, transactions, rejected }) => [
+    linkTo(header.height, t("network.blocks.block", header)),
+    date(header.timestamp_ms, { dateStyle: "medium", timeStyle: "medium" }),
+    header.height ? session.nameOf(header.proposer) : t("network.blocks.genesis"),
+    html`${number(transactions)}
+    ${rejected.map((/** @type {any} */ each) => html` <span class="badge warning">${t("network.blocks.rejected", each)}</span> <code>${each.code}</code>`)}`,
+  ]);
+  const titles = ["height", "time", "proposer", "transactions"];
+  return html`<${Table}
+    rows=${rows}
+    titles=${titles.map((each) => t(`network.columns.${each}`))}
+  />`;
 }

@@ -1,17 +1,21 @@
 /** Shows the network's health from this node's perspective, with the output of `why-stalled`. */
 
-import { Page, Table, html, useLoad } from "../lib/ui.js";
+import { Loaded, Page, Table, html, useLoad } from "../lib/ui.js";
 import { listed, number, relative, t } from "../lib/i18n.js";
+import { isUnreachable } from "../lib/node.js";
+import { Activity } from "./activity.js";
+import { Diagram, nodesOf } from "./diagram.js";
 import { Reasons } from "./reasons.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
-/** @typedef {{quorum: number, reasons: any[], statements: any[], validators: any[], peers: any[]}} Condition */
+/** @typedef {{quorum: number, primary: string, reasons: any[], statements: any[], validators: any[], peers: any[]}} Condition */
 
 /** A partition must appear within two seconds. The node serves this request from memory. */
 const CONDITION_EVERY_MS = 500;
-const BLOCKS_EVERY_MS = 2000;
+const HISTORY_EVERY_MS = 2000;
 const BLOCKS_SHOWN = 40;
+const NAMES_MAX = 3;
 const STOPPED = ["quorum.out_of_reach", "quorum.recovered", "transactions.stalled"];
 /** A node that hangs must not leave "the network works" on the screen for long. */
 const TIMEOUT_MS = 5000;
@@ -19,25 +23,21 @@ const TIMEOUT_MS = 5000;
 /** @param {PageProps} props */
 export default function Now({ session }) {
   const load = useLoad(() => conditionOf(session), [], CONDITION_EVERY_MS);
-  const latest = useLoad(
-    () => session.get(`/v1/blocks?order=newest&limit=${BLOCKS_SHOWN}`),
-    [],
-    BLOCKS_EVERY_MS,
-  );
-  return html`<${Page}
-    title=${t("network.now.title")}
-    load=${load}
-    answer=${() => answerOf(session, load.data)}
-  >
-    <${Parts} session=${session} condition=${load.data} blocks=${latest.data?.items ?? []} />
+  const answer = isUnreachable(load.error)
+    ? html`<span class="verdict bad">${t("network.now.silent", session.network)}</span>`
+    : load.data && answerOf(session, load.data);
+  return html`<${Page} title=${t("network.now.title")} answer=${answer}>
+    <${Loaded} load=${load}><${Parts} session=${session} condition=${load.data} /><//>
   <//>`;
 }
 
+/** @param {Session} session @param {string} path */
+const poll = (session, path) => session.get(path, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+
 /** @param {Session} session */
 async function conditionOf(session) {
-  const signal = AbortSignal.timeout(TIMEOUT_MS);
   const [stall, peers] = await Promise.all(
-    ["/v1/consensus", "/v1/peers"].map((path) => session.get(path, { signal })),
+    ["/v1/consensus", "/v1/peers"].map((path) => poll(session, path)),
   );
   return { ...stall, ...peers };
 }
@@ -46,10 +46,11 @@ async function conditionOf(session) {
  * Summarizes the health without times or heights, since screen readers announce each change.
  * @param {Session} session @param {Condition} condition
  */
-function answerOf(session, { reasons, validators }) {
-  const absent = validators
-    .filter((each) => !each.connected)
-    .map((each) => session.nameOf(each.member));
+function answerOf(session, condition) {
+  const { reasons } = condition;
+  const absent = nodesOf(session, condition)
+    .filter((each) => !["own", "connected"].includes(each.state))
+    .map((each) => each.name);
   const [tone, text] = reasons.some((each) => STOPPED.includes(each.code))
     ? ["bad", t("network.now.stopped")]
     : reasons.length
@@ -61,8 +62,16 @@ function answerOf(session, { reasons, validators }) {
   return html`<span class="verdict ${tone}">${text}</span>`;
 }
 
-/** @param {{session: Session, condition: Condition, blocks: any[]}} props */
-function Parts({ session, condition, blocks }) {
+/**
+ * Loads the history itself, so that none is left over after the node was unreachable.
+ * @param {{session: Session, condition: Condition}} props
+ */
+function Parts({ session, condition }) {
+  const [latest, activity] = [`/v1/blocks?order=newest&limit=${BLOCKS_SHOWN}`, "/v1/activity"].map(
+    (path) => useLoad(() => poll(session, path), [], HISTORY_EVERY_MS),
+  );
+  /** @type {any[]} */
+  const blocks = latest.data?.items ?? [];
   const { quorum, reasons, statements, validators, peers } = condition;
   const reached = validators.filter((each) => each.connected).length;
   const newest = blocks[0]?.header;
@@ -79,7 +88,9 @@ function Parts({ session, condition, blocks }) {
       ${t("network.now.seen", { who: session.network.name, reached, all: validators.length, quorum })}${" "}
       ${newest && t("network.now.newest", { height: newest.height, ago: relative(newest.timestamp_ms) })}
     </p>
+    <${Diagram} nodes=${nodesOf(session, condition)} />
     <${Reasons} reasons=${reasons} />
+    <${Activity} load=${activity} />
     <h2 id="explanation">${t("network.now.explanation")}</h2>
     <ul aria-labelledby="explanation">
       ${statements.map(({ code, values }) => html`<li>${t(`network.statements.${code}`, values)}</li>`)}
@@ -110,6 +121,8 @@ function hearsText(session, { member, hears }, validators) {
   const others = validators.map((each) => each.member).filter((each) => each !== member);
   const heard = others.filter((each) => hears.includes(each)).map((each) => session.nameOf(each));
   if (heard.length === others.length) return t("network.now.hears_all");
+  if (heard.length > NAMES_MAX)
+    return t("network.now.hears_some", { count: heard.length, all: others.length });
   return t("network.now.hears", { count: heard.length, who: listed(heard) });
 }
 

@@ -57,10 +57,12 @@ export default function ProofPage({ session }) {
 }
 
 /**
- * @param {Session} session @param {File} file @param {File | undefined} ownGenesis
- * @param {File | undefined} checkpointFile @param {(share: number) => void} onProgress
+ * Verifies a receipt or export, by default against the node's genesis file. Throws a `Problem` if
+ * it is invalid.
+ * @param {Session} session @param {Blob} file @param {File} [ownGenesis]
+ * @param {File} [checkpointFile] @param {(share: number) => void} onProgress
  */
-async function examine(session, file, ownGenesis, checkpointFile, onProgress) {
+export async function examine(session, file, ownGenesis, checkpointFile, onProgress = () => {}) {
   const genesis = await readGenesis(ownGenesis ?? new Blob([await session.bytes("/v1/genesis")]));
   /** @type {Awaited<ReturnType<typeof readCheckpoint>>} */
   const checkpoint = checkpointFile ? await readCheckpoint(checkpointFile, genesis) : [];
@@ -90,7 +92,7 @@ async function nodeHas(session, { height, hash }) {
 }
 
 /** @param {Proof} proof */
-function verdict({ block, receipt }) {
+export function verdict({ block, receipt }) {
   const values = { when: dateTime(block.timeMs), height: block.height };
   if (!receipt) return t("privacy.proof.valid_chain", values);
   return receipt.result === "ok"
@@ -98,8 +100,8 @@ function verdict({ block, receipt }) {
     : t("privacy.proof.valid_refused", values);
 }
 
-/** @param {{session: Session, proof: Proof, isOwnGenesis: boolean}} props */
-function Findings({ session, proof, isOwnGenesis }) {
+/** @param {{session: Session, proof: Proof, isOwnGenesis?: boolean}} props */
+export function Findings({ session, proof, isOwnGenesis }) {
   const { block, changes, receipt, chain, genesis, isOurs, isOnNode, replaced, actions } = proof;
   const names = listed(block.signers.map((each) => (isOurs ? session.nameOf(each) : each)));
   const details = {

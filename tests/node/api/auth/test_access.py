@@ -110,6 +110,7 @@ ALLOWED = {
     "getReadiness": STAFF,
     "listEvidence": OPERATORS,
     "getConsensus": OPERATORS,
+    "getActivity": OPERATORS,
     "getPeers": OPERATORS,
     "reindexGateway": OPERATORS,
     "getMetrics": OPERATORS,

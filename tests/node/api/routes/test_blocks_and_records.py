@@ -178,6 +178,8 @@ async def test_reports_status_health_and_metrics(node: Node) -> None:
     assert (await node.get("/v1/status", operator)).document["node"] == "hospital-a"
     assert (await node.get("/v1/peers", operator)).document == {"peers": []}
     assert (await node.get("/v1/consensus", operator)).document == {"view": 0}
+    (sample,) = (await node.get("/v1/activity", operator)).document["samples"]
+    assert list(sample.values()) == [5_000, 0.5, None, 3]
     metrics = (await node.get("/metrics", operator)).body.decode()
     line = 'medlock_http_requests_total{method="GET",route="/v1/status",status="200"} 1.0'
     assert line in metrics
