@@ -53,7 +53,9 @@ class CommittedBlock:
 class _Watched:
     transaction: WatchedTransaction
     primary: str = ""
+    skips: int = 0
     blocks: int = 0
+    """How many of the `skips` are blocks of the current `primary`."""
     passed_at: float = 0.0
     voted: set[str] = field(default_factory=set)
 
@@ -111,7 +113,7 @@ class CensorshipWatch:
     def has_skipped(self) -> bool:
         """Whether blocks have repeatedly left out a transaction that is still being monitored for
         censorship. A busy network leaves many out once."""
-        return any(each.blocks >= PASSED_OVER_BLOCKS for each in self._passed.values())
+        return any(each.skips >= PASSED_OVER_BLOCKS for each in self._passed.values())
 
     def suspect(self, now: float) -> str | None:
         """Returns the primary if it is suspected of censorship. Reports each transaction once."""
@@ -130,6 +132,7 @@ class CensorshipWatch:
     ) -> None:
         if watched.primary != proposer:
             watched.primary, watched.blocks, watched.passed_at = proposer, 0, now
+        watched.skips += 1
         watched.blocks += 1
         self._passed[transaction_id] = watched
 

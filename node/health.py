@@ -114,10 +114,13 @@ class Health:
     def can_commit(self) -> bool:
         """Returns whether a transaction that is submitted to this node can be committed now."""
         replica = self._replica()
-        # The usual case, without gathering all facts: this runs several times for every block.
-        if replica.me in replica.tip.validators and not self._is_behind():
-            self._observed.behind_s(0.0, is_behind=False)
+        # The usual cases, without gathering all facts: this runs several times for every block, and
+        # every block consumer polls it while the node catches up.
+        behind_s = self._observed.behind_s(self._clock.monotonic_s(), is_behind=self._is_behind())
+        if behind_s is None and replica.me in replica.tip.validators:
             return True
+        if behind_s is not None and behind_s >= BEHIND_S:
+            return False
         return not is_any(self.reasons(), CUT_OFF)
 
     def _is_behind(self) -> bool:

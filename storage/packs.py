@@ -20,6 +20,8 @@ PACK_BYTES_MAX: Final = 256 << 20
 LARGE_BYTES_MIN: Final = 256 << 10
 """Attachments of at least this size get their own file."""
 CHUNK_BYTES: Final = 1 << 20
+UNSYNCED_BYTES_MAX: Final = 8 << 20
+"""The most zeros that are written between syncs. Votes wait for the disk while it flushes them."""
 OWN_FILE: Final = 0
 """The pack file number that marks an attachment as stored in a file of its own."""
 OWN_OBJECT: Final = 0xFFFF_FFFF
@@ -177,11 +179,17 @@ class PackFiles:
             file = self._disk.open(path)
         except FileNotFoundError:
             return
+        unsynced = 0
         try:
             for location in locations:
                 end = min(location.offset + location.size, file.size())
                 for start in range(location.offset, end, CHUNK_BYTES):
-                    file.write_at(start, bytes(min(CHUNK_BYTES, end - start)))
+                    if unsynced >= UNSYNCED_BYTES_MAX:
+                        file.sync()
+                        unsynced = 0
+                    zeros = bytes(min(CHUNK_BYTES, end - start))
+                    file.write_at(start, zeros)
+                    unsynced += len(zeros)
             file.sync()
         finally:
             file.close()

@@ -6,7 +6,7 @@ later block was committed when the round began (rule 30 of docs/consensus.md).
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -16,12 +16,15 @@ from p2p.wire import ReadIndexRequest, ReadIndexResponse, encode
 
 CONFIRM_S: Final = 1.0
 """The longest time that a read waits for the validators' reports and the blocks that they name."""
+ASK_ALL_S: Final = 0.02
+"""How long to wait for the quorum that confirmed the last round before asking the others too."""
 
 
 @dataclass(slots=True)
 class _Round:
     timer: asyncio.TimerHandle
     heights: dict[str, int] = field(default_factory=dict)
+    asked: set[str] = field(default_factory=set)
     done: asyncio.Event = field(default_factory=asyncio.Event)
     is_confirmed: bool = False
 
@@ -35,6 +38,7 @@ class ReadIndex:
         self._rounds: dict[int, _Round] = {}
         self._begun = 0
         """The number of the latest round that has begun. New reads share the next one."""
+        self._last_quorum: Sequence[str] = ()
 
     async def confirm(self) -> bool:
         """Returns whether this node has every block that was committed anywhere before the call."""
@@ -68,15 +72,24 @@ class ReadIndex:
             self._begun += 1
             if (own := replica.read_index) is not None:
                 self._rounds[self._begun].heights[replica.me] = own
-            request = encode(ReadIndexRequest(self._begun))
-            for member in validators.members:
-                if member != replica.me:
-                    self._mesh.send(member, Channel.BULK, *request)
+            self._ask(self._begun, self._last_quorum or validators.members)
+            asyncio.get_running_loop().call_later(
+                ASK_ALL_S, self._ask, self._begun, validators.members
+            )
         for number, each in list(self._rounds.items()):
             reached = [it for it, at in each.heights.items() if at <= tip and it in validators]
             if len(reached) >= validators.quorum:
-                each.is_confirmed = True
+                each.is_confirmed, self._last_quorum = True, reached[: validators.quorum]
                 self._end(number)
+
+    def _ask(self, number: int, members: Sequence[str]) -> None:
+        if (current := self._rounds.get(number)) is None:
+            return
+        request = encode(ReadIndexRequest(number))
+        for member in members:
+            if member != self._replica().me and member not in current.asked:
+                current.asked.add(member)
+                self._mesh.send(member, Channel.BULK, *request)
 
     def _expire(self, number: int) -> None:
         self._end(number)

@@ -235,6 +235,7 @@ async def catch_up(testnet: Testnet, author: Author, count: int) -> tuple[float,
     await _until_listening(next(node.p2p for node in testnet.nodes if node.name == away))
     started = time.perf_counter()
     await _first_height(testnet, away)
+    await _commit_share(testnet, away, [], signed)
     await _until_height(testnet, away, height)
     return network, count / (time.perf_counter() - started)
 

@@ -255,6 +255,15 @@ class TestCensorship:
         assert watch.suspect(5.9) is None
         assert watch.suspect(6.0) == "a"
 
+    def test_only_repeated_skips_make_the_node_look_for_failing_transactions(self) -> None:
+        watch = self.watch()
+        watch.committed(block_of(room=100), 1.0)
+        assert not watch.has_skipped
+        watch.committed(block_of(room=100, proposer="b"), 2.0)
+        assert watch.has_skipped, "every primary leaves out a transaction that hits a defect"
+        watch.committed(block_of(b"mine"), 3.0)
+        assert not watch.has_skipped
+
     def test_suspects_once_per_transaction_and_primary(self) -> None:
         watch = self.watch()
         for at in range(1, 20):

@@ -194,7 +194,11 @@ GROWING = {
         "Gossip._queue": "arriving transactions",
         "Gossip._arriving": "arriving transactions",
     },
-    "node/network/read_index.py": {"ReadIndex._rounds": CALL, "_Round.heights": MEMBERS},
+    "node/network/read_index.py": {
+        "ReadIndex._rounds": CALL,
+        "_Round.heights": MEMBERS,
+        "_Round.asked": MEMBERS,
+    },
     "node/network/source.py": {
         "Source.holdings": "announced attachments",
         "Source.offers": "offered attachments",

@@ -112,3 +112,13 @@ def test_reports_a_gateway_that_is_stuck_but_not_one_that_is_idle_slow_or_cut_of
         (reason,) = process.backend.consensus()["reasons"]
         assert reason["code"] == "gateway.database"
         assert "(database.unreachable)" in reason["cause"]
+
+
+def test_polling_a_node_that_is_catching_up_does_not_gather_all_facts() -> None:
+    with Simulation() as simulation:
+        simulation.start("a")
+        process = simulation.machines["a"].process
+        assert process is not None
+        gateway = process.backend.health.gateway = Mock()
+        assert not process.backend.can_commit()
+        assert gateway.mock_calls == []

@@ -127,9 +127,13 @@ def test_block_that_only_a_byzantine_node_has_committed_is_not_missed(network: S
 
 
 def test_byzantine_node_cannot_block_reads(network: Simulation) -> None:
-    lie(network, "a", 2**62)
     height = commit(network)
-    assert read_at(network, "c") == height
+    for name in "abd":  # Each in turn, so that it is among those that are asked first.
+        lie(network, name, 2**62)
+        assert read_at(network, "c") == height
+        process = network.machines[name].process
+        assert process is not None
+        process.endpoint.rewrite = None
 
 
 @pytest.mark.parametrize("lost", ["data", "all"])
@@ -149,12 +153,24 @@ def test_validator_that_lost_a_block_does_not_vouch(network: Simulation, lost: s
 
 
 def test_reads_share_rounds_but_never_join_one_that_has_begun(network: Simulation) -> None:
-    asked = record(network, lambda it: it.kind == Kind.READ_INDEX_REQUEST and it.target == "a")
+    asked = record(network, lambda frame: frame.kind == Kind.READ_INDEX_REQUEST)
     reads = [begin(network, "c") for _ in range(50)]
     network.until(lambda: all(each.done() for each in reads))
     assert {each.result() for each in reads} == {0}
     rounds = [decode(each.kind, each.payload) for each in asked]
-    assert rounds == [ReadIndexRequest(1), ReadIndexRequest(2)]
+    assert set(rounds) == {ReadIndexRequest(1), ReadIndexRequest(2)}
+
+
+def test_round_asks_only_a_quorum_until_one_of_them_fails(network: Simulation) -> None:
+    assert read_at(network, "c") == 0
+    asked = record(network, lambda frame: frame.kind == Kind.READ_INDEX_REQUEST)
+    assert read_at(network, "c") == 0
+    silent, _ = (each.target for each in asked)
+    network.drop(lambda frame, _: frame.source == silent and frame.kind in READ_KINDS)
+    for requests in (3, 2):
+        asked.clear()
+        assert read_at(network, "c") == 0
+        assert len(asked) == requests
 
 
 def test_replayed_responses_confirm_nothing(network: Simulation) -> None:

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from storage import keyspace
+from storage import keyspace, packs
 from storage.attachments import AttachmentStore
 from storage.errors import (
     AttachmentDamaged,
@@ -642,3 +642,16 @@ def test_dropped_file_is_overwritten_without_the_lock_that_votes_need(
         store.finish_erasures()
     assert link.read_bytes() == bytes(len(LARGE))
     assert harness.store.read(digest) == LARGE
+
+
+def test_large_overwrite_is_synced_in_steps(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One sync of a gigabyte would keep the disk from syncing votes for a second."""
+    monkeypatch.setattr(packs, "UNSYNCED_BYTES_MAX", 2 * packs.CHUNK_BYTES)
+    file = Mock(size=lambda: 5 * packs.CHUNK_BYTES)
+    with monkeypatch.context() as patch:
+        patch.setattr(harness.store._files, "_disk", Mock(open=lambda _: file))
+        harness.store._files.wipe(harness.directory / "dropped")
+    calls = [name for name, *_ in file.mock_calls]
+    assert calls == [*["write_at", "write_at", "sync"] * 2, "write_at", "sync", "close"]

@@ -31,6 +31,12 @@ def test_round_trip(key: PrivateKey) -> None:
     assert seal(SECRET, key.public, b"place") != sealed
 
 
+def test_public_key_is_derived_only_once(key: PrivateKey) -> None:
+    first = key.public
+    assert key.public is first
+    assert key == PrivateKey(key.suite, key.secret)
+
+
 def test_wrong_key_fails(key: PrivateKey, rng: Random) -> None:
     other = new_private_key(Suite(key.suite), rng)
     with pytest.raises(Tampered):

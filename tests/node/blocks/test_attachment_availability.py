@@ -23,7 +23,9 @@ from node.blocks.admission import Offered
 from node.blocks.execution import Executed, InvalidBlock
 from node.blocks.mempool import Entry, Mempool, MempoolLimits
 from node.member import MemberNode
+from storage.packs import Location
 from tests.node.cluster import NAMES, Cluster, cluster
+from tests.support import campaign
 from tests.support.waiting import TIMEOUT_S
 
 SEALS = b"the victim's sealed key"
@@ -56,7 +58,7 @@ async def committed(four: Cluster, node: str, raw: bytes, *attachments: bytes) -
     backend = four.nodes[node].backend
     place = await backend.committed(await backend.submit(raw, attachments), 10)
     assert place is not None
-    await four.height(place.height)
+    await four.height(place.height, list(four.nodes))
     return place.result
 
 
@@ -238,19 +240,38 @@ async def test_mempool_rejects_an_attachment_that_a_block_just_committed(tmp_pat
 async def test_blocks_are_decided_while_an_erasure_overwrites_its_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """A campaign erases 1 GiB, which takes as long as many blocks."""
+    content = b"x" * (1 << 30 if campaign.rounds(0) else 100)
+    digest = sha256(content).digest()
     async with cluster(tmp_path) as four:
+        await four.stop("wholesaler")  # Every block now needs the votes of hospital B.
         store = four.nodes["hospital-b"].node.parts.attachments
-        store.put(DIGEST, SEALS)
-        begun, may_end = threading.Event(), threading.Event()
-        monkeypatch.setattr(store._files, "overwrite", lambda _: (begun.set(), may_end.wait()))
-        erasure = asyncio.create_task(asyncio.to_thread(store.erase, [DIGEST]))
+        await asyncio.to_thread(store.put, digest, content)
+        await asyncio.to_thread(store.sync)
+        assert (await committed(four, "hospital-b", four.transaction())).ok
+        begun, overwritten, may_end = threading.Event(), threading.Event(), threading.Event()
+        overwrite = store._files.overwrite
+
+        def prolonged(locations: list[Location]) -> None:
+            begun.set()
+            overwrite(locations)
+            overwritten.set()
+            may_end.wait()
+
+        monkeypatch.setattr(store._files, "overwrite", prolonged)
+        erasure = asyncio.create_task(asyncio.to_thread(store.erase, [digest]))
+        blocks = 0
         try:
             await asyncio.to_thread(begun.wait)
-            async with asyncio.timeout(TIMEOUT_S):
-                assert (await committed(four, "hospital-b", four.sealed(b"other"), b"other")).ok
+            while not (blocks and overwritten.is_set()):
+                seals = b"seals %d" % blocks
+                async with asyncio.timeout(TIMEOUT_S):
+                    assert (await committed(four, "hospital-b", four.sealed(seals), seals)).ok
+                blocks += 1
         finally:
             may_end.set()
             await erasure
+        assert blocks > len(content) >> 28, "expected a block for every 256 MiB"
 
 
 async def test_view_change_does_not_wait_for_the_attachment_store(tmp_path: Path) -> None:
