@@ -19,10 +19,12 @@ STORED: Final = re.compile(
 )
 """Spellings that are part of a signed or stored format, and therefore cannot change."""
 NOT_OURS: Final = ("LICENSE", "*.png", "*lock.json", "*/r4/*.json", "tests/ledger/recorded")
+GERMAN: Final = "web/static/locales/de.*.json"
+"""Correct German includes words that would be British spellings in English."""
 
 
 def test_no_file_or_file_name_uses_a_retired_term() -> None:
-    excluded = (f":!{each}" for each in (*NOT_OURS, Path(__file__).relative_to(ROOT)))
+    excluded = (f":!{each}" for each in (*NOT_OURS, GERMAN, Path(__file__).relative_to(ROOT)))
     found = []
     for name in subprocess.check_output(
         ["git", "ls-files", *excluded], cwd=ROOT, text=True
