@@ -149,7 +149,7 @@ step() {
 install() {
     local wanted stamp=.venv/.medlock-installed
     wanted="$(cat pyproject.toml constraints.txt web/package-lock.json web/static/index.html \
-        scripts/environment.bash | cksum) $PWD"
+        web/libraries.py scripts/environment.bash | cksum) $PWD"
     if grep -qsxF -e "$wanted [dev]" -e "$wanted $1" "$stamp" && is_supported .venv/bin/python &&
         { [ -z "${PYTHON:-}" ] || is_venv_usable; }; then
         return

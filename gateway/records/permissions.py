@@ -28,6 +28,8 @@ from ledger.schema.record import RECORD, RecordEntry
 from ledger.state import StateReader, decoded
 
 PAGE: Final = 256
+_ANY: Final = bytes(16)
+"""Stands for a category or an author that no consent names."""
 GROUPS_MAX: Final = 4_096
 """Maximum number of (category, author) pairs whose access is evaluated for one owner."""
 RECORDS_MAX: Final = 65_536
@@ -112,6 +114,16 @@ class Permissions:
                 for category, author in self._categories(owner)
             }
         return tuple(self._groups[owner].values())
+
+    def covers_whole_record(self, patient: bytes) -> bool:
+        """Returns whether consents let the requester read what any author writes about `patient`.
+        Restricted records are ignored, so that the answer does not reveal them."""
+        categories = {_ANY, *(group.category for group in self.groups(patient))}
+        decisions = (
+            self._decide(Target(patient, category, _ANY, None, None))
+            for category in categories - {restricted_category(patient)}
+        )
+        return all(each.permit or each.why == "scope.erased" for each in decisions)
 
     def sees(self, owner: bytes, category: bytes, author: bytes, record: bytes) -> bool:
         """Returns whether `record` may appear in the requester's search results."""

@@ -77,6 +77,7 @@ def test_restricted_entries_are_shared_only_by_their_own_box(
     shows(phone, "may read your whole record (except especially sensitive entries)")
     scan(desk, code_of(patient))
     shows(desk, "amoxicillin", "Vantongeren")
+    expect(desk.get_by_role("main")).not_to_contain_text("covers only part")
     assert not any(b"Alcohol" in each for each in devices.proxy(B).received)
 
     press(phone, "Give permission")

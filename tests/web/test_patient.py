@@ -226,6 +226,7 @@ def test_a_proxy_reads_and_decides_until_the_patient_ends_it(
     shows(theirs, "You are acting for", "your key does not open it")
     press(theirs, "Say no")
     shows(theirs, "You said no")
+    assert patient.run_about("hospital-a", "access", "log")["accesses"] == []
     go(theirs, "My record")
     shows(theirs, "Blood clotting test (INR): 2.4")
     check(theirs)

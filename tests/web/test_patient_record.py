@@ -93,16 +93,16 @@ def test_record_uses_everyday_words_and_downloads_with_exact_decimals(patient: P
     check(page)
 
 
-def test_long_list_decrypts_only_visible_entries_and_prints_all(
+def test_long_list_fetches_only_visible_documents_and_prints_all(
     patient: Patient, devices: Devices
 ) -> None:
-    large = {"resourceType": "Procedure", "text": {"div": "x" * 5_000}}
-    patient.write(*(large | {"performedDateTime": str(year)} for year in range(1980, 2020)))
+    large = {"resourceType": "DocumentReference", "text": {"div": "x" * 5_000}}
+    patient.write(*(large | {"date": str(year)} for year in range(1980, 2020)))
     page = patient.open("record")
-    shows(page, "the latest 10 of 40", "2019", "2010")
+    shows(page, "the latest 5 of 40", "2019", "2015")
     loaded(page)
     category_keys = 3
-    assert b"".join(devices.proxy().sent).count(b"GET /v1/attachments/") == category_keys + 10
+    assert b"".join(devices.proxy().sent).count(b"GET /v1/attachments/") == category_keys + 5
     page.evaluate("() => { window.print = () => console.log(document.body.innerText) }")
     with page.expect_console_message(lambda message: message.type == "log") as printed:
         press(page, "Print")
@@ -155,7 +155,8 @@ def test_a_record_that_the_node_has_changed_is_not_shown(
     page.goto(devices.url(patient.name, "patient/record"))
     loaded(page)
     expect(page.get_by_role("alert")).to_contain_text("This entry was changed after it was written")
-    expect(page.get_by_role("heading", level=3)).to_have_count(7)
+    shows(page, "One entry could not be opened")
+    expect(page.locator(".record section > .list > li")).to_have_count(7)
 
 
 def test_an_earlier_key_of_the_wallet_opens_records(patient: Patient, devices: Devices) -> None:

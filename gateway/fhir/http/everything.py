@@ -57,12 +57,14 @@ class _Parameters:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Page:
-    """One page of decrypted records. `total` is the number of records on all pages."""
+    """One page of decrypted records. `total` is the number of records on all pages.
+    `is_whole` is false if the caller's access covers only part of the patient's record."""
 
     records: tuple[bytes, ...]
     opened: Mapping[bytes, Opened]
     total: int
     following: Position | None
+    is_whole: bool
 
 
 async def everything(context: RequestContext) -> Resource:
@@ -91,14 +93,14 @@ async def _page(
     for _ in range(ATTEMPTS_MAX):
         opened = await _opened(context, parameters.owner) if position is None else {}
         logged = await context.logged([parameters.owner])
-        records = await context.in_search_thread(partial(_records, logged, parameters))
+        records, is_whole = await context.in_search_thread(partial(_records, logged, parameters))
         page, following = _paginate(records, parameters.count, position)
         read = await read_page(context, page, opened)
         if read is not None:
             page = tuple(each for each in page if each in read)
             if not page:
                 context.omitted.raise_if_unavailable()
-            return _Page(page, read, len(records), following)
+            return _Page(page, read, len(records), following, is_whole)
     raise Unavailable("access.unsettled", "the patient's consents changed during the read")
 
 
@@ -122,11 +124,13 @@ async def _opened(context: RequestContext, owner: bytes) -> dict[bytes, Opened]:
     return {each.record: each for each in opened}
 
 
-def _records(context: RequestContext, parameters: _Parameters) -> tuple[bytes, ...]:
+def _records(context: RequestContext, parameters: _Parameters) -> tuple[tuple[bytes, ...], bool]:
     with context.view() as view:
+        owners = same_person(view.state, parameters.owner)
+        is_whole = all(map(view.permissions.covers_whole_record, owners))
         found = [
             record
-            for owner in same_person(view.state, parameters.owner)
+            for owner in owners
             for record in view.everything(owner, parameters.since_ms, parameters.types)
         ]
         seen = tuple(each for each in found if _may_read(context, view.visible_type(each)))
@@ -135,7 +139,7 @@ def _records(context: RequestContext, parameters: _Parameters) -> tuple[bytes, .
             seen = tuple(each for each in seen if each not in outside)
     if len(seen) > EVERYTHING_RECORDS_MAX:
         raise TooLarge
-    return seen
+    return seen, is_whole
 
 
 def _outside(context: RequestContext, view: View, parameters: _Parameters) -> Iterator[bytes]:
@@ -182,6 +186,8 @@ def _bundle(context: RequestContext, page: _Page, links: list[Value]) -> Resourc
         "total": Number(str(page.total)),
         "link": links,
     }
+    if not page.is_whole:
+        bundle["meta"] = {"tag": [{"system": "urn:medlock:access", "code": "partial"}]}
     entries: list[Value] = [
         search_entry(context, to_response_resource(context.gateway, page.opened[each]), "match")
         for each in page.records

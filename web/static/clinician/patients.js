@@ -51,7 +51,8 @@ export async function everything(session, patient, purpose = "TREAT") {
     last.resource.issue.some(
       (/** @type {any} */ each) => each.details.coding[0].code !== "search.emergency",
     );
-  return { resources: resourcesOf(bundle), isIncomplete };
+  const isPartial = bundle.meta?.tag[0].code === "partial";
+  return { resources: resourcesOf(bundle), isIncomplete, isPartial };
 }
 
 /**

@@ -2,12 +2,16 @@
 
 import { randomId } from "../lib/bytes.js";
 import { NoteField, submitWithNote, useSuccess } from "../lib/cases.js";
-import { Resources, groupOf } from "../lib/fhir.js";
+import { Resource, groupOf } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Details, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
+import { itemOf } from "../record/summary.js";
+import { text } from "../record/values.js";
+import { RecordView } from "../record/view.js";
 import { aboutPatient, everything, personOf } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
+/** @import {Item} from "../record/summary.js" */
 /** @import {PatientProps} from "./patients.js" */
 
 const ASKED_DAYS = [30, 7, 365];
@@ -19,7 +23,7 @@ function Read({ session, patient, query }) {
   const isEmergency = query.purpose === "ETREAT";
   const load = useLoad(() => readRecord(session, patient, isEmergency ? "ETREAT" : "TREAT"));
   const resources = load.data && load.data.resources;
-  const { allergies, medicines, ...others } = Object.groupBy(resources ?? [], (each) =>
+  const { allergies, medicines } = Object.groupBy(resources ?? [], (each) =>
     groupOf(each.resourceType),
   );
   const answer = () =>
@@ -42,15 +46,12 @@ function Read({ session, patient, query }) {
     <${Page} title=${t("clinician.read.title")} answer=${answer} load=${load}>
       ${load.data?.isIncomplete && html`<p class="notice bad">${t("clinician.read.missing")}</p>`}
       ${query.card === "old" && html`<p class="notice warning">${t("clinician.read.old_card")}</p>`}
+      ${load.data?.isPartial && !isEmergency && html`<p class="notice warning">${t("clinician.read.partial")}</p>`}
       ${
         resources &&
-        html`
-          <p class=${isEmergency ? "notice warning" : "muted"}>
-            ${isEmergency ? t("clinician.read.logged_emergency") : t("clinician.read.logged")}
-          </p>
-          <${Essential} session=${session} name="allergies" resources=${allergies} />
-          <${Essential} session=${session} name="medicines" resources=${medicines} />
-        `
+        html`<p class=${isEmergency ? "notice warning" : "muted"}>
+          ${isEmergency ? t("clinician.read.logged_emergency") : t("clinician.read.logged")}
+        </p>`
       }
     <//>
     <div class="actions">
@@ -58,7 +59,6 @@ function Read({ session, patient, query }) {
       ${resources && !isEmergency && [link("plan"), link("repair")]}
       ${resources === null && html`<${Button} kind="secondary" action=${load.reload}>${t("clinician.read.again")}<//>`}
     </div>
-    ${resources && html`<${Details} summary=${t("clinician.ask.more")}>${ask}<//>`}
     ${
       resources === null &&
       html`<section class="card">
@@ -66,7 +66,8 @@ function Read({ session, patient, query }) {
         ${ask}
       </section>`
     }
-    <${Resources} session=${session} resources=${Object.values(others).flat()} />
+    ${load.data && html`<${RecordView} items=${load.data.items} Entry=${Entry} />`}
+    ${resources && html`<${Details} summary=${t("clinician.ask.more")}>${ask}<//>`}
   `;
 }
 
@@ -76,24 +77,22 @@ function Read({ session, patient, query }) {
  */
 async function readRecord(session, patient, purpose) {
   try {
-    return await everything(session, patient, purpose);
+    const found = await everything(session, patient, purpose);
+    const items = found.resources.map((resource) => {
+      const [, member] = text(resource, "meta.source").split("urn:medlock:organization:");
+      const author = member ? session.nameOf(member) : t("fhir.the_patient");
+      return itemOf(resource.id, author, Date.parse(resource.meta.lastUpdated), resource);
+    });
+    return { ...found, items };
   } catch (error) {
     if (error instanceof Problem && error.code.startsWith("access.denied")) return null;
     throw error;
   }
 }
 
-/**
- * Lists allergies or medications, with a warning if there are none.
- * @param {{session: Session, name: string, resources?: any[]}} props
- */
-const Essential = ({ session, name, resources }) =>
-  resources
-    ? html`<${Resources} session=${session} resources=${resources} />`
-    : html`<section class="notice warning">
-        <h2>${t(`fhir.groups.${name}`)}</h2>
-        <p>${t("clinician.read.none_seen")}</p>
-      </section>`;
+/** @param {{item: Item}} props */
+const Entry = ({ item: { resource, author } }) =>
+  html`<${Resource} resource=${resource} source=${t("patient.record.source", { author })} />`;
 
 /** @param {{session: Session, patient: string}} props */
 function Ask({ session, patient }) {

@@ -2,11 +2,39 @@
  * Renders FHIR resources in everyday language. They are untrusted, so any field may have any type.
  */
 
-import { html } from "./ui.js";
-import { date, hasText, language, t } from "./i18n.js";
+import { createContext } from "preact";
+import { useContext } from "preact/hooks";
+import {
+  all,
+  amount,
+  dayOf,
+  flagsOf,
+  joined,
+  limitsOf,
+  medicalName,
+  money,
+  nameOf,
+  plain,
+  rangeOf,
+  text,
+  texts,
+  valueOf,
+} from "../record/values.js";
+import { Details, html } from "./ui.js";
+import { t } from "./i18n.js";
+
+/**
+ * @typedef {object} Surroundings What the rest of the record says about a resource.
+ * @property {import("../record/values.js").Person} person
+ * @property {(resource: any, path: string) => any} follow Returns the target of a reference.
+ */
+
+/** @type {Surroundings} */
+const ALONE = { person: {}, follow: () => undefined };
+export const Around = createContext(ALONE);
 
 /** Resource types by heading, the most urgent first. @type {Record<string, string[]>} */
-const GROUPS = {
+export const GROUPS = {
   allergies: ["AllergyIntolerance"],
   medicines: [
     "MedicationRequest",
@@ -26,10 +54,13 @@ const GROUPS = {
   personal: ["Patient", "RelatedPerson"],
   rest: [],
 };
+const BILLS = ["Claim", "ExplanationOfBenefit"];
 const CONCEPTS = ["code", "medicationCodeableConcept", "vaccineCode", "type", "description"];
 const DATES = [
   "effectiveDateTime",
   "effectivePeriod.start",
+  "effectiveInstant",
+  "effectivePeriod.end",
   "performedDateTime",
   "performedPeriod.start",
   "occurrenceDateTime",
@@ -40,10 +71,6 @@ const DATES = [
   "date",
   "created",
 ];
-const SYSTEMS = new Map([
-  ["http://loinc.org", "loinc"],
-  ["http://snomed.info/sct", "sct"],
-]);
 /** Any other status changes a resource's meaning, so it is shown even without a translation. */
 const USUAL_STATUSES = [
   "active",
@@ -55,75 +82,19 @@ const USUAL_STATUSES = [
   "scheduled",
 ];
 
-/**
- * Returns the values at a path such as "a.b", flattening arrays.
- * @param {any} value @param {string} path @returns {any[]}
- */
-const all = (value, path) =>
-  path.split(".").reduce((found, name) => found.flatMap((each) => each?.[name] ?? []), [value]);
+/** @param {any} resource */
+export const dateOf = (resource) => text(resource, ...DATES);
 
-/** @param {any} value @param {string} path @returns {string[]} */
-const texts = (value, path) => all(value, path).filter((each) => typeof each === "string");
+/** Returns whether a resource was withdrawn, so that its value is not a result. */
+export const isVoid = (/** @type {any} */ resource) =>
+  ["entered-in-error", "cancelled"].includes(resource?.status);
 
-/** Returns the first string at any of `paths`. @param {any} value @param {string[]} paths */
-const text = (value, ...paths) => paths.flatMap((path) => texts(value, path))[0] ?? "";
-
-/**
- * Returns the everyday name for a code, if there is one.
- * @param {string} table @param {string} code
- */
-const plain = (table, code, values = {}) =>
-  /^[\w-]+$/.test(code) && hasText(`fhir.${table}.${code}`)
-    ? t(`fhir.${table}.${code}`, values)
-    : "";
-
-/** @param {string} separator @param {string[]} parts */
-const joined = (separator, ...parts) => parts.filter(Boolean).join(separator);
-
-/** @param {any} concept */
-const medicalName = (concept) => text(concept, "text", "coding.display", "coding.code");
-
-/** @param {any} concept */
-function nameOf(concept) {
-  const [coding] = all(concept, "coding");
-  const code = `${SYSTEMS.get(text(coding, "system"))}-${text(coding, "code")}`;
-  return plain("codes", code) || medicalName(concept);
+/** Returns the texts that mark a result or its components. @param {any} resource */
+export function marksOf(resource, { person } = ALONE) {
+  const parts = isVoid(resource) ? [] : [resource, ...all(resource, "component")];
+  const written = dateOf(resource);
+  return [...new Set(parts.flatMap((part) => flagsOf(part, limitsOf(part, person, written))))];
 }
-
-/** Formats a decimal without rounding. @param {unknown} value */
-const decimal = (value) =>
-  typeof value === "number"
-    ? value.toLocaleString(language, { maximumSignificantDigits: 17, useGrouping: false })
-    : "";
-
-/** @param {any} quantity */
-function amount(quantity) {
-  // Strip UCUM annotations and brackets, which people do not write.
-  const unit = text(quantity, "unit", "code").replace(/\{[^{}]*\}|[[\]]/g, "");
-  return joined(" ", text(quantity, "comparator"), decimal(quantity?.value), unit);
-}
-
-/** @param {any} limits */
-const range = (limits) =>
-  text(limits, "text") ||
-  joined(
-    ", ",
-    limits?.low && `≥ ${amount(limits.low)}`,
-    limits?.high && `≤ ${amount(limits.high)}`,
-  );
-
-/** @param {any} observed */
-const valueOf = (observed) =>
-  amount(observed?.valueQuantity) ||
-  nameOf(observed?.valueCodeableConcept) ||
-  text(observed, "valueString", "valueDateTime", "valueTime") ||
-  decimal(observed?.valueInteger) ||
-  range(observed?.valueRange) ||
-  ["numerator", "denominator"]
-    .flatMap((part) => all(observed, `valueRatio.${part}`))
-    .map(amount)
-    .join(" : ") ||
-  (typeof observed?.valueBoolean === "boolean" ? t(`fhir.boolean.${observed.valueBoolean}`) : "");
 
 /** Formats a Timing, for example as "twice a day". @param {any} timing */
 function howOften(timing) {
@@ -138,7 +109,7 @@ const dosageOf = (dosage) =>
   text(dosage, "text", "patientInstruction") ||
   joined(
     ", ",
-    ...all(dosage, "doseAndRate.doseQuantity").map(amount),
+    ...all(dosage, "doseAndRate.doseQuantity").map((dose) => amount(dose)),
     amount(dosage?.dose),
     howOften(dosage?.timing),
     dosage?.asNeededBoolean || dosage?.asNeededCodeableConcept ? t("fhir.as_needed") : "",
@@ -148,7 +119,7 @@ const dosageOf = (dosage) =>
  * Returns the statuses that change a resource's meaning, such as stopped or ruled out.
  * @param {any} resource
  */
-const statusesOf = (resource) =>
+export const statusesOf = (resource) =>
   ["status", "clinicalStatus.coding.code", "verificationStatus.coding.code"]
     .map((path) => text(resource, path))
     .concat(resource?.doNotPerform ? "do-not-perform" : "")
@@ -164,22 +135,6 @@ const stepOf = (step) =>
     text(step, "scheduledString") || howOften(step?.scheduledTiming),
     ...statusesOf(step),
   );
-
-/**
- * Formats a FHIR date in the zone where it was written, keeping month or year precision.
- * @param {string} written
- */
-export function dayOf(written) {
-  const [day, month, dayOfMonth] = written.match(/^\d{4}(-\d\d)?(-\d\d)?/) ?? [""];
-  const ms = Date.parse(day);
-  if (Number.isNaN(ms)) return "";
-  return date(ms, {
-    timeZone: "UTC",
-    year: "numeric",
-    month: month ? "long" : undefined,
-    day: dayOfMonth ? "numeric" : undefined,
-  });
-}
 
 /** @param {string} kind A resource type. */
 export const groupOf = (kind) =>
@@ -205,23 +160,50 @@ export const grouped = (items, kindOf) =>
 export const titleOf = ({ kind, code, title }) =>
   plain("codes", code) || title || plain("kinds", kind) || t("fhir.entry");
 
-/** Summarizes a resource. `facts` are pairs of a name and its values. @param {any} resource */
-export function describe(resource) {
-  /** @param {string} path */
-  const at = (path) => all(resource, path);
+/** Returns what a resource is about, without its value. @param {any} resource */
+export function subjectOf(resource, { follow } = ALONE) {
   const kind = text(resource, "resourceType");
-  const [concept] = CONCEPTS.flatMap(at);
-  const [name] = at("name");
+  const [name] = all(resource, "name");
+  // A bill's type is only an insurer's code, such as "institutional".
+  const [concept] = BILLS.includes(kind) ? [] : CONCEPTS.flatMap((path) => all(resource, path));
   const title =
     text(resource, "title", "name", "name.text", "medicationReference.display") ||
     joined(" ", ...texts(name, "given"), text(name, "family")) ||
     nameOf(concept) ||
-    nameOf(at("contained").find((each) => each?.resourceType === "Medication")?.code);
+    nameOf(all(resource, "contained").find((each) => each?.resourceType === "Medication")?.code) ||
+    nameOf(follow(resource, "medicationReference")?.code) ||
+    (kind === "CarePlan" ? medicalName(all(resource, "category")[0]) : "");
+  return titleOf({ kind, code: "", title });
+}
+
+/** Summarizes a resource. `facts` and `details` are lists by name. @param {any} resource */
+export function describe(resource, around = ALONE) {
+  /** @param {string} path */
+  const at = (path) => all(resource, path);
+  const kind = text(resource, "resourceType");
+  const [concept] = BILLS.includes(kind) ? [] : CONCEPTS.flatMap(at);
+  const total = at("total").find(
+    (each) => !each?.category || text(each, "category.coding.code") === "submitted",
+  );
+  const [value, exact] = [false, true].map((isExact) =>
+    isVoid(resource) ? "" : valueOf(resource, isExact) || money(total?.amount ?? total),
+  );
   const facts = {
     description: [text(resource, "description", "conclusion")],
-    values: at("component").map((each) => joined(": ", nameOf(each?.code), valueOf(each))),
-    range: at("referenceRange").map(range),
-    assessment: at("interpretation").map(nameOf),
+    range: at("referenceRange")
+      .map(rangeOf)
+      .concat(
+        at("component").flatMap((part) =>
+          all(part, "referenceRange").map((each) => joined(": ", nameOf(part.code), rangeOf(each))),
+        ),
+      ),
+    assessment: at("interpretation").map(medicalName),
+    absent: at("dataAbsentReason").map(nameOf),
+    provider: ["provider", "serviceProvider"].map((path) => {
+      const provider = around.follow(resource, path);
+      return text(resource, `${path}.display`) || (provider ? subjectOf(provider) : "");
+    }),
+    paid: at("payment.amount").map(money),
     reaction: at("reaction.manifestation").map(nameOf),
     dosage: ["dosageInstruction", "dosage"].flatMap(at).map(dosageOf),
     steps: [...at("activity.detail").map(stepOf), ...texts(resource, "activity.reference.display")],
@@ -233,21 +215,42 @@ export function describe(resource) {
     ),
     contact: texts(resource, "telecom.value"),
     notes: texts(resource, "note.text"),
+  };
+  const details = {
+    exact: exact === value ? [] : [exact],
     medical_name: nameOf(concept) === medicalName(concept) ? [] : [medicalName(concept)],
   };
   return {
     kind,
-    title: joined(": ", titleOf({ kind, code: "", title }), valueOf(resource)),
-    date: text(resource, ...DATES),
-    isCritical: resource?.criticality === "high",
-    statuses: statusesOf(resource),
-    facts: Object.entries(facts)
-      .map(
-        ([fact, values]) =>
-          /** @type {const} */ ([t(`fhir.facts.${fact}`), values.filter(Boolean)]),
-      )
-      .filter(([, values]) => values.length),
+    title: joined(": ", subjectOf(resource, around), value),
+    warnings: [
+      ...(resource?.criticality === "high" ? [t("fhir.critical")] : []),
+      ...marksOf(resource, around),
+    ],
+    facts,
+    details,
   };
+}
+
+/** @param {{warnings: string[], resource: any}} props */
+export const Badges = ({ warnings, resource }) => [
+  warnings.map((warning) => html`<span class="badge bad">${warning}</span>`),
+  statusesOf(resource).map((status) => html`<span class="badge warning">${status}</span>`),
+];
+
+/** Lists the facts that have a value, or returns false. @param {Record<string, string[]>} facts */
+function factList(facts) {
+  const known = Object.entries(facts).filter(([, values]) => values.some(Boolean));
+  return (
+    known.length > 0 &&
+    html`<dl>
+      ${known.map(
+        ([fact, values]) =>
+          html`<dt>${t(`fhir.facts.${fact}`)}</dt>
+            ${values.filter(Boolean).map((value) => html`<dd>${value}</dd>`)}`,
+      )}
+    </dl>`
+  );
 }
 
 /**
@@ -255,48 +258,17 @@ export function describe(resource) {
  * @param {{resource: any, source?: string}} props
  */
 export function Resource({ resource, source = "" }) {
-  const { kind, title, date, isCritical, statuses, facts } = describe(resource);
+  const { kind, title, warnings, facts, details } = describe(resource, useContext(Around));
   const noun = plain("kinds", kind);
+  const more = factList(details);
   return html`<div class="resource">
     <h3>${title}</h3>
-    ${isCritical && html`<span class="badge bad">${t("fhir.critical")}</span>`}
-    ${statuses.map((status) => html`<span class="badge warning">${status}</span>`)}
-    <p class="muted">${joined(" · ", noun === title ? "" : noun, dayOf(date), source)}</p>
-    ${
-      facts.length > 0 &&
-      html`<dl>
-        ${facts.map(
-          ([name, values]) =>
-            html`<dt>${name}</dt>
-              ${values.map((value) => html`<dd>${value}</dd>`)}`,
-        )}
-      </dl>`
-    }
+    <${Badges} ...${{ warnings, resource }} />
+    <p class="muted">
+      ${joined(" · ", title.startsWith(noun) ? "" : noun, dayOf(dateOf(resource)), source)}
+    </p>
+    ${factList(facts)} ${more && html`<${Details}>${more}<//>`}
   </div>`;
-}
-
-/**
- * Renders the gateway's resources grouped by type, newest first, each with its author.
- * @param {{session: import("./session.js").Session, resources: any[]}} props
- */
-export function Resources({ session, resources }) {
-  /** @param {any} resource */
-  function sourceOf(resource) {
-    const [, member] = text(resource, "meta.source").split("urn:medlock:organization:");
-    return member
-      ? t("patient.record.source", { author: session.nameOf(member) })
-      : t("fhir.self_reported");
-  }
-  const sorted = resources.toSorted((a, b) => text(b, ...DATES).localeCompare(text(a, ...DATES)));
-  return grouped(sorted, (each) => text(each, "resourceType")).map(
-    ({ heading, items }) =>
-      html`<section class="card">
-        <h2>${heading}</h2>
-        <ul class="list">
-          ${items.map((resource) => html`<li><${Resource} resource=${resource} source=${sourceOf(resource)} /></li>`)}
-        </ul>
-      </section>`,
-  );
 }
 
 /** Returns the files embedded in a resource. `data` is base64. @param {any} resource */

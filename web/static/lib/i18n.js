@@ -75,9 +75,16 @@ export const number = (value, style) => value.toLocaleString(locale, style);
 /** Formats a list, for example as "a, b and c". @param {string[]} items */
 export const listed = (items) => new Intl.ListFormat(locale).format(items);
 
-/** @param {number} ms @param {Intl.DateTimeFormatOptions} style */
-export const date = (ms, style = { dateStyle: "long" }) =>
-  new Date(ms).toLocaleString(locale, style);
+/** Creating a format is slow, and a chart has thousands of dates. */
+const dateFormats = new Map();
+
+/** @param {number} ms @param {Intl.DateTimeFormatOptions} style @returns {string} */
+export function date(ms, style = { dateStyle: "long" }) {
+  const key = locale + JSON.stringify(style);
+  if (!dateFormats.has(key)) dateFormats.set(key, new Intl.DateTimeFormat(locale, style));
+  const moment = new Date(ms);
+  return Number.isNaN(moment.getTime()) ? "–" : dateFormats.get(key).format(moment);
+}
 
 /** @param {number} ms */
 export const time = (ms) => date(ms, { timeStyle: "short" });

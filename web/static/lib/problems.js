@@ -39,3 +39,8 @@ export function explain(error) {
     details: [code, document.detail, document.fix].filter(Boolean).join(" · "),
   };
 }
+
+/** Reports a module that failed to load. @param {unknown} cause @returns {never} */
+export function unreachable(cause) {
+  throw new Problem("node.unreachable", { cause });
+}

@@ -65,13 +65,12 @@ async function load(patient) {
 
 /** Returns the accesses by everyone except the patient. @param {Patient} patient */
 async function logOf(patient) {
-  const own = [patient.id, patient.isMerged && patient.session.wallet.principal];
   const accesses = [];
   let after = "";
   let pages = pagesWanted.get(patient.id) ?? 1;
   do {
     const page = await patient.accesses(PAGE_SIZE, after);
-    accesses.push(...page.items.filter(({ access }) => !own.includes(access.actor)));
+    accesses.push(...page.items.filter(({ access }) => !patient.is(access.actor)));
     after = page.next ?? "";
   } while (after && (--pages > 0 || !accesses.length));
   return { accesses, hasMore: Boolean(after) };

@@ -48,7 +48,7 @@ function Body({ data: { code, entries }, view: { patient } }) {
         </div>
       </div>
     </section>
-    <${EntryList} ...${{ patient, entries }} isWhole />
+    <${EntryList} ...${{ patient, entries }} />
     <div class="no-print">
       <p class="muted">${t("patient.card.footnote")}</p>
       <${Details}><code>${code}</code><//>

@@ -1,9 +1,9 @@
 /** Tells a patient and their guardians about an identity change, and lets them object or agree. */
 
+import { unreachable } from "../lib/problems.js";
 import { Button, Loaded, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
 import { Reveal } from "./frame.js";
-import { unreachable } from "./patient.js";
 /** @import {View} from "./frame.js" */
 
 /** @param {{view: View, id: string, change: any}} props */

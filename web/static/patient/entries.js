@@ -9,10 +9,11 @@ import { listed, t } from "../lib/i18n.js";
 /** @import {Listed} from "../lib/records.js" */
 /** @import {Patient} from "./patient.js" */
 
-/** @typedef {Listed & {label: Label, reference?: string, error?: unknown}} Entry `error` is set if it is unreadable. */
+/** @typedef {Listed & {label: Label, reference?: string, resource?: any, error?: unknown}} Entry `error` is set if it is unreadable. */
 
 export { emergencySummary, restrictedCategory };
 
+const BATCH_SIZE = 50;
 const NO_LABEL = { kind: "", date: "", code: "", title: "" };
 /** @type {Map<string, RecordReader>} */
 const readers = new Map();
@@ -28,23 +29,60 @@ function readerOf({ session, id }) {
 }
 
 /**
- * Returns the entries that are not erased or retracted, newest first. A proxy without read
+ * Lists the entries that are not erased or retracted, without decrypting them. A proxy without read
  * permission gets none.
- * @param {Patient} patient @param {(listed: Listed) => boolean} isWanted @returns {Promise<Entry[]>}
+ * @param {Patient} patient
+ */
+async function listOf(patient) {
+  if (!patient.may("read")) return [];
+  const all = await readerOf(patient).list(patient.categories);
+  if (await forgetErased(patient, all)) await keepForOffline(patient);
+  return all.filter((each) => each.record.content && !each.erased);
+}
+
+/** Lists the entries of a patient and of the IDs merged with them. @param {Patient} patient */
+export const wholeRecordOf = async (patient) =>
+  (await Promise.all([patient, ...patient.merged].map(listOf))).flat();
+
+/** After a merge, an entry can belong to another of the patient's IDs. */
+const readerFor = (/** @type {Patient} */ { session }, /** @type {Listed} */ { id }) =>
+  readerOf({ session, id: id.slice(0, 32) });
+
+/**
+ * Decrypts the labels of `listed` in batches, between which the page can respond.
+ * @param {Patient} patient @param {Listed[]} listed @returns {AsyncGenerator<Entry[]>}
+ */
+export async function* labeled(patient, listed) {
+  /** @param {Listed} each */
+  const withLabel = (each) =>
+    readerFor(patient, each)
+      .header(each)
+      .then(
+        (header) => ({ ...each, ...header }),
+        (error) => ({ ...each, label: NO_LABEL, error }),
+      );
+  for (let start = 0; start < listed.length; start += BATCH_SIZE) {
+    if (start) await nextTask();
+    yield Promise.all(listed.slice(start, start + BATCH_SIZE).map(withLabel));
+  }
+}
+
+/** Awaiting WebCrypto may not end the current task, and a hidden tab delays timers. */
+const nextTask = () =>
+  new Promise((resolve) => {
+    const { port1, port2 } = new MessageChannel();
+    port1.onmessage = () => resolve(port1.close());
+    port2.postMessage(null);
+  });
+
+/**
+ * Returns the entries of one ID with their labels, newest first.
+ * @param {Patient} patient @param {(listed: Listed) => boolean} isWanted
  */
 export async function entriesOf(patient, isWanted = () => true) {
-  if (!patient.may("read")) return [];
-  const reader = readerOf(patient);
-  const all = await reader.list(patient.categories);
-  if (await forgetErased(patient, all)) await keepForOffline(patient);
-  const entries = await Promise.all(
-    all
-      .filter((each) => each.record.content && !each.erased && isWanted(each))
-      .map(async (each) => ({
-        ...each,
-        ...(await reader.header(each).catch((error) => ({ label: NO_LABEL, error }))),
-      })),
-  );
+  const entries = [];
+  for await (const batch of labeled(patient, (await listOf(patient)).filter(isWanted)))
+    entries.push(...batch);
   return entries.sort(newestFirst);
 }
 
@@ -52,12 +90,6 @@ export async function entriesOf(patient, isWanted = () => true) {
 const timeOf = ({ label, record }) => Date.parse(label.date) || record.timestamp_ms;
 /** @param {Entry} a @param {Entry} b */
 const newestFirst = (a, b) => timeOf(b) - timeOf(a);
-
-/** Returns the entries of a patient and of the IDs merged with them. @param {Patient} patient */
-export const wholeRecordOf = async (patient) =>
-  (await Promise.all([patient, ...patient.merged].map((each) => entriesOf(each))))
-    .flat()
-    .sort(newestFirst);
 
 /** Returns the entries that emergency access opens. @param {Patient} patient */
 export async function summaryOf(patient) {
@@ -98,8 +130,7 @@ async function forgetErased({ session, id, appointment }, all) {
  */
 export async function openEntry(patient, entry) {
   if (entry.error) throw entry.error;
-  // After a merge, an entry can belong to another of the patient's IDs.
-  const raw = await readerOf({ ...patient, id: entry.id.slice(0, 32) }).content(entry);
+  const raw = await readerFor(patient, entry).content(entry);
   try {
     const resource = JSON.parse(fromUtf8(raw));
     return { raw, resource: typeof resource.resourceType === "string" ? resource : null };

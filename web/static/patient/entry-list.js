@@ -1,18 +1,15 @@
-/** Lists entries by type. Labels suffice for sorting, so each entry is decrypted when shown. */
+/** Lists entries by type. An entry that is still encrypted is decrypted when it is shown. */
 
-import { useState } from "preact/hooks";
 import { fromBase64url } from "../lib/bytes.js";
-import { shortId } from "../lib/cases.js";
 import { Resource, filesOf, grouped, titleOf } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Failure, Loaded, download, html, useLoad } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
 import { authorOf, openEntry } from "./entries.js";
+import { shortNumber } from "./frame.js";
 /** @import {Entry} from "./entries.js" */
 /** @import {Patient} from "./patient.js" */
 
-const SHOWN_FIRST = 10;
-const SHOWN_MORE = 50;
 /** The media type is untrusted, so only safe file extensions are used. */
 const EXTENSIONS = new Map([
   ["application/pdf", "pdf"],
@@ -24,43 +21,30 @@ const EXTENSIONS = new Map([
 
 /**
  * Lists entries, with unreadable ones first because one could be an allergy.
- * @param {{patient: Patient, entries: Entry[], isWhole: boolean}} props
+ * @param {{patient: Patient, entries: Entry[]}} props
  */
-export function EntryList({ entries, ...props }) {
+export function EntryList({ patient, entries }) {
   const failed = entries.filter((entry) => entry.error);
   const groups = grouped(
     entries.filter((entry) => !entry.error),
     (entry) => entry.label.kind,
   );
   if (failed.length) groups.unshift({ heading: t("patient.record.failed"), items: failed });
-  return groups.map((group) => html`<${Group} key=${group.heading} ...${group} ...${props} />`);
-}
-
-/** @param {{patient: Patient, heading: string, items: Entry[], isWhole: boolean}} props */
-function Group({ patient, heading, items, isWhole }) {
-  const [count, setCount] = useState(SHOWN_FIRST);
-  const shown = isWhole ? items : items.slice(0, count);
-  return html`<section class="card entries">
-    <h2>${heading}</h2>
-    <ul class="list">
-      ${shown.map((entry) => html`<li key=${entry.id}><${OpenedEntry} ...${{ patient, entry }} /></li>`)}
-    </ul>
-    ${
-      shown.length < items.length &&
-      html` <p class="muted">
-          ${t("patient.record.shown", { shown: shown.length, all: items.length })}
-        </p>
-        <${Button} kind="secondary" action=${() => setCount(count + SHOWN_MORE)}
-          >${t("patient.earlier")}<//
-        >`
-    }
-  </section>`;
+  return groups.map(
+    ({ heading, items }) =>
+      html`<section class="card entries" key=${heading}>
+        <h2>${heading}</h2>
+        <ul class="list">
+          ${items.map((entry) => html`<li key=${entry.id}><${OpenedEntry} ...${{ patient, entry }} /></li>`)}
+        </ul>
+      </section>`,
+  );
 }
 
 /** @param {{patient: Patient, entry: Entry}} props */
 export function OpenedEntry({ patient, entry }) {
   // A file can be very large, so it is fetched only when the user saves it.
-  const isSkipped = entry.error || entry.label.kind === "Binary";
+  const isSkipped = entry.error || entry.resource || entry.label.kind === "Binary";
   const load = useLoad(
     async () => (isSkipped ? null : (await openEntry(patient, entry)).resource),
     [entry.record.content.ciphertext, isSkipped],
@@ -70,16 +54,14 @@ export function OpenedEntry({ patient, entry }) {
   const source = t(`patient.record.${writer.kind === "clinician" ? "source_person" : "source"}`, {
     author: authorOf(patient, entry),
     person:
-      names.data?.[writer.name] ?? t("patient.record.clinician", { id: shortId(record.actor) }),
+      names.data?.[writer.name] ?? t("patient.record.clinician", { id: shortNumber(record.actor) }),
   });
   const save = html`<${Button} kind="link" action=${() => saveFiles(patient, entry)}
     >${t("patient.record.save_file")}<//
   >`;
-  if (load.data)
-    return html`<${Resource}
-        resource=${load.data}
-        source=${source}
-      />${filesOf(load.data).length > 0 && save}`;
+  const resource = entry.resource ?? load.data;
+  if (resource)
+    return html`<${Resource} ...${{ resource, source }} />${filesOf(resource).length > 0 && save}`;
   return html`<div class="resource">
     <h3>${titleOf(entry.label)}</h3>
     <p class="muted">${date(entry.record.timestamp_ms)} · ${source}</p>

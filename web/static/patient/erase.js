@@ -2,10 +2,11 @@
 
 import { useState } from "preact/hooks";
 import { randomId } from "../lib/bytes.js";
-import { dayOf, titleOf } from "../lib/fhir.js";
+import { titleOf } from "../lib/fhir.js";
 import { Choice, Choices, Field, Form, Table, href, html } from "../lib/ui.js";
 import { date, dateTime, t } from "../lib/i18n.js";
 import { partsInWords } from "./consents.js";
+import { dayOf } from "../record/values.js";
 import { entriesOf, partsOf } from "./entries.js";
 import { Note, patientPage } from "./frame.js";
 /** @import {BodyProps} from "./frame.js" */

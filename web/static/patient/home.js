@@ -1,6 +1,8 @@
-/** The patient's home page, which lists pending decisions and updates live. */
+/** The patient's home page, with pending decisions, a summary and the latest reads. */
 
-import { Button, href, html } from "../lib/ui.js";
+import { useState } from "preact/hooks";
+import { unreachable } from "../lib/problems.js";
+import { Button, Loaded, href, html, useLoad } from "../lib/ui.js";
 import { date, dateTime, t } from "../lib/i18n.js";
 import { ChangeNotice } from "./change-notice.js";
 import { DAY_MS, PermitForm, purposesInWords, readerInWords } from "./consents.js";
@@ -11,6 +13,8 @@ import { Note, Reveal, patientPage } from "./frame.js";
 
 /** How long an emergency stays here after its review, and an identity change after its completion. */
 const SETTLED_MS = 14 * DAY_MS;
+const READS_FETCHED = 30;
+const READERS_SHOWN = 3;
 
 export default patientPage({
   name: "home",
@@ -35,7 +39,7 @@ async function load(patient) {
   const [requests, emergencies, log, plans, history] = await Promise.all([
     seesConsents ? patient.list("requests") : [],
     seesConsents ? emergenciesOf(patient) : [],
-    seesConsents ? patient.accesses(1) : null,
+    seesConsents ? patient.accesses(READS_FETCHED) : null,
     patient.sees("care") ? patient.list("careplans") : [],
     patient.changes(),
   ]);
@@ -46,6 +50,8 @@ async function load(patient) {
       ? kind !== "first_keys" && nowMs < ended_ms + SETTLED_MS
       : ["proposed", "waiting"].includes(status),
   );
+  const reads = (log?.items ?? []).filter(({ access }) => !patient.is(access.actor));
+  const actors = reads.map(({ access }) => access.actor);
   return {
     requests: requests
       .filter(({ request }) => !request.effect && nowMs < (request.valid_until_ms ?? Infinity))
@@ -54,7 +60,9 @@ async function load(patient) {
       ({ emergency }) => nowMs < (emergency.reviewed_ms ?? nowMs) + SETTLED_MS,
     ),
     plans: plans.filter(({ plan }) => !plan.answer),
-    latest: log?.items[0],
+    latest: reads
+      .filter(({ access }, index) => index === actors.indexOf(access.actor))
+      .slice(0, READERS_SHOWN),
     changes,
   };
 }
@@ -75,11 +83,14 @@ function Body({ data: { requests, emergencies, plans, latest, changes }, view })
           </div>
         </section>`,
     )}
+    ${patient.may("read") && html`<${Overview} patient=${patient} />`}
     ${
-      latest &&
+      latest.length > 0 &&
       html`<section class="card">
         <h2>${t("patient.home.latest")}</h2>
-        <p>${readerInWords(latest.reader)}, ${dateTime(latest.logged_ms)}</p>
+        <ul class="list">
+          ${latest.map(({ reader, logged_ms }) => html`<li>${readerInWords(reader)}, ${dateTime(logged_ms)}</li>`)}
+        </ul>
         <div class="actions">
           <a class="button secondary" href=${href("patient/accesses")}
             >${t("patient.home.all_accesses")}</a
@@ -88,6 +99,23 @@ function Body({ data: { requests, emergencies, plans, latest, changes }, view })
       </section>`
     }
   `;
+}
+
+/**
+ * Shows the record's summary. Reading a proxy's or a merged record is logged as an access, so that
+ * waits for a click.
+ * @param {{patient: Patient}} props
+ */
+function Overview({ patient }) {
+  const [isWanted, want] = useState(!patient.appointment && !patient.merged.length);
+  const load = useLoad(
+    async () => isWanted && (await import("./opened.js").catch(unreachable)).homeSummary(patient),
+    [isWanted],
+  );
+  if (isWanted) return html`<${Loaded} load=${load}>${load.data}<//>`;
+  return html`<div class="actions">
+    <${Button} kind="secondary" action=${() => want(true)}>${t("patient.home.show_summary")}<//>
+  </div>`;
 }
 
 /** @param {{view: View, asked: {id: string, request: any}}} props */

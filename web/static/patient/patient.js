@@ -2,16 +2,11 @@
 
 import { randomId } from "../lib/bytes.js";
 import { isUnreachable } from "../lib/node.js";
-import { Problem } from "../lib/problems.js";
+import { unreachable } from "../lib/problems.js";
 /** @import {Action} from "../lib/actions.js" */
 /** @import {Session} from "../lib/session.js" */
 
 /** @typedef {"read" | "consent" | "care" | "erasure"} Permission */
-
-/** @param {unknown} cause @returns {never} */
-export function unreachable(cause) {
-  throw new Problem("node.unreachable", { cause });
-}
 
 // Cryptography is loaded on demand, so that the home page can render sooner.
 export const notesModule = () => import("../lib/notes.js").catch(unreachable);
@@ -37,6 +32,11 @@ export class Patient {
   /** The categories to which a proxy is limited. An empty list means all. @returns {string[]} */
   get categories() {
     return this.appointment?.categories ?? [];
+  }
+
+  /** Returns whether `actor` is the patient, under any of their IDs. @param {string} actor */
+  is(actor) {
+    return actor === this.id || (this.isMerged && actor === this.session.wallet.principal);
   }
 
   /** @param {Permission} permission */

@@ -5,9 +5,12 @@ import { fromUtf8 } from "../lib/bytes.js";
 import { ownNode } from "../lib/node.js";
 import { Button, download, html } from "../lib/ui.js";
 import { listed, t } from "../lib/i18n.js";
+import { RecordView } from "../record/view.js";
 import { authorOf, openEntry, wholeRecordOf } from "./entries.js";
-import { EntryList, printEntries } from "./entry-list.js";
+import { printEntries } from "./entry-list.js";
 import { patientPage } from "./frame.js";
+import { Opened } from "./opened.js";
+/** @import {ViewProps} from "../record/summary.js" */
 /** @import {Entry} from "./entries.js" */
 /** @import {BodyProps} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */
@@ -27,26 +30,31 @@ export default patientPage({
 });
 
 /** @param {BodyProps<typeof wholeRecordOf>} props */
-function Body({ data: entries, view: { patient, done } }) {
-  const [isWhole, setWhole] = useState(false);
-  async function save() {
+function Body({ data: listed, view: { patient, done } }) {
+  const [isFlat, setFlat] = useState(false);
+  /** @param {Entry[]} entries */
+  async function save(entries) {
     const { text, leftOut } = await bundleOf(patient, entries);
     download("medlock-record.json", text, "application/fhir+json");
     await done(t("patient.record.saved", { count: leftOut }));
   }
-  function printAll() {
-    setWhole(true);
-    return printEntries();
+  async function printAll() {
+    setFlat(true);
+    await printEntries();
+    setFlat(false);
   }
-  return (
-    entries.length > 0 &&
-    html` <div class="actions">
-        <${Button} kind="secondary" action=${save}>${t("patient.record.download")}<//>
+  /** @param {ViewProps} props */
+  const show = (props) =>
+    html`<${RecordView} ...${props} isFlat=${isFlat}>
+      <div class="actions">
+        <${Button} kind="secondary" action=${() => save(props.items.map((item) => item.entry))}
+          >${t("patient.record.download")}<//
+        >
         <${Button} kind="secondary" action=${printAll}>${t("patient.print")}<//>
       </div>
-      <${EntryList} ...${{ patient, entries, isWhole }} />
-      <p class="muted">${t("patient.record.footnote")}</p>`
-  );
+      <p class="muted">${t("patient.record.footnote")}</p>
+    <//>`;
+  return listed.length > 0 && html`<${Opened} ...${{ patient, listed, show }} />`;
 }
 
 /**

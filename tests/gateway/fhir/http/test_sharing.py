@@ -1,6 +1,9 @@
 """Another hospital reads through its own gateway, which checks and logs access before
 decrypting."""
 
+from ledger.ids import emergency_summary
+from ledger.schema.fields import Period
+from tests.gateway.fhir.http.subjects import about, to
 from tests.gateway.http.harness import Harness, observation, transaction
 
 
@@ -36,6 +39,24 @@ async def test_consent_allows_reading_after_the_access_is_logged(harness: Harnes
     assert harness.accesses(pseudonym)[-1].records == (bytes.fromhex(record),)
     patient = await harness.b.get(f"/Patient/{pseudonym.hex()}")
     assert (patient.status, patient.document["id"]) == (200, reply.resources[0]["id"])
+
+
+async def test_everything_says_if_the_access_covers_only_part(harness: Harness) -> None:
+    pseudonym, wallet = await harness.liz()
+
+    async def tags() -> list[str]:
+        reply = await harness.b.get(f"/Patient/{pseudonym.hex()}/$everything")
+        assert reply.status == 200, reply.body
+        return [each["code"] for each in reply.document.get("meta", {}).get("tag", [])]
+
+    await harness.grant(wallet, data_period=Period(0, 2**45))
+    assert await tags() == ["partial"]
+    await harness.grant(wallet)
+    assert await tags() == []
+    allergy = about("AllergyIntolerance", to(f"Patient/{pseudonym.hex()}"))
+    assert (await harness.a.post("/AllergyIntolerance", allergy)).status == 201
+    await harness.grant(wallet, effect="deny", categories=(emergency_summary(pseudonym),))
+    assert await tags() == ["partial"]
 
 
 async def test_search_that_names_the_patient_finds_new_records(harness: Harness) -> None:

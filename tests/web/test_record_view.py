@@ -1,0 +1,401 @@
+"""The record view never shows a wrong value, and never claims more than it has read."""
+
+import base64
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from playwright.sync_api import Browser, Locator, Page, Route, expect
+
+from client.crypto.content import content_id_of, seal_content
+from client.crypto.label import label_of
+from ledger.schema.person import PatientMerge
+from tests.network.gateways import A, Gateways
+from tests.support.campaign import rounds
+from tests.support.randomness import random_bytes
+from tests.support.waiting import until
+from tests.web.checks import check, loaded
+from tests.web.harness import Consortium, Devices, wait
+from tests.web.patients import Patient, press, shows
+
+Json = dict[str, Any]
+SHOW = """async ([resources, props]) => {
+    const {h, render} = await import("preact");
+    const {Resource} = await import("/app/lib/fhir.js");
+    const {itemOf} = await import("/app/record/summary.js");
+    const {RecordView} = await import("/app/record/view.js");
+    const items = JSON.parse(resources).map((it, n) => itemOf(`${n}`, it.by ?? "A", n, it));
+    const Entry = ({item}) => h(Resource, {resource: item.resource, source: item.author});
+    window.box ??= document.querySelector("main").appendChild(document.createElement("div"));
+    render(null, box);
+    render(h(RecordView, {items, Entry, ...props}), box);
+}"""
+ROWS = """(rows) => rows.map((row) =>
+    [...row.querySelectorAll(".value > *")].map((each) => each.textContent).join(" | "))"""
+POINTS = """(plots) => plots.flatMap(({plot}) =>
+    plot.data.slice(1).map((line) => line.filter((value) => value !== undefined)))"""
+COUNT_DECRYPTIONS = """window.most = 0;
+if (crypto.subtle) {
+    const {port1, port2} = new MessageChannel(), decrypt = crypto.subtle.decrypt;
+    let count = 0;
+    port1.onmessage = () => (count = 0);
+    SubtleCrypto.prototype.decrypt = function (...given) {
+        if (!count) port2.postMessage(null);
+        most = Math.max(most, ++count);
+        return decrypt.apply(this, given);
+    };
+}"""
+"""Sets `most` to the most decryptions that kept the page from handling an event."""
+LOINC = "http://loinc.org"
+WOMAN = {"resourceType": "Patient", "gender": "female", "birthDate": "1980-06-15"}
+
+
+def quantity(value: float, unit: str = "mg", **more: str) -> Json:
+    return {"value": value, "unit": unit, **more}
+
+
+def limits(low: float | None, high: float | None, unit: str = "mg", **more: Any) -> Json:
+    ends = {"low": low, "high": high}
+    return {end: quantity(it, unit) for end, it in ends.items() if it is not None} | more
+
+
+def measured(value: float, *ranges: Json, unit: str = "mg", **more: str) -> Json:
+    return {"valueQuantity": quantity(value, unit, **more), "referenceRange": list(ranges)}
+
+
+def coded(code: str, system: str = LOINC) -> Json:
+    return {"coding": [{"system": system, "code": code}]}
+
+
+def result(day: str | None, *parts: Json, **more: Any) -> Json:
+    """Returns a cholesterol result, with the fields of `parts` and `more`."""
+    base = {"resourceType": "Observation", "code": coded("2093-3"), "effectiveDateTime": day}
+    return base | {name: it for part in (*parts, more) for name, it in part.items()}
+
+
+def pressure(upper: float, lower: float, *ranges: Json, **more: str) -> Json:
+    parts = {
+        "8462-4": measured(lower, unit="mm[Hg]"),
+        "8480-6": measured(upper, *ranges, unit="mm[Hg]", **more),
+    }
+    return {"component": [{"code": coded(code)} | part for code, part in parts.items()]}
+
+
+VALUE_TYPES: list[tuple[Json, str, str]] = [
+    ({"valueQuantity": quantity(74.23527345209692)}, "74.2 mg", " | High"),
+    ({"valueCodeableConcept": {"text": "Never smoker"}}, "Never smoker", ""),
+    ({"valueString": "cloudy"}, "cloudy", ""),
+    ({"valueBoolean": False}, "no", ""),
+    ({"valueInteger": 0}, "0", " | Low"),
+    ({"valueRange": limits(3, 5.5)}, "3 to 5.5 mg", ""),
+    (
+        {"valueRatio": {"numerator": {"value": 1, "comparator": "<"}, "denominator": {"value": 64}}},
+        "< 1 : 64",
+        "",
+    ),
+    ({"valueSampledData": {"data": "1 2 E"}}, "a recording of 3 values", ""),
+    ({"valueTime": "07:30:00"}, "07:30:00", ""),
+    ({"valueDateTime": "2024-03-04T23:30:00-05:00"}, "4 March 2024, 23:30 UTC-05:00", ""),
+    ({"valuePeriod": {"start": "2024-03", "end": "2025"}}, "March 2024 – 2025", ""),
+    ({"dataAbsentReason": {"text": "Sample lost"}}, "no value", ""),
+]
+"""Each `value[x]`, its text, and the mark that the range from 1 to 9 adds."""
+MEN, WOMEN = ({"appliesTo": [coded(code, "sct")]} for code in ("248153007", "248152002"))
+CASES: list[tuple[Json, str]] = [
+    *((value, text) for value, text, _ in VALUE_TYPES),
+    *(
+        (value | {"referenceRange": [limits(1, 9, "")]}, text + mark)
+        for value, text, mark in VALUE_TYPES
+    ),
+    (measured(1.025), "1.025 mg"),
+    (measured(123456.789), "123457 mg"),
+    (measured(1e308), "1 × 10³⁰⁸ mg"),
+    (measured(-2.5e-9), "-2.5 × 10⁻⁹ mg"),
+    (measured(5.000412, limits(1, 5)), "5.0004 mg | High"),
+    (measured(4.999612, limits(1, 5)), "4.9996 mg"),
+    (measured(199.99612, {"text": "<200"}), "199.996 mg"),
+    (measured(5, limits(5, 5)), "5 mg"),
+    (measured(0.1234567, comparator="<="), "≤ 0.1234567 mg"),
+    (measured(5, limits(5, 9), comparator="<"), "< 5 mg | Low"),
+    (measured(5, limits(5, 9), comparator="<="), "≤ 5 mg"),
+    (measured(20, limits(5, 9), comparator="<"), "< 20 mg"),
+    (measured(2, limits(5, 9), comparator=">"), "> 2 mg"),
+    (measured(9, limits(5, 9), comparator=">"), "> 9 mg | High"),
+    (measured(20, limits(5, 9, "g")), "20 mg"),
+    (measured(20, {"high": quantity(9, code="g")}, code="mg"), "20 mg"),
+    (measured(20, limits(5, 9, **MEN)), "20 mg"),
+    (measured(20, limits(25, 30, **MEN), limits(5, 9, **WOMEN)), "20 mg | High"),
+    (measured(20, limits(5, 9, age=limits(44, None, "a"))), "20 mg"),
+    (measured(20, limits(5, 9, age=limits(18, 43, "a"))), "20 mg | High"),
+    (measured(20, limits(5, 9), limits(10, 30)), "20 mg"),
+    (measured(20, limits(5, 9, type=coded("luteal"))), "20 mg"),
+    (measured(20) | {"interpretation": [coded("LL")]}, "20 mg | Critical"),
+    (measured(20) | {"status": "preliminary"}, "20 mg | Preliminary"),
+    (measured(61, unit="mL/min/{1.73_m2}"), "61 mL/min/1.73 m²"),
+    (measured(7, unit="10*3/uL"), "7 × 10³/µL"),
+    (measured(37, unit="Cel"), "37 °C"),
+    (measured(7, unit=""), "7"),
+    (pressure(152, 95), "152/95 mmHg"),
+    (pressure(140.00312, 95.12345, limits(90, 140, "mm[Hg]")), "140.003/95.1 mmHg | High"),
+    (
+        pressure(250, 95, comparator=">"),
+        "Lower blood pressure: 95 mmHg; Upper blood pressure: > 250 mmHg",
+    ),
+]
+
+
+@pytest.fixture(scope="module")
+def page(browser: Browser, consortium: Consortium) -> Iterator[Page]:
+    """A page far from UTC, into which `show` renders records that are on no chain."""
+    devices = Devices(browser, consortium)
+    tab = devices.open(None, timezone_id="Pacific/Honolulu")
+    loaded(tab)
+    yield tab
+    devices.close()
+    assert devices.faults() == []
+
+
+def show(page: Page, *resources: Json, **props: Any) -> Locator:
+    page.evaluate(SHOW, [json.dumps(resources), props])
+    return page.locator(".record")
+
+
+def section(page: Page, heading: str) -> Locator:
+    return page.locator("section", has=page.get_by_role("heading", name=heading, exact=True))
+
+
+def chart_lines(page: Page, test: str = "Total cholesterol") -> list[list[float | None]]:
+    """Opens a test's row, and returns the values that each line was drawn from."""
+    page.locator("summary", has_text=test).click()
+    expect(page.locator(".plot canvas")).not_to_have_count(0)
+    loaded(page)
+    return list(page.locator(".plot[role=img]").evaluate_all(POINTS))
+
+
+def test_every_value_type_with_and_without_a_range(page: Page) -> None:
+    tests = [result("2024-06-14", it, code={"text": f"{n}"}) for n, (it, _) in enumerate(CASES)]
+    show(page, *reversed(tests), WOMAN)
+    press(page, "Show earlier ones")
+    rows = section(page, "Test results").locator("summary")
+    expect(rows).to_have_count(len(CASES))
+    assert rows.evaluate_all(ROWS) == [text for _, text in CASES]
+    rows.first.click()
+    page.get_by_text("Details", exact=True).click()
+    expect(page.get_by_text("74.23527345209692 mg")).to_be_visible()
+
+
+def test_synthea_patients_have_no_raw_code_unit_or_number(page: Page, fhir: Path) -> None:
+    patients = 0
+    for file in sorted(fhir.glob("*.json")):
+        document = json.loads(file.read_bytes())
+        entries = document.get("entry", []) if isinstance(document, dict) else []
+        resources = [each["resource"] for each in entries]
+        if not any(each["resourceType"] == "Patient" for each in resources):
+            continue
+        patients += 1
+        record = show(page, *resources, isFlat=True)
+        titles = record.locator("h3").all_text_contents()
+        assert len(titles) >= len(resources)
+        codes = set(re.findall(r'"code": "([^"]+)"', json.dumps(resources)))
+        names = {title.partition(": ")[0] for title in titles}
+        assert not names & (codes | {"Entry"})
+        raw = r"\d\.\d{4}|[{}]|10\*|mm\[|/$|/\n|\(code |undefined|NaN|\(procedure\)"
+        assert re.findall(raw, record.inner_text()) == []
+        bills = [each["total"]["value"] for each in resources if each["resourceType"] == "Claim"]
+        assert all(f"Bill: US${amount:,.2f}" in titles for amount in bills)
+
+        show(page, *resources)
+        expect(section(page, "Insurance and bills")).to_have_count(0)
+        visit = section(page, "Visits").locator("li").first
+        visit.locator("summary").click()
+        expect(visit).to_contain_text(re.compile(r"Bill: US\$.*Provider\w"))
+    assert patients >= 3
+
+
+def test_chart_has_only_true_points_and_one_unit(page: Page) -> None:
+    show(
+        page,
+        result("2020-01-01", measured(1, limits(0, 5))),
+        result("2021-01-01T00:30:00+14:00", measured(7, limits(0, 9)), by="B"),
+        result("2020-12-31T12:00:00Z", measured(6, limits(0, 5))),
+        result("2019-01-01", measured(2, limits(0, 5, "g"), unit="g")),
+        result("2018-01-01", measured(3, code="ug")),
+        result("2017-01-01", measured(4, comparator="<")),
+        result("2016", measured(8)),
+        result("2015-02-31", measured(9)),
+        result(None, measured(10)),
+        result("2022-01-01", measured(666), status="entered-in-error"),
+        result("2023-01-01", measured(666), status="cancelled"),
+    )
+    assert page.locator(".record summary:has(.value)").evaluate_all(ROWS) == ["6 mg | High"]
+    assert chart_lines(page) == [[1, 7, 6], [2], [3]]
+    assert page.locator(".legend .band").all_inner_texts() == ["0 to 5 g"]
+    page.locator(".chart summary").first.click()
+    expect(page.locator(".chart td")).to_have_text(
+        [
+            *("31 December 2020, 12:00 UTC", "6 mg", "A · High · Reference range: 0 to 5 mg"),
+            *("1 January 2021, 00:30 UTC+14:00", "7 mg", "B · Reference range: 0 to 9 mg"),
+            *("1 January 2020", "1 mg", "A · Reference range: 0 to 5 mg"),
+        ]
+    )
+    shows(page, "4 results have no exact day or number", "Entered by mistake", "Canceled")
+    assert "666" not in page.locator(".record").inner_text()
+
+
+def test_summary_has_only_what_is_current_and_claims_only_what_it_knows(page: Page) -> None:
+    def allergy(name: str, field: str, code: str) -> Json:
+        return {"resourceType": "AllergyIntolerance", "code": {"text": name}, field: coded(code)}
+
+    def medicine(status: str, **more: Any) -> Json:
+        named = {"medicationCodeableConcept": {"text": f"{status} drug"}}
+        return {"resourceType": "MedicationRequest", "status": status} | named | more
+
+    past = (
+        allergy("Egg", "clinicalStatus", "resolved"),
+        allergy("Nuts", "verificationStatus", "refuted"),
+        *map(medicine, ("stopped", "completed", "entered-in-error")),
+        medicine("active", doNotPerform=True),
+    )
+    latex = allergy("Latex", "verificationStatus", "unconfirmed")
+    record = show(page, *past, latex, medicine("on-hold"), isWhole=True)
+    expect(record.locator("h3")).to_have_text(["Latex", "on-hold drug"])
+    expect(record).to_contain_text("4 past or other entries")
+    expect(show(page, *past, isWhole=True)).to_contain_text("No current allergies are recorded")
+    for more, props in (((), {}), ((), {"total": 7}), (({},), {"isWhole": True})):
+        assert "are recorded" not in show(page, *past, *more, **props).inner_text()
+
+
+def test_searches_and_filters(page: Page) -> None:
+    show(
+        page,
+        result("2020-05-01", measured(1)),
+        result("2021", measured(2), by="B"),
+        {"resourceType": "Condition", "code": {"text": "Ménière"}, "recordedDate": "2021-03-01"},
+    )
+    found = page.locator("[role=search] + p")
+    page.get_by_text("Filter by type").click()
+    for label, value, count in (
+        ("Search the record", "meniere", "One"),
+        ("Search the record", "CHOLEST total", "2"),
+        ("From", "2021-07-01", "One"),
+        ("Until", "2020-05-01", "One"),
+    ):
+        page.get_by_label(label, exact=True).fill(value)
+        expect(found).to_contain_text(f"{count} entr")
+        page.get_by_label(label, exact=True).fill("")
+    page.get_by_label("Written by").select_option("A")
+    page.get_by_label("Type", exact=True).select_option("results")
+    expect(page.locator(".record .value")).to_have_text(["1 mg"])
+
+
+def test_extreme_results_leave_the_page_usable(page: Page) -> None:
+    days = (f"{2000 + n // 300}-{n // 25 % 12 + 1:02}-{n % 25 + 1:02}" for n in range(5000))
+    show(
+        page,
+        *(result(day, measured(n, limits(0, 4000))) for n, day in enumerate(days)),
+        result("2030-01-01", measured(1e308)),
+        result(None, measured(7, unit=""), code={"text": "W" * 500}),
+        result("2020-01-01", measured(5, comparator="<"), code={"text": "סוכר\u202e"}),
+    )
+    assert chart_lines(page) == [[*range(5000), None]]
+    shows(page, "1 × 10³⁰⁸ mg", "No date")
+    page.locator("summary", has_text="סוכר").click()
+    expect(page.locator("h3", has_text="סוכר")).to_have_text("\u2068סוכר\u2069: < 5 mg")
+    assert page.locator(".record *").count() < 300
+    check(page)
+
+
+def test_chart_follows_a_correction_an_erasure_and_a_merge(
+    consortium: Consortium, devices: Devices
+) -> None:
+    def raw(year: int, value: int) -> bytes:
+        return json.dumps(result(f"{year}-01-01", measured(value))).encode()
+
+    def log() -> list[Any]:
+        return [it.run_about("hospital-a", "access", "log")["accesses"] for it in (patient, other)]
+
+    patient, other = Patient(consortium, devices), Patient(consortium, devices)
+    builder = patient.builder("hospital-a")
+    key = patient.new_category(builder)
+    records = [builder.put(raw(2020 + n, 200 + n), key) for n in range(4)]
+    patient.commit(builder)
+    subject = {"reference": f"Patient/{other.id}"}
+    earlier = result("2019-01-01", measured(199, limits(0, 9)), status="final", subject=subject)
+    wait(Gateways(consortium).create(A, earlier))
+    page = patient.open("home")
+    shows(page, "Record of Odalys", "amoxicillin", "warfarin", "Total cholesterol: 203 mg")
+    assert chart_lines(page) == [[200, 201, 202, 203]]
+    assert log()[0] == []
+
+    builder = patient.builder("hospital-a")
+    builder.amend(records[0], 2, raw(2020, 150), key)
+    builder.retract(records[1], 2)
+    patient.commit(builder)
+    erasure = patient.do("erasure", "request", "--record", records[3].hex())["erasure"]
+    consortium.do("hospital-a-administrator", "erasure", "approve", erasure)
+    page.reload()
+    assert chart_lines(page) == [[150, 202]]
+
+    builder = patient.builder(consortium.new_staff("clinician", "hospital-a"))
+    change = builder.new_case(bytes.fromhex(other.id))
+    builder.add(PatientMerge(change, builder.sender.principal, bytes.fromhex(patient.id)))
+    patient.commit(builder)
+    officer = consortium.new_staff("auditor", "hospital-a")
+    consortium.do(officer, "identity", "approve", change.hex())
+    for each in (patient, other):
+        each.do("identity", "complete", each.do("identity", "list")["changes"][-1]["id"])
+    before = log()
+    page.reload()
+    shows(page, "Show allergies")
+    loaded(page)
+    assert log() == before
+    press(page, "Show allergies, medicines and results")
+    assert chart_lines(page) == [[199, 150, 202]]
+
+
+def test_long_record_shows_its_summary_first(consortium: Consortium, devices: Devices) -> None:
+    """The added entries are encrypted as usual, but only this test's list has them. Set
+    `CAMPAIGN_ROUNDS` to 10000 for the size that the page is designed for."""
+    patient, count = Patient(consortium, devices), rounds(1_200)
+    builder = patient.builder("hospital-a")
+    key = patient.new_category(builder)
+    first = builder.put(json.dumps(result("1999-01-01", measured(0))).encode(), key)
+    patient.commit(builder)
+    page, waiting, withheld = devices.new(), [], []
+
+    def listed(template: Json, value: int) -> Json:
+        record = first[:16] + random_bytes(16)
+        content = json.dumps(result(f"{2000 + value % 20}-01-01", measured(value))).encode()
+        named = content_id_of(key, consortium.network.chain_id, record, 1)
+        sealed = seal_content(content, named, key, random_bytes, label_of(content))
+        hashes = {"ciphertext": sealed.hash.hex(), "key_commitment": sealed.key_commitment.hex()}
+        entry = template["record"] | {"content": template["record"]["content"] | hashes}
+        text = base64.urlsafe_b64encode(sealed.attachment).decode()
+        if value == count // 2:
+            withheld.append(sealed.attachment)
+            page.route(f"**/{sealed.hash.hex()}", lambda route: waiting.append(route))
+            return template | {"id": record.hex(), "record": entry, "header": text, "attachment": ""}
+        return template | {"id": record.hex(), "record": entry, "attachment": text}
+
+    def lengthen(route: Route) -> None:
+        items = route.fetch().json()["items"]
+        (template,) = [each for each in items if each["id"] == first.hex()]
+        added = [listed(template, n) for n in range(count - len(items))]
+        route.fulfill(json={"items": added + items, "next": None})
+
+    page.route("**/records?*", lengthen)
+    page.add_init_script(COUNT_DECRYPTIONS)
+    page.goto(devices.url(patient.name, "patient/record"))
+    shows(page, "amoxicillin", "warfarin", f"of {count:,} entries", "not complete yet")
+    expect(page.get_by_role("progressbar")).to_be_visible()
+    expect(section(page, "Test results")).to_have_count(0)
+    until(lambda: page.title() and waiting)  # Calling the page lets Playwright run the route.
+    waiting[0].fulfill(body=withheld[0])
+    shows(page, f"{count - 7:,} results")
+    page.get_by_label("Search the record").fill("clotting")
+    shows(page, "One entry matches")
+    assert page.locator("main *").count() < 300
+    assert 0 < page.evaluate("most") <= 600

@@ -1,0 +1,106 @@
+/** Decrypts a patient's record step by step, for the home page and the record page. */
+
+import { createContext } from "preact";
+import { useContext, useEffect, useState } from "preact/hooks";
+import { GROUPS, titleOf } from "../lib/fhir.js";
+import { href, html } from "../lib/ui.js";
+import { t } from "../lib/i18n.js";
+import { Results } from "../record/results.js";
+import { Summary, itemOf } from "../record/summary.js";
+import { authorOf, emergencySummary, labeled, openEntry, wholeRecordOf } from "./entries.js";
+import { OpenedEntry } from "./entry-list.js";
+/** @import {Listed} from "../lib/records.js" */
+/** @import {Item, ViewProps} from "../record/summary.js" */
+/** @import {Entry} from "./entries.js" */
+/** @import {Patient} from "./patient.js" */
+
+const ON_HOME = [...GROUPS.allergies, ...GROUPS.medicines, "Observation", "Patient"];
+/** These can be very large. Unless the list included them, they are fetched when they are shown. */
+const FILES = ["", "Binary", "DocumentReference", "Media"];
+const RESULTS_ON_HOME = 5;
+const PROGRESS_MS = 300;
+const Owner = createContext(/** @type {Patient | null} */ (null));
+
+/** @param {{item: Item}} props */
+const OwnEntry = ({ item }) =>
+  html`<${OpenedEntry} patient=${useContext(Owner)} entry=${item.entry} />`;
+
+/**
+ * Returns whether the user can read every ID of the patient. A proxy's and an offline device's
+ * lists may leave some out.
+ * @param {Patient} patient
+ */
+async function seesEverything(patient) {
+  if (patient.appointment) return false;
+  const path = `/v1/patients/${patient.id}/identity`;
+  const identity = await patient.session.get(path).catch(() => null);
+  const open = [patient, ...patient.merged].filter((it) => it.may("read") && !it.categories.length);
+  return identity?.same_person.length === open.length;
+}
+
+/** @param {Patient} patient @param {Entry} entry @param {string[]} [kinds] */
+async function opened(patient, entry, kinds) {
+  const { id, label, attachment, record } = entry;
+  if (kinds ? kinds.includes(label.kind) : attachment || !FILES.includes(label.kind))
+    await openEntry(patient, entry).then(
+      ({ resource }) => (entry.resource = resource),
+      (error) => (entry.error = error),
+    );
+  const item = itemOf(id, authorOf(patient, entry), record.timestamp_ms, entry.resource, label);
+  return { ...item, entry, error: entry.error, title: entry.resource ? "" : titleOf(label) };
+}
+
+/**
+ * Decrypts `listed`, starting with the emergency summary, and calls `show` with the items so far.
+ * With `kinds`, it decrypts only the labels of other entries.
+ * @param {{patient: Patient, listed: Listed[], kinds?: string[],
+ *   show: (props: ViewProps) => unknown}} props
+ */
+export function Opened({ patient, listed, kinds, show }) {
+  const [state, setState] = useState({
+    items: /** @type {Item[]} */ ([]),
+    total: listed.length,
+    isWhole: false,
+  });
+  useEffect(() => {
+    let isShown = true;
+    (async () => {
+      const seesAll = seesEverything(patient);
+      const ids = [patient, ...patient.merged].map(({ id }) => emergencySummary(id));
+      const urgent = await Promise.all(ids);
+      /** @param {Listed} each */
+      const rank = ({ record }) => Number(!urgent.includes(record.content.category));
+      /** @type {Item[]} */
+      const items = [];
+      let shownMs = state.items.length ? Infinity : -Infinity; // A reload keeps the old items.
+      for await (const batch of labeled(
+        patient,
+        listed.toSorted((a, b) => rank(a) - rank(b)),
+      )) {
+        items.push(...(await Promise.all(batch.map((entry) => opened(patient, entry, kinds)))));
+        if (!isShown) return;
+        if (items.length === listed.length || performance.now() < shownMs + PROGRESS_MS) continue;
+        setState({ items: [...items], total: listed.length, isWhole: false });
+        shownMs = performance.now();
+      }
+      const isWhole = await seesAll;
+      if (isShown) setState({ items, total: listed.length, isWhole });
+    })();
+    return () => (isShown = false);
+  }, [listed]);
+  return html`<${Owner.Provider} value=${patient}>${show({ ...state, Entry: OwnEntry })}<//>`;
+}
+
+/** Returns the summary for the home page, once the record is listed. @param {Patient} patient */
+export async function homeSummary(patient) {
+  const listed = await wholeRecordOf(patient);
+  /** @param {ViewProps} props */
+  const show = (props) =>
+    html`<${Summary} ...${props} isNamed>
+      <${Results} ...${props} heading=${t("record.latest")} most=${RESULTS_ON_HOME} />
+      <div class="actions">
+        <a class="button secondary" href=${href("patient/record")}>${t("record.open")}</a>
+      </div>
+    <//>`;
+  return listed.length > 0 && html`<${Opened} ...${{ patient, listed, show }} kinds=${ON_HOME} />`;
+}

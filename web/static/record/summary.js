@@ -1,0 +1,161 @@
+/** The top of a record: whose it is, its allergies and its current medicines. */
+
+import { useMemo, useState } from "preact/hooks";
+import { Around, dateOf, groupOf, subjectOf } from "../lib/fhir.js";
+import { Button, html } from "../lib/ui.js";
+import { t } from "../lib/i18n.js";
+import { dayOf, text, texts } from "./values.js";
+/** @import {ComponentChildren as Children} from "preact" */
+
+/**
+ * @typedef {ReturnType<typeof itemOf> & {entry?: any, error?: unknown, title?: string}} Item
+ *   An entry of a record. `title` stands in for a resource that is not decrypted.
+ */
+/**
+ * @typedef {object} ViewProps
+ * @property {Item[]} items
+ * @property {(props: {item: Item}) => Children} Entry Renders one item in full.
+ * @property {number} [total] The number of items once all are decrypted.
+ * @property {boolean} [isWhole] Whether the user's access covers the whole record.
+ */
+
+const SHOWN_MORE = 50;
+const ENDED_ALLERGY = ["inactive", "resolved", "refuted", "entered-in-error"];
+const ENDED_MEDICINE = /^(completed|stopped|cancelled|declined|entered-in-error|not-.+|draft)$/;
+
+/**
+ * @param {string} id @param {string} author @param {number} writtenMs @param {any} resource
+ * @param {{kind: string, date: string}} [label] Describes a resource that is not decrypted.
+ */
+export function itemOf(id, author, writtenMs, resource, label) {
+  const kind = text(resource, "resourceType") || (label?.kind ?? "");
+  const written = resource ? dateOf(resource) : (label?.date ?? "");
+  const date = dayOf(written) && written;
+  const ms = date ? Date.parse(date) || Date.parse(date.slice(0, 10)) : -Infinity;
+  return { id, author, writtenMs, resource, kind, group: groupOf(kind), date, ms };
+}
+
+/** Sorts by clinical date, with undated items last. @param {Item[]} items */
+export const newestFirst = (items) =>
+  items.toSorted((a, b) => b.ms - a.ms || b.writtenMs - a.writtenMs);
+
+/** Returns whether an allergy or a medicine may still apply. @param {Item} item */
+function isCurrent({ kind, resource }) {
+  if (kind === "AllergyIntolerance")
+    return ["clinicalStatus", "verificationStatus"]
+      .flatMap((path) => texts(resource, `${path}.coding.code`))
+      .every((code) => !ENDED_ALLERGY.includes(code));
+  if (kind === "Medication" || resource?.doNotPerform) return false;
+  return !ENDED_MEDICINE.test(text(resource, "status"));
+}
+
+/** @param {Item[]} items @returns {import("../lib/fhir.js").Surroundings} */
+function surroundingsOf(items) {
+  const people = items.filter(({ kind }) => kind === "Patient");
+  /** Merged records may disagree, and then no range is chosen by it. @param {string} field */
+  function agreed(field) {
+    const values = new Set(people.flatMap(({ resource }) => texts(resource, field)));
+    return values.size === 1 ? [...values][0] : undefined;
+  }
+  // A gateway refers to records by their ID. The command line keeps an author's own IDs.
+  const authors = new Map(items.map(({ resource, author }) => [resource, author]));
+  const named = new Map(
+    items.map((it) => [`${it.author}/${text(it.resource, "id")}`, it.resource]),
+  );
+  for (const { id, resource } of items) named.set(id, resource);
+  return {
+    person: { gender: agreed("gender"), birthDate: agreed("birthDate") },
+    follow(resource, path) {
+      const reference = text(resource, `${path}.reference`).replace(/\/_history\/.*/, "");
+      const id = reference.split(/[/:]/).at(-1);
+      return id ? (named.get(id) ?? named.get(`${authors.get(resource)}/${id}`)) : undefined;
+    },
+  };
+}
+
+/**
+ * Lists the `first` of `items`, and more on request.
+ * @param {{items: {id: string}[], first: number, children: (item: any) => Children}} props
+ */
+export function Paged({ items, first, children }) {
+  const [more, setMore] = useState(0);
+  const shown = items.slice(0, first + more);
+  return html`<ul class="list">
+      ${shown.map((item) => html`<li key=${item.id}>${children(item)}</li>`)}
+    </ul>
+    ${
+      shown.length < items.length &&
+      html`<p class="muted">
+          ${t("patient.record.shown", { shown: shown.length, all: items.length })}
+        </p>
+        <${Button} kind="secondary" action=${() => setMore(more + SHOWN_MORE)}
+          >${t("patient.earlier")}<//
+        >`
+    }`;
+}
+
+/** @param {ViewProps & {first?: number}} props */
+export const Entries = ({ items, Entry, first = 10 }) =>
+  html`<${Paged} ...${{ items, first }}
+    >${(/** @type {Item} */ item) => html`<${Entry} item=${item} />`}<//
+  >`;
+
+/**
+ * A collapsed section whose content is rendered only while it is open.
+ * @param {{summary: Children, children: () => Children}} props
+ */
+export function Fold({ summary, children }) {
+  const [isOpen, setOpen] = useState(false);
+  return html`<details class="fold" onToggle=${(/** @type {any} */ it) => setOpen(it.target.open)}>
+    <summary>${summary}</summary>
+    ${isOpen && children()}
+  </details>`;
+}
+
+/**
+ * Shows the summary of the items decrypted so far. The children follow once all are, because an
+ * earlier "latest result" could be wrong.
+ * @param {ViewProps & {isNamed?: boolean, children: Children}} props
+ */
+export function Summary({ items, Entry, total = 0, isWhole, isNamed, children }) {
+  const around = useMemo(() => surroundingsOf(items), [items]);
+  const isLoading = items.length < total;
+  const failed = items.filter(({ error }) => error).length;
+  // An entry that is not FHIR, such as a letter, may also name an allergy.
+  const isKnown = isWhole && !isLoading && !failed && items.every(({ kind }) => kind);
+  const names = items.flatMap(({ kind, resource }) =>
+    kind === "Patient" && resource?.name ? subjectOf(resource) : [],
+  );
+  /** @param {string} group */
+  function card(group) {
+    const own = newestFirst(items.filter((item) => item.group === group && !item.error));
+    const [current, past] = [own.filter(isCurrent), own.filter((item) => !isCurrent(item))];
+    const none = isLoading ? "still_opening" : isKnown ? `no_${group}` : "none_seen";
+    return html`<section class="card entries">
+      <h2>${t(`fhir.groups.${group}`)}</h2>
+      ${current.length > 0 && html`<${Entries} items=${current} Entry=${Entry} first=${SHOWN_MORE} />`}
+      ${(isLoading || !current.length) && html`<p>${t(`record.${none}`)}</p>`}
+      ${
+        past.length > 0 &&
+        html`<${Fold} summary=${t("record.not_current", { count: past.length })}
+          >${() => html`<${Entries} items=${past} Entry=${Entry} />`}<//
+        >`
+      }
+    </section>`;
+  }
+  return html`<${Around.Provider} value=${around}>
+    <div class="record">
+      ${
+        isLoading &&
+        html`<label class="opening muted" aria-busy="true">
+          ${t("record.opening", { done: items.length, total })}
+          <progress value=${items.length} max=${total} />
+        </label>`
+      }
+      ${isNamed && names.length > 0 && html`<h2>${t("record.whose", { name: [...new Set(names)].join(" / ") })}</h2>`}
+      ${failed > 0 && html`<p class="notice bad">${t("record.failed", { count: failed })}</p>`}
+      <div class="essentials">${card("allergies")}${card("medicines")}</div>
+      ${!isLoading && children}
+    </div>
+  <//>`;
+}

@@ -1,0 +1,146 @@
+/** A record as patients and clinicians see it: a summary, then results, visits and the rest. */
+
+import { useContext, useMemo, useState } from "preact/hooks";
+import { Around, Badges, GROUPS, subjectOf } from "../lib/fhir.js";
+import { Details, Field, html } from "../lib/ui.js";
+import { t } from "../lib/i18n.js";
+import { Results, isResult } from "./results.js";
+import { Entries, Fold, Paged, Summary, newestFirst } from "./summary.js";
+import { dayOf, joined, plain } from "./values.js";
+/** @import {ComponentChildren as Children} from "preact" */
+/** @import {Surroundings} from "../lib/fhir.js" */
+/** @import {Item, ViewProps} from "./summary.js" */
+
+const SEARCHED = /^(text|display|title|description|conclusion|valueString|patientInstruction)$/;
+const NO_FILTER = { search: "", group: "", author: "", from: "", to: "" };
+const SHOWN_FIRST = 5;
+/** The paths that lead from an entry to its visit. */
+const TO_VISIT = ["encounter", "context", "context.encounter", "item.encounter"];
+
+/**
+ * `isFlat` lists every entry in full, for printing. The children follow the record.
+ * @param {ViewProps & {isFlat?: boolean, children?: Children}} props
+ */
+export const RecordView = ({ children, ...props }) =>
+  html`<${Summary} ...${props}><${Browser} ...${props} />${children}<//>`;
+
+/** Ignores case and accents. @param {string} words */
+const folded = (words) => words.normalize("NFD").replace(/\p{M}/gu, "").toLowerCase();
+
+/** Returns the texts that people wrote in a resource. @param {any} value @returns {string[]} */
+const wordsIn = (value, name = "", depth = 0) =>
+  value && typeof value === "object" && depth < 10
+    ? Object.entries(value).flatMap(([key, each]) => wordsIn(each, key, depth + 1))
+    : typeof value === "string" && SEARCHED.test(name)
+      ? [value]
+      : [];
+
+/** @param {Item} item @param {Surroundings} around */
+const searchText = ({ resource, kind, author, title }, around) =>
+  folded(
+    [title || subjectOf(resource, around), plain("kinds", kind), author, wordsIn(resource)].join(),
+  );
+
+/** @param {ViewProps & {isFlat?: boolean}} props */
+function Browser({ items, Entry, isFlat }) {
+  const around = useContext(Around);
+  const [filter, setFilter] = useState(NO_FILTER);
+  const { search, group, author, from, to } = filter;
+  const isFiltered = Object.values(filter).some((each) => each.trim());
+  const readable = useMemo(() => newestFirst(items.filter(({ error }) => !error)), [items]);
+  const index = useMemo(() => new Map(), [items, t("record.search")]);
+  const words = folded(search).match(/\S+/g) ?? [];
+  /** @param {Item} item */
+  function matches(item) {
+    if (words.length && !index.has(item)) index.set(item, searchText(item, around));
+    // A date without a day or a month matches if any of its days does.
+    const day = item.date.slice(0, 10);
+    return (
+      [item.group, ""].includes(group) &&
+      [item.author, ""].includes(author) &&
+      (!(from || to) || (day && day >= from.slice(0, day.length) && day <= (to || "9999-99"))) &&
+      words.every((word) => index.get(item).includes(word))
+    );
+  }
+  const found = useMemo(() => readable.filter(matches), [readable, filter, index]);
+  const atVisit = useMemo(() => Map.groupBy(readable, visitOf), [readable]);
+  /** @param {Item} item */
+  function visitOf({ resource }) {
+    const linked = [resource, around.follow(resource, "claim")];
+    return linked
+      .flatMap((each) => TO_VISIT.map((path) => around.follow(each, path)))
+      .find((target) => target?.resourceType === "Encounter");
+  }
+
+  /** @param {string} name */
+  function section(name) {
+    const heading = t(`fhir.groups.${name}`);
+    let own = found.filter((item) => item.group === name);
+    if (isFlat) return list(heading, own, Infinity);
+    if (!isFiltered && ["allergies", "medicines"].includes(name)) return null;
+    if (!isFiltered && name === "insurance") own = own.filter((item) => !visitOf(item));
+    if (name === "results")
+      return [
+        html`<${Results} items=${found} ...${{ Entry, heading }} />`,
+        list(
+          t("record.reports"),
+          own.filter((item) => !isResult(item)),
+        ),
+      ];
+    if (name !== "visits" || !own.length) return list(heading, own);
+    return html`<section class="card entries visits">
+      <h2>${heading}</h2>
+      <${Paged} items=${own} first=${2 * SHOWN_FIRST}>
+        ${(/** @type {Item} */ visit) => html`<${Visit} items=${atVisit.get(visit.resource) ?? []} ...${{ visit, Entry }} />`}
+      <//>
+    </section>`;
+  }
+  /** @param {string} heading @param {Item[]} items */
+  const list = (heading, items, first = SHOWN_FIRST) =>
+    items.length > 0 &&
+    html`<section class="card entries">
+      <h2>${heading}</h2>
+      <${Entries} ...${{ items, Entry, first }} />
+    </section>`;
+  /** @param {keyof typeof NO_FILTER} name @param {object} attributes */
+  const field = (name, attributes) =>
+    html`<${Field}
+      label=${t(`record.${name}`)}
+      value=${filter[name]}
+      onInput=${(/** @type {any} */ event) => setFilter({ ...filter, [name]: event.target.value })}
+      ...${attributes}
+    />`;
+  const any = ["", t("record.any")];
+  const groups = Object.keys(GROUPS).filter((name) => readable.some((it) => it.group === name));
+  const authors = [...new Set(readable.map((item) => item.author))].sort();
+
+  return html`${list(
+      t("patient.record.failed"),
+      items.filter(({ error }) => error),
+    )}
+    <div role="search" class="no-print">
+      ${field("search", { type: "search", autocomplete: "off", spellcheck: false })}
+      <${Details} summary=${t("record.filter")}>
+        <div class="filter">
+          ${field("group", { options: [any, ...groups.map((it) => [it, t(`fhir.groups.${it}`)])] })}
+          ${field("author", { options: [any, ...authors.map((name) => [name, name])] })}
+          ${field("from", { type: "date" })} ${field("to", { type: "date" })}
+        </div>
+      <//>
+    </div>
+    <p aria-live="polite">${isFiltered && t("record.found", { count: found.length })}</p>
+    ${Object.keys(GROUPS).map(section)}`;
+}
+
+/** @param {ViewProps & {visit: Item}} props `items` is what happened at the visit. */
+function Visit({ visit, items, Entry }) {
+  const groups = Object.keys(GROUPS).filter((name) => items.some(({ group }) => group === name));
+  const summary = html`<strong class="what">${dayOf(visit.date) || t("record.undated")}</strong>
+    <span class="value"><${Badges} warnings=${[]} resource=${visit.resource} /></span>
+    <span>${joined(" · ", subjectOf(visit.resource), visit.author)}</span>
+    <span class="muted">${groups.map((name) => t(`fhir.groups.${name}`)).join(", ")}</span>`;
+  const ordered = groups.flatMap((name) => items.filter(({ group }) => group === name));
+  return html`<${Fold} summary=${summary}
+    >${() => html`<${Entries} items=${[visit, ...ordered]} Entry=${Entry} first=${100} />`}<//
+  >`;
+}
