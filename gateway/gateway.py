@@ -33,7 +33,7 @@ from gateway.keys.vault import GATEWAY_FOLDER, Vault, open_vault
 from gateway.oidc.provider import OidcSettings
 from gateway.oidc.sessions import StaffSessions
 from gateway.records.deferred import DeferredAccesses
-from gateway.records.erasure import Eraser
+from gateway.records.erasure import Eraser, declare_object_store
 from gateway.records.index_status import EVENTS_FIRST_LIVE, FIRST_LIVE, IndexStatus
 from gateway.records.known_patients import KnownPatients
 from gateway.records.local_log import LocalLog
@@ -222,6 +222,7 @@ class Gateway:
             tasks.create_task(watch(backend, self.database))
             tasks.create_task(self.deferred.run())
             tasks.create_task(complete_changes(self.submitter))
+            tasks.create_task(declare_object_store(self.submitter))
             await run_with_retries(backend, self._prepare)
             tasks.create_task(self._update_wallet())
             tasks.create_task(self.index_status.start())

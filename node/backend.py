@@ -32,6 +32,13 @@ class Busy(Exception):  # noqa: N818 - a state, not an error
         self.retry_after_s = retry_after_s
 
 
+class CopiesRemainError(Exception):
+    """Postpones the attestation of an erasure until the operator has deleted the copies that it
+    does not reach. Unlike `Busy`, it does not hold up the following erasures."""
+
+    code = "erasure.withheld"
+
+
 class NotReady(Exception):  # noqa: N818 - a state, not an error
     """Raised when the node could not currently vote on a block. `cause` gives the reason."""
 
@@ -66,6 +73,7 @@ class Backend(Protocol):
     genesis: Genesis
     store: Store
     attachments: AttachmentStore
+    objects_url: str | None
     registry: CollectorRegistry
     tables: Tables
 
@@ -129,7 +137,8 @@ class Backend(Protocol):
     async def finish_erasures(self, erasure: bytes | None = None) -> None:
         """Returns once this node has no copy of an erased attachment, on disk or in its object
         store. Raises `Busy` if the object store cannot confirm that. With `erasure`, the object
-        store is asked again for each attachment of that erasure."""
+        store is asked again for each attachment of that erasure, and content that no erasure
+        reaches causes `CopiesRemainError`."""
 
     def status(self) -> NodeStatus:
         """Returns the response body of `GET /v1/status`."""

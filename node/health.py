@@ -116,14 +116,14 @@ class Health:
         replica = self._replica()
         # The usual cases, without gathering all facts: this runs several times for every block, and
         # every block consumer polls it while the node catches up.
-        behind_s = self._observed.behind_s(self._clock.monotonic_s(), is_behind=self._is_behind())
+        behind_s = self._observed.behind_s(self._clock.monotonic_s(), is_behind=self.is_behind())
         if behind_s is None and replica.me in replica.tip.validators:
             return True
         if behind_s is not None and behind_s >= BEHIND_S:
             return False
         return not is_any(self.reasons(), CUT_OFF)
 
-    def _is_behind(self) -> bool:
+    def is_behind(self) -> bool:
         """Returns whether this node lacks decided blocks, however briefly, or too few validators
         are connected to rule that out."""
         replica = self._replica()
@@ -150,13 +150,13 @@ class Health:
             yield LARGE_STATE
         replica = self._replica()
         lacks_key = replica.me in replica.tip.validators and not replica.can_sign
-        if lacks_key and not self._keeps_all and not self._is_behind():
+        if lacks_key and not self._keeps_all and not self.is_behind():
             yield NodeWarning(
                 "validator.own_content",
                 'this validator does not vote, because storage.keep is "own"',
                 'set keep = "all" under [storage] in node.toml, and restart the node',
             )
-        elif lacks_key and not self._is_behind():
+        elif lacks_key and not self.is_behind():
             yield NodeWarning(
                 "validator.missing_key",
                 "this validator cannot vote, because keys/node.keys lacks its consensus key",
@@ -227,7 +227,7 @@ class Health:
         reported_ms = [offsets_ms[each] for each in connected if each in offsets_ms]
         attachments, gateway = self._attachments, self.gateway
         in_reach = replica.can_sign + len(connected)
-        behind_s = observed.behind_s(now_s, is_behind=self._is_behind())
+        behind_s = observed.behind_s(now_s, is_behind=self.is_behind())
         # Block consumers wait on purpose while the node cannot commit.
         is_cut_off = in_reach < validators.quorum or (behind_s or 0.0) >= BEHIND_S
         consumers = {} if gateway is None or is_cut_off else gateway.heights()

@@ -13,7 +13,7 @@ from client.models.node import ActivitySample, DiskStatus, NodeStatus, PeerStatu
 from consensus.evidence import VerifiedEvidence
 from ledger.execute import defect_error
 from limits.usage import Tables
-from node.backend import Busy, Committed, FreshBlock
+from node.backend import Busy, Committed, CopiesRemainError, FreshBlock
 from node.blocks.admission import Offered, OnChain, Outcome, is_light
 from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
@@ -42,6 +42,7 @@ class NodeBackend:
         self.genesis = parts.genesis
         self.store = parts.store
         self.attachments = parts.attachments
+        self.objects_url = None if parts.objects is None else parts.objects.url
         self.registry = parts.metrics.registry
         self.tables = Tables()
         self.tables.add(node.usage)
@@ -208,6 +209,10 @@ class NodeBackend:
                 await self.in_thread(partial(erased_by, self.store, erasure)) if erasure else ()
             )
             await objects.finish_erasures(erased)
+        if erasure and any(self._node.unreached()):
+            if self.health.is_behind():
+                raise Busy("chain.behind", "this node has content of blocks that it has not seen")
+            raise CopiesRemainError
 
     # Status.
 

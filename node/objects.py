@@ -9,8 +9,7 @@ import heapq
 import random
 import re
 import threading
-import time
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from hashlib import sha256
 from itertools import groupby
@@ -18,6 +17,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from client.files import write_atomically
+from ledger.schema.consortium import OBJECT_STORE
+from ledger.state import decoded
 from node.backend import Busy
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
@@ -33,6 +34,7 @@ from storage.errors import (
     ObjectStoreProblem,
 )
 from storage.packs import CHUNK_BYTES
+from storage.protocols import Store
 
 if TYPE_CHECKING:
     from storage.objects import ObjectStore
@@ -51,10 +53,10 @@ ERASURE_ROUNDS: Final = 40
 """For how many rounds an attestation waits before it fails and is retried."""
 RECONCILE_ROUNDS: Final = 172_800
 """An idle node compares all objects with its index once a day, in case the bucket was restored."""
-SETTLE_S: Final = 900.0
-"""How long the object store may take to complete an upload that this node has given up on."""
 GUEST_S: Final = 0.2
 """How long a thread of another pool waits for its turn to read from the object store."""
+LOCAL: Final = "local"
+"""What `medlock node declare-storage` takes instead of a URL if there is no object store."""
 _THREADS: Final = "medlock-objects"
 
 
@@ -70,12 +72,13 @@ class ObjectMover:
         attachments.read_object = self._read
         self._readers, self._thread = ThreadWorkers(READERS, _THREADS), ThreadWorkers(1, _THREADS)
         self._guest = threading.Lock()
-        self._abandoned = dict.fromkeys(attachments.uploads(), time.monotonic())
-        """When this node gave up on each upload whose outcome it does not know."""
+        self.url = objects.url
+        self.unnamed: bytes | None = None
+        """An object that no known block names, if there is any."""
         self.backlog = 0
         """How many attachments are waiting on the local disk to be moved."""
         self._problem: ObjectStoreProblem | None = None
-        self._is_reconciled = self._is_closed = False
+        self._is_reconciled = self._is_closed = self._may_move = False
         self._rounds = 0
         self._retried_up_to = b""
 
@@ -104,16 +107,16 @@ class ObjectMover:
         if is_first or self._claimed.read_bytes() != url:
             write_atomically(self._claimed, url)
 
-    async def run(self) -> None:
-        """Runs until canceled."""
+    async def run(self, is_declared: Callable[[], bool]) -> None:
+        """Runs until canceled. `is_declared` returns whether the chain names this object store."""
         while True:
-            await self._thread.run(self.work)
+            await self._thread.run(lambda: self.work(may_move=is_declared()))
             await asyncio.sleep(ROUND_S + self.backlog / LISTED_PER_S)
 
-    def work(self) -> None:
+    def work(self, *, may_move: bool = True) -> None:
         """Does one round of deletions and moves. Blocks. A failure becomes a warning."""
         waiting = self._attachments.movable()
-        self.backlog = len(waiting)
+        self.backlog, self._may_move = len(waiting), may_move
         self._rounds += 1
         is_periodic = self._rounds % CHECK_ROUNDS == 0
         if self._rounds % RECONCILE_ROUNDS == 0:
@@ -123,13 +126,13 @@ class ObjectMover:
             if waiting or is_due or not self._is_reconciled:
                 self.check()
             self._delete_erased()
-            self._settle_uploads()
             if not self._is_reconciled:
                 self._reconcile()
             if is_periodic:
                 self._retry_awaited()
+                self._check_unnamed()
             random.shuffle(waiting)  # An upload that always fails must not hold up the others.
-            for digest in self._until_closed(waiting):
+            for digest in self._until_closed(waiting if may_move else ()):
                 self._move(digest)
                 self.backlog -= 1
                 self._delete_erased()
@@ -155,8 +158,8 @@ class ObjectMover:
 
     def _is_clean(self, erased: Collection[bytes]) -> bool:
         self._objects.check()
-        attachments = self._attachments
-        if attachments.erased_objects() or any(map(attachments.erased, attachments.uploads())):
+        self._check_unnamed()
+        if self._attachments.erased_objects():
             return False
         probes = (self._objects.read(each, 0, 1) for each in self._until_closed(erased))
         if not self._is_reconciled:
@@ -166,10 +169,13 @@ class ObjectMover:
         return not is_restored
 
     def warnings(self) -> Iterator[NodeWarning]:
-        """Yields a warning if the latest round failed."""
+        """Yields a warning if the latest round failed, or was not allowed to move documents."""
         if (problem := self._problem) is not None:
             cause = f"{problem.what}, so documents stay on the local disk and erasures wait"
             yield NodeWarning("objects.failing", cause, fix_for(problem))
+        elif self.backlog and not self._may_move:
+            cause = "the chain does not name this object store, so documents stay on the local disk"
+            yield NodeWarning("objects.failing", cause, _declaring(self.url))
 
     def close(self) -> None:
         """Interrupts the current round and waits for the threads."""
@@ -185,35 +191,26 @@ class ObjectMover:
                 self._objects.delete(digest)
             self._attachments.mark_objects_deleted(hashes)
 
-    def _settle_uploads(self) -> None:
-        for digest, given_up_s in list(self._abandoned.items()):
-            if time.monotonic() - given_up_s >= SETTLE_S:
-                # An erasure after this point deletes the object itself.
-                if self._attachments.erased(digest):
-                    self.check()
-                    self._objects.delete(digest)
-                self._attachments.mark_uploading(digest, is_open=False)
-                del self._abandoned[digest]
+    def _check_unnamed(self) -> None:
+        """Starts a new comparison once the unnamed object is named or gone, to find the next."""
+        if (digest := self.unnamed) is not None and (
+            self._attachments.committed([digest]) or not any(self._objects.listing(digest))
+        ):
+            self._is_reconciled = False
 
     def _move(self, digest: bytes) -> None:
         attachments = self._attachments
         if not attachments.is_movable(digest):
             return
         size = attachments.size(digest)
-        attachments.mark_uploading(digest, is_open=True)
-        try:
-            self._objects.write(digest, size, self._until_closed(attachments.stream(digest)))
-        except Exception:
-            self._abandoned[digest] = time.monotonic()
-            raise
-        attachments.mark_uploading(digest, is_open=digest in self._abandoned)
+        self._objects.write(digest, size, self._until_closed(attachments.stream(digest)))
         if not self._is_intact(digest, size):
             raise ObjectStoreProblem("objects.failing", "the object store returned other bytes")
         attachments.mark_moved(digest, size)
 
     def _reconcile(self) -> None:
         """Compares the objects with the index, because either may come from an older copy."""
-        attachments = self._attachments
+        attachments, unnamed = self._attachments, None
         indexed = ((digest, -1) for digest in attachments.moved())
         merged = self._until_closed(heapq.merge(indexed, self._objects.listing()))
         for digest, group in groupby(merged, key=lambda each: each[0]):
@@ -225,7 +222,9 @@ class ObjectMover:
                 self._objects.delete(digest)
             elif attachments.is_awaited(digest) and self._is_intact(digest, size):
                 attachments.mark_moved(digest, size)
-        self._is_reconciled = True
+            elif not (unnamed or attachments.is_moved(digest) or attachments.committed([digest])):
+                unnamed = digest
+        self.unnamed, self._is_reconciled = unnamed, True
 
     def _retry_awaited(self) -> None:
         """Takes over objects that were wrong or missing only for a while. The peers may use the
@@ -251,6 +250,45 @@ class ObjectMover:
             if self._is_closed:
                 raise ObjectStoreProblem("objects.failing", "the node is stopping")
             yield each
+
+
+def fingerprint(url: str) -> bytes:
+    """Returns the hash by which the chain names an object store."""
+    return sha256(url.encode()).digest()
+
+
+def declared_store(store: Store, member: str) -> bytes | None:
+    """Returns the `fingerprint` of the object store that `member` has declared, if any."""
+    entry = OBJECT_STORE.get(decoded(store.state), member)
+    return None if entry is None else entry.objects
+
+
+def unreached_content(
+    store: Store, member: str, attachments: AttachmentStore, mover: ObjectMover | None
+) -> Iterator[NodeWarning]:
+    """Yields a warning for each place with content that no erasure reaches. A node that is behind
+    gets false ones, because blocks that it has yet to see may explain the content."""
+
+    def warning(cause: str, fix: str) -> NodeWarning:
+        return NodeWarning("erasure.withheld", f"{cause}, so this member attests no erasures", fix)
+
+    url = mover and mover.url
+    if declared_store(store, member) not in {None, url and fingerprint(url)}:
+        cause = "this member has declared an object store that storage.objects does not name"
+        yield warning(cause, f"restore that setting; or {_declaring(url or LOCAL)}")
+    if store.header(attachments.position.height) is None:
+        fix = "once their records are recovered, stop the node and delete DIR/attachments"
+        yield warning("attachments/ has the content of blocks that the chain lacks", fix)
+    if mover and mover.unnamed:
+        fix = "once they are recovered, delete the unnamed_objects of medlock inspect --deep"
+        yield warning("the object store has documents that no block names", fix)
+
+
+def _declaring(location: str) -> str:
+    return (
+        "delete this node's objects from any other store that it has used, and run medlock node "
+        f"declare-storage {location}"
+    )
 
 
 def connect(directory: Directory, config: NodeConfig, member: str) -> "ObjectStore | None":

@@ -23,6 +23,7 @@ WarningCode = Literal[
     "disk.scarce",
     "disk.low",
     "objects.failing",
+    "erasure.withheld",
     "gateway.failures",
     "gateway.local_log",
     "gateway.service_key",

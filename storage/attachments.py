@@ -485,14 +485,6 @@ class AttachmentStore:
             self._index.write_batch(changes)
         self.finish_erasures()
 
-    def mark_uploading(self, digest: bytes, *, is_open: bool) -> None:
-        """Durably records whether the object store may still complete an upload of `digest`."""
-        self._index.write_batch([(keyspace.UPLOAD + digest, b"" if is_open else None)])
-
-    def uploads(self) -> list[bytes]:
-        """Returns the attachments with an upload that the object store may still complete."""
-        return [key for key, _ in self._scan(keyspace.UPLOAD)]
-
     def erased_objects(self) -> list[bytes]:
         """Returns some of the erased attachments that the object store may still have."""
         return [key for key, _ in islice(self._scan(keyspace.ERASED_OBJECT), ERASED_BATCH_MAX)]
@@ -749,7 +741,7 @@ class AttachmentStore:
         for name in self._disk.names(self._files.large):
             digest = bytes.fromhex(name)
             if not self._holds(digest) or self.is_moved(digest):
-                self._disk.remove(self._files.large / name)
+                self._files.wipe(self._files.large / name)
         found = self._files.numbers()
         self._check_packs(found)
         for number in set(found) - set(self._packs):

@@ -48,8 +48,6 @@ DOOMED: Final = b"d"
 """The key prefix for the locations of attachment content that must still be overwritten."""
 OBJECT: Final = b"o"
 """The key prefix for the attachments that are in the object store, by hash."""
-UPLOAD: Final = b"l"
-"""The key prefix for attachments with an upload that the object store may still complete."""
 ERASED_OBJECT: Final = b"x"
 """The key prefix for erased attachments that the object store may still have, by hash."""
 

@@ -5,6 +5,7 @@ the `s3` extra, so import it only if an object store is configured.
 """
 
 import logging
+import os
 import re
 import time
 from collections.abc import Iterable, Iterator
@@ -24,6 +25,7 @@ TIMEOUT_S: Final = 8.0
 BYTES_PER_S_MIN: Final = 1 << 20
 MARKER: Final = "medlock-owner"
 """The object that names the one node that may use the prefix."""
+_PROBE: Final = "medlock-probe"
 _DENIED: Final = {"AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "NoSuchBucket"}
 _ABSENT: Final = {
     "NoSuchKey",
@@ -49,6 +51,7 @@ class ObjectStore:
         self._client = Minio(
             parts.netloc, access_key, secret_key, secure=is_secure, http_client=self._http
         )
+        self._is_conditional = False
         self.is_usable = False
         """Whether the latest `check` passed, and no read has failed since."""
 
@@ -84,19 +87,22 @@ class ObjectStore:
             raise
 
     def write(self, digest: bytes, size: int, chunks: Iterable[bytes]) -> None:
-        """Uploads `size` bytes as one object."""
-        # The client would use a multipart upload, whose parts survive a crash and an erasure.
+        """Uploads `size` bytes as one object. The upload only replaces an object that exists, so
+        even one that this node has given up on cannot complete after `delete`."""
+        if not self._is_conditional:
+            # No object has this name, so the condition must fail.
+            if self._put(_PROBE, 0, (), {"If-Match": '"0"'}, 200, 404, 412) == 200:
+                with _translated():
+                    self._client.remove_object(self._bucket, self._prefix + _PROBE)
+                what = "the object store ignores the header If-Match of an upload"
+                raise ObjectStoreProblem("objects.retained", what)
+            self._is_conditional = True
+        # The placeholder is random, so that a late one matches no earlier upload's condition.
+        name = digest.hex()
+        self._put(name, 16, [os.urandom(16)], {"If-None-Match": "*"}, 200, 412)
         with _translated():
-            response = self._http.request(
-                "PUT",
-                self._client.presigned_put_object(self._bucket, self._prefix + digest.hex()),
-                body=chunks,
-                headers={"Content-Length": str(size)},
-                timeout=TIMEOUT_S + size / (16 * BYTES_PER_S_MIN),
-            )
-        if response.status != 200:
-            what = f"the object store rejected an upload with HTTP status {response.status}"
-            raise ObjectStoreProblem("objects.failing", what)
+            (placeholder,) = self._client.list_objects(self._bucket, self._prefix + name)
+        self._put(name, size, chunks, {"If-Match": f'"{placeholder.etag}"'}, 200)
 
     def delete(self, digest: bytes) -> None:
         """Deletes an object if it exists, and checks that it is gone."""
@@ -116,6 +122,24 @@ class ObjectStore:
 
     def close(self) -> None:
         self._http.clear()
+
+    def _put(
+        self, name: str, size: int, chunks: Iterable[bytes], headers: dict[str, str], *expected: int
+    ) -> int:
+        """Uploads an object, and returns the HTTP status, which is one of `expected`."""
+        # The client would use a multipart upload, whose parts survive a crash and an erasure.
+        with _translated():
+            response = self._http.request(
+                "PUT",
+                self._client.presigned_put_object(self._bucket, self._prefix + name),
+                body=chunks,
+                headers={"Content-Length": str(size), **headers},
+                timeout=TIMEOUT_S + size / (16 * BYTES_PER_S_MIN),
+            )
+        if response.status not in expected:
+            what = f"the object store rejected an upload with HTTP status {response.status}"
+            raise ObjectStoreProblem("objects.failing", what)
+        return response.status
 
     def _check_bucket(self) -> None:
         has_lock = False

@@ -6,7 +6,7 @@ written from scratch each time, because the source has moved on in the meantime.
 """
 
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing
 from hashlib import sha256
 from itertools import islice
@@ -81,6 +81,11 @@ class UnfinishedStore(BlockReader):
         for key, value in entries:
             digest = sha256(key).digest()
             parts[digest[0] // width].write(digest + sha256(value).digest())
+
+    def state(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yields the keys and values that `add_state` has written, in key order."""
+        pairs = self._all.scan(keyspace.STATE, keyspace.after_prefix(keyspace.STATE))
+        return ((key.removeprefix(keyspace.STATE), value) for key, value in pairs)
 
     def finish(self, progress: Callable[[int], None]) -> bool:
         """Renames the store durably if its state matches the last block's root, and returns whether

@@ -29,7 +29,7 @@ from cli.node.process import reload
 from cli.node.status import evidence
 from cli.output import json_option, print_document
 from cli.records.bundle_submission import ledger_ms
-from cli.session import Session
+from cli.session import Session, administrator_command
 from client import endpoints
 from client.api import Client
 from client.builder import Network
@@ -37,10 +37,11 @@ from client.errors import ApiError
 from client.files import write_atomically
 from client.genesis_file import MemberList, write_document
 from ledger.queries import organization, validators
-from ledger.schema.consortium import NodeAnnounce
+from ledger.schema.consortium import NodeAnnounce, StorageDeclare
 from ledger.schema.identity import OrganizationEntry
 from ledger.versions import RULE_SETS
-from node.operator.config import NodeConfig
+from node.objects import LOCAL, fingerprint
+from node.operator.config import NodeConfig, bucket_url
 from node.operator.directory import Directory
 from node.operator.errors import (
     ConsensusKeyNotLoaded,
@@ -62,6 +63,26 @@ from p2p.tls import Identity
 from storage.integrity import open_store
 
 node = click.Group("node", [reload, evidence])
+
+
+def _location(_context: click.Context, _argument: click.Parameter, value: str) -> bytes | None:
+    try:
+        return None if value == LOCAL else fingerprint(bucket_url(value))
+    except ValueError as expected:
+        raise click.BadParameter(f"expected {LOCAL} or {expected}") from None
+
+
+@node.command("declare-storage")
+@click.argument("location", callback=_location)
+@administrator_command
+async def declare_storage(session: Session, location: bytes | None) -> None:
+    """Declare that no object store other than LOCATION has this node's documents.
+
+    LOCATION is the value of storage.objects, or "local" if it is not set. Delete the node's objects
+    from every other store first, because its attestations of erasures rely on this declaration.
+    """
+    made = await session.submit(StorageDeclare(location))
+    print_document(made, f"declared at height {made['height']}")
 
 
 @node.command("find-peers")

@@ -102,7 +102,10 @@ def import_chain(
             with Bar("Importing the state") as bar:
                 job.add_state(reader, bar.advance)
             with Bar("Verifying the state", PARTS) as bar:
-                job.finish(bar.to)
+                is_intact = job.finish(bar.to)
+            if not is_intact:
+                with Bar("The state is false; finding the entry", job.tip.height) as bar:
+                    job.reject_state(bar.to)
         except VerificationFailed as error:
             raise VerificationFailed(error.cause, fix=job.how_to_continue()) from None
         except DownloadInterrupted as error:

@@ -5,6 +5,7 @@ hash, so only those who can decrypt the record know which one it is.
 """
 
 import json
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -29,10 +30,11 @@ from client import endpoints
 from client.bundle import read_entries
 from client.crypto.content import content_id_of, reference_of
 from client.errors import ApiError, NotARecipient
-from client.fhir_json import DOCUMENT_BYTES_MAX, canonical
+from client.fhir_json import DOCUMENT_BYTES_MAX, canonical, parse
 from client.files import read_bounded
 from client.models.patients import ListedRecord
 from client.reading import RecordReader, category_name
+from gateway.fhir.model.careplans import citations, without_ledger_extensions
 from ledger.ids import owner_of
 from ledger.schema.care import CarePlanEntry, CarePlanRespond, CarePlanRevise
 from ledger.schema.fields import Answer
@@ -41,7 +43,7 @@ from node.operator.errors import RecordDenied
 CANDIDATES_MAX: Final = 1_024
 """The most records that are searched for the one that contains a care plan's content."""
 LOGGED_CANDIDATES_MAX: Final = 4
-"""The same limit for a clinician, for whom the gateway logs each candidate as a read."""
+"""The same limit where each candidate is logged as a read, as it is for a clinician."""
 _ANSWERS: Final[dict[Answer, str]] = {
     "accept": "accepted",
     "decline": "declined",
@@ -178,24 +180,34 @@ async def _content(
     session: Session, patient: bytes, plan: CarePlanEntry
 ) -> tuple[bytes, bytes] | tuple[None, None]:
     """Returns the plan's record ID and content, if the wallet's owner may read it."""
-    found = [
+    authored = [
         each
         async for each in session.api.items(endpoints.RECORDS, patient)
-        if each.entry.organization == plan.organization
-        and each.entry.content is not None
-        and each.entry.timestamp_ms <= plan.proposed_ms
+        if each.entry.organization == plan.organization and each.entry.content is not None
     ]
+    found = [each for each in authored if each.entry.timestamp_ms <= plan.proposed_ms]
     found.sort(key=lambda each: each.entry.timestamp_ms, reverse=True)
-    reader = session.reader()
+    reader, claim = session.reader(), Claim(session.wallet.principal, "TREAT", KEY_GRANT_S)
     for each in found[
         : LOGGED_CANDIDATES_MAX if session.wallet.kind == "clinician" else CANDIDATES_MAX
     ]:
         if await _matches_reference(session, reader, each, plan.document):
-            claim = Claim(session.wallet.principal, "TREAT", KEY_GRANT_S)
             try:
                 return each.id, await open_record(session, each.id, None, claim)
             except RecordDenied:
-                break
+                return None, None
+    # A later security label encrypts the plan again, with its original reference inside.
+    amended = [
+        ((await reader.listed(each.id, 1)).entry.timestamp_ms, each.id)
+        for each in authored
+        if each.entry.version > 1 and each.entry.timestamp_ms > plan.proposed_ms
+    ]
+    earlier = sorted((each for each in amended if each[0] <= plan.proposed_ms), reverse=True)
+    for _, record in earlier[:LOGGED_CANDIDATES_MAX]:
+        with suppress(RecordDenied, NotARecipient, InvalidMessage):
+            resource = parse(await open_record(session, record, None, claim))
+            if isinstance(resource, dict) and plan.document.hex() in citations(resource):
+                return record, canonical(without_ledger_extensions(resource))
     return None, None
 
 

@@ -4,31 +4,43 @@ The node erases the attachments, with or without a gateway (`node.blocks.referen
 Every step is idempotent, so the work is simply repeated after a crash.
 """
 
+import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from chain.errors import Rejected
+from chain.errors import InvalidMessage, Rejected
 from gateway.database import Database
 from gateway.follower import FollowedBlock
-from gateway.submitter import Submitter
+from gateway.submitter import NoQuorum, Submitter
 from ledger.access import patient_queries
 from ledger.actions import Action
 from ledger.ids import owner_of
 from ledger.schema.care import ErasureApprove, ErasureAttest, ErasureEntry
+from ledger.schema.consortium import StorageDeclare
 from ledger.schema.person import RecordMove
+from node.backend import Busy, CopiesRemainError
+from node.objects import declared_store, fingerprint
 
 _LOG: Final = logging.getLogger("medlock.gateway")
+DECLARE_POLL_S: Final = 1.0
 
 Forget = Callable[[bytes, bytes | None, bytes | None], None]
 """A function that durably deletes local data about an owner, category or record. It may block."""
 
 
-class FormerDatabaseExistsError(Exception):
-    """Postpones an attestation. Unlike `Busy`, it does not hold up the following erasures."""
-
-    code = "gateway.old_database"
+async def declare_object_store(submitter: Submitter) -> None:
+    """Declares the node's object store whenever its member has none on the chain. The node moves
+    no document before that, so that no restore can make it forget one."""
+    backend = submitter.backend
+    while backend.objects_url is not None:
+        if declared_store(backend.store, submitter.member) is None:
+            try:
+                await submitter.commit_actions(StorageDeclare(fingerprint(backend.objects_url)))
+            except (Rejected, InvalidMessage, NoQuorum, Busy) as unavailable:
+                _LOG.debug("cannot declare the object store yet: %s", unavailable.code)
+        await asyncio.sleep(DECLARE_POLL_S)
 
 
 class Eraser:
@@ -101,7 +113,7 @@ class Eraser:
         if not await self._backend.in_thread(is_required):
             return
         if await self._backend.in_thread(self._has_former_database):
-            raise FormerDatabaseExistsError
+            raise CopiesRemainError
         await self._backend.finish_erasures(erasure)
         try:
             await self._submitter.commit_actions(ErasureAttest(erasure))

@@ -270,6 +270,10 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             "Name a suitable member, or describe what is lost instead.",
         ),
+        "storage.declared": Explanation(
+            "The member has already declared an object store, which a gateway cannot replace.",
+            "Empty that store, and run medlock node declare-storage as an administrator.",
+        ),
         "validator.last": Explanation(
             "The last validator cannot be removed, because no more blocks could be committed.",
             "Admit another validator first.",

@@ -20,9 +20,12 @@ from ledger.governance.rates import KEY_CHANGES
 from ledger.queries import parameters_in, pending_activation
 from ledger.request import BlockContext, Request
 from ledger.schema.consortium import (
+    OBJECT_STORE,
     VALIDATOR_CHANGES,
     NodeAnnounce,
+    ObjectStoreEntry,
     RulesActivate,
+    StorageDeclare,
     Subject,
     ValidatorAdmit,
     ValidatorChangesEntry,
@@ -67,6 +70,15 @@ def announce(request: Request, action: NodeAnnounce) -> None:
         set_validators(
             request.state, _without(validators, member), Validator(member, node.consensus_key)
         )
+
+
+def declare_storage(request: Request, action: StorageDeclare) -> None:
+    """Records a member's object store. Only a person can know that an earlier one is empty."""
+    is_declared = OBJECT_STORE.get(request.state, request.member) is not None
+    if is_declared and request.principal.kind != "administrator":
+        raise Rejected("storage.declared", "objects")
+    entry = None if action.objects is None else ObjectStoreEntry(action.objects)
+    OBJECT_STORE.put(request.state, request.member, entry=entry)
 
 
 def check_admissible(request: Request, member: str, field: str) -> None:

@@ -14,6 +14,7 @@ from chain.codec import Record
 from chain.genesis import Gs1Prefixes, NodeEntry, Parameters
 from chain.readiness import SignedReadiness
 from chain.types import (
+    Hash,
     Height,
     MemberId,
     Milliseconds,
@@ -219,7 +220,21 @@ class NodeAnnounce(Record, frozen=True, tag="node.announce"):
     transport_signature: Signature
 
 
-ConsortiumAction: TypeAlias = ProposalOpen | ProposalVote | ProposalRecount | NodeAnnounce
+class StorageDeclare(Record, frozen=True, tag="storage.declare"):
+    """Names the object store of a member's node by the hash of its URL, or None if it has none.
+
+    A node that was restored from an older backup learns from this that it has objects elsewhere.
+    Replacing a declaration states that the earlier object store no longer holds any of them.
+
+    Sender: an administrator, or the gateway if the member has no declared object store.
+    """
+
+    objects: Hash | None
+
+
+ConsortiumAction: TypeAlias = (
+    ProposalOpen | ProposalVote | ProposalRecount | NodeAnnounce | StorageDeclare
+)
 
 
 class ProposalEntry(Record, frozen=True):
@@ -284,6 +299,14 @@ class ValidatorChangesEntry(Record, frozen=True):
     count: Unsigned
 
 
+class ObjectStoreEntry(Record, frozen=True):
+    """The SHA-256 hash of the URL of a member's object store."""
+
+    objects: Hash
+
+
+OBJECT_STORE: Final = Table("object-store/", ObjectStoreEntry, text("member"))
+"""The object store of each member that has declared one."""
 RECENT_ACTIONS: Final = Table(
     "recent-actions/", RecentActionsEntry, terminated("kind") + text("member")
 )

@@ -351,6 +351,12 @@ class Mempool:
         """The hashes of all attachments that transactions in the mempool refer to."""
         return self._attachment_index.first.keys()
 
+    def declared_size(self, attachment: bytes) -> int | None:
+        """Returns the size that the first pending transaction to name `attachment` gives for it."""
+        entry = self._by_id.get(self._attachment_index.first.get(attachment, b""))
+        refs = () if entry is None else entry.prepared.transaction.attachments
+        return next((ref.size for ref in refs if ref.hash == attachment), None)
+
     def find(self, raw: bytes) -> Entry | None:
         """Returns the pending transaction with exactly these bytes, including the signature."""
         return self._by_raw.get(raw)

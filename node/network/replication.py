@@ -111,11 +111,12 @@ class Replication:
         serving: Workers,
         objects: ObjectMover | None,
         arrived: Callable[[Sequence[bytes]], None],
+        declared_size: Callable[[bytes], int | None],
         bytes_max: Callable[[], int],
     ) -> None:
         """`workers` fetch for votes and blocks; the separate `serving` pool handles peers' requests
-        and offers. `arrived` is called when another node stores attachments. `bytes_max` returns
-        the attachment size limit."""
+        and offers. `arrived` is called when another node stores attachments. `declared_size`
+        returns an attachment's size according to its transaction, and `bytes_max` the limit."""
         self._me = me
         self._mesh = mesh
         self._attachments = attachments
@@ -129,6 +130,7 @@ class Replication:
         """The peers' requests that must wait for the object store."""
         self._object_wanted = asyncio.Event()
         self._arrived = arrived
+        self._declared_size = declared_size
         self._bytes_max = bytes_max
         self._wanted = Wanted(WANTED_OWNER_MAX)
         self._votes: dict[bytes, asyncio.Event] = {}
@@ -565,8 +567,11 @@ class Replication:
     ) -> None:
         """Fetches the rest of an attachment whose `first` part has arrived."""
         reason = asked[digest]
+        # The download reserves the size that the peer claims, so a lie must use the peer's quota.
+        is_agreed = reason.account == NOBODY or first.size == self._declared_size(digest)
+        account = reason.account if is_agreed else account_of(member)
         try:
-            if await self._read_chunks(member, digest, reason.account, first, workers):
+            if await self._read_chunks(member, digest, account, first, workers):
                 self._keep([digest], asked)
             else:
                 self._wanted.missed([digest], self._now_s())

@@ -36,7 +36,7 @@ from node.blocks.execution import Executed, Executor, InvalidBlock
 from node.operator.directory import describe_invalid
 from node.operator.errors import OperatorError, VerificationFailed
 from node.software import check_software, installed_software
-from storage.blocks import RESULTS
+from storage.blocks import RESULTS, BlockReader
 from storage.errors import StoreDamaged
 from storage.integrity import create_store
 from storage.protocols import Store
@@ -106,27 +106,37 @@ _PAGE: Final = Codec[StatePage](StatePage, name="state", bytes_max=ENTRY_BYTES_M
 def export_chain(store: Store, genesis: Genesis, first: int = 1) -> Generator[bytes]:
     """Yields the frames of an export from block `first`. Later commits do not affect it."""
     with store.snapshot() as state:
-        last = state.header.height
-        head = ChainHead("medlock-chain", genesis.chain_id, genesis.hash, last)
-        yield msgpack.packb(_HEAD.encode(head))
-        for height in range(first, last + 1):
-            block, certificate = store.block(height), store.certificate(height)
-            results = store.results(height)
-            if block is None or certificate is None or results is None:
-                raise StoreDamaged("store.block_lost", f"part of block {height} is missing")
-            changes = block.header.next_validators_hash != block.header.validators_hash
-            validators = store.validators_at(height + 1) if changes else None
-            yield msgpack.packb(_ENTRY.encode(ChainEntry(block, certificate, results, validators)))
-        entries: list[tuple[bytes, bytes]] = []
-        size = 0
-        for key, value in state.scan(b""):
-            if size >= PAGE_BYTES:
-                yield msgpack.packb(_PAGE.encode(StatePage(tuple(entries))))
-                entries, size = [], 0
-            entries.append((key, value))
-            size += len(key) + len(value)
-        for page in (tuple(entries), ()):
-            yield msgpack.packb(_PAGE.encode(StatePage(page)))
+        heights = range(first, state.header.height + 1)
+        yield from export_frames(store, genesis, heights, state.scan(b""))
+
+
+def export_frames(
+    store: Store | BlockReader,
+    genesis: Genesis,
+    heights: range,
+    state: Iterable[tuple[bytes, bytes]],
+) -> Iterator[bytes]:
+    """Yields the frames of an export with the blocks at `heights`, and the `state` after them."""
+    head = ChainHead("medlock-chain", genesis.chain_id, genesis.hash, heights.stop - 1)
+    yield msgpack.packb(_HEAD.encode(head))
+    for height in heights:
+        block, certificate = store.block(height), store.certificate(height)
+        results = store.results(height)
+        if block is None or certificate is None or results is None:
+            raise StoreDamaged("store.block_lost", f"part of block {height} is missing")
+        changes = block.header.next_validators_hash != block.header.validators_hash
+        validators = store.validators_at(height + 1) if changes else None
+        yield msgpack.packb(_ENTRY.encode(ChainEntry(block, certificate, results, validators)))
+    entries: list[tuple[bytes, bytes]] = []
+    size = 0
+    for key, value in state:
+        if size >= PAGE_BYTES:
+            yield msgpack.packb(_PAGE.encode(StatePage(tuple(entries))))
+            entries, size = [], 0
+        entries.append((key, value))
+        size += len(key) + len(value)
+    for page in (tuple(entries), ()) if entries else ((),):
+        yield msgpack.packb(_PAGE.encode(StatePage(page)))
 
 
 class ChainReader:
@@ -222,9 +232,19 @@ def verify_chain(
             yield chunk
             progress(file.tell())
 
-    reader = ChainReader(chunks())
+    return execute_export(ChainReader(chunks()), genesis, trusted, checkpoint)
+
+
+def execute_export(
+    reader: ChainReader,
+    genesis: Genesis,
+    trusted: tuple[int, bytes] | None,
+    checkpoint: Checkpoint | None,
+    parent: Path | None = None,
+) -> VerifiedChain:
+    """Does the work of `verify_chain`, in a temporary directory below `parent`."""
     reader.check_network(genesis)
-    with tempfile.TemporaryDirectory(prefix="medlock-verify-") as scratch:
+    with tempfile.TemporaryDirectory(prefix="medlock-verify-", dir=parent) as scratch:
         store = create_store(Path(scratch) / "state", genesis.parameters.state_buckets)
         try:
             begin_chain(store, genesis)

@@ -4,8 +4,9 @@ The source is not trusted. A quorum's certificate vouches for each header, and t
 cover the transactions, the results, the validator sets and the state. Every index is derived here.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
+from typing import NoReturn
 
 from chain.block import result_root
 from chain.errors import InvalidMessage
@@ -16,7 +17,7 @@ from chain.transaction import SIGNED, merkle_leaf
 from chain.validators import ValidatorSet
 from node.assembly import begin_chain
 from node.disk_space import disk_capacity
-from node.operator.chain_file import ChainEntry, ChainReader
+from node.operator.chain_file import ChainEntry, ChainReader, execute_export, export_frames
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory, describe_invalid
 from node.operator.errors import ChainExists, DiskFull, VerificationFailed
@@ -81,14 +82,25 @@ class ChainImport:
             self._store.add_state(page)
             advance(len(page))
 
-    def finish(self, progress: Callable[[int], None]) -> None:
-        """Verifies the state and creates `data/`. `progress` counts up to `unfinished.PARTS`."""
-        if not self._store.finish(progress):
-            # A header has only the root, so finding the entry takes executing the blocks.
-            raise VerificationFailed(
-                f"the state does not match block {self.tip.height}; medlock chain verify finds the "
-                "first false entry in an export"
-            )
+    def finish(self, progress: Callable[[int], None]) -> bool:
+        """Creates `data/` if the state matches the last block, and returns whether it does.
+        `progress` counts up to `unfinished.PARTS`."""
+        return self._store.finish(progress)
+
+    def reject_state(self, progress: Callable[[int], None]) -> NoReturn:
+        """Raises `VerificationFailed` for the first false entry of the state. A header has only the
+        root, so finding the entry takes executing the blocks. `progress` gets each height."""
+        store, genesis, last = self._store, self._genesis, self.tip.height
+
+        def frames() -> Iterator[bytes]:
+            exported = export_frames(store, genesis, range(1, last + 1), store.state())
+            for number, frame in enumerate(exported):
+                progress(min(number, last))
+                yield frame
+
+        checkpoint = None if self._members is None else self._members.checkpoint
+        execute_export(ChainReader(frames()), genesis, None, checkpoint, store.path)
+        raise VerificationFailed(f"the state does not match block {last}")
 
     def how_to_continue(self) -> str:
         """Returns the fix for an import that has failed."""

@@ -136,7 +136,8 @@ def public_url(value: Any) -> str:
     return str(value).rstrip("/")
 
 
-def _bucket_url(value: Any) -> str:
+def bucket_url(value: Any) -> str:
+    """Validates and normalizes the URL of an object store. Raises `ValueError`."""
     pattern = r"https?://[\w.:\[\]-]+/[a-z0-9][a-z0-9.-]{1,61}[a-z0-9](/[\w-][\w.-]*)*/?"
     if not (isinstance(value, str) and re.fullmatch(pattern, value) and is_private_url(value)):
         raise ValueError("https://HOST[:PORT]/BUCKET[/PREFIX] (http:// only for loopback)")
@@ -400,7 +401,7 @@ class NodeConfig:
     ] = 1 << 30
     storage_objects: Annotated[
         str | None,
-        Setting("storage.objects", _bucket_url, "S3 bucket and prefix for large attachments"),
+        Setting("storage.objects", bucket_url, "S3 bucket and prefix for large attachments"),
     ] = None
     storage_objects_credentials_file: Annotated[
         Path | None,

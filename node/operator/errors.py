@@ -522,8 +522,8 @@ class BucketKeepsObjects(OperatorError):
     cause = "the bucket keeps deleted objects"
     why = "with versioning or object lock, erased documents would stay readable"
     fix = (
-        "set storage.objects to a bucket that never had versioning or object lock; copy the "
-        "objects to it first, if there are any, and delete the old bucket"
+        "set storage.objects to a bucket that supports conditional writes and never had versioning "
+        "or object lock; copy the objects to it first, if there are any, and delete the old bucket"
     )
 
 

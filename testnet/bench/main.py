@@ -264,10 +264,11 @@ async def _joining(testnet: Testnet, progress: Progress) -> list[Figure]:
 
 async def _storage(path: Path, scale: float, progress: Progress) -> list[Figure]:
     progress("measuring the bytes stored per record")
-    everything, own = await bytes_per_record(path, max(4, int(15 * scale)))
+    everything, own, search = await bytes_per_record(path, max(4, int(15 * scale)))
     return [
         Figure('disk, keep = "all"', everything, "B/record"),
         Figure('disk, keep = "own", for another member\'s record', own, "B/record"),
+        Figure("disk, for a logged search with 20 results", search, "B/search"),
     ]
 
 

@@ -8,7 +8,7 @@ from client.api import Client
 from client.builder import Network, TransactionBuilder
 from client.genesis_file import load_genesis
 from ledger.schema.consortium import ValidatorRemove
-from testnet.bench.gateway import BUNDLE_RESOURCES, resources_per_s
+from testnet.bench.gateway import BUNDLE_RESOURCES, resources_per_s, search_each_patient
 from testnet.bench.load import administrator_of
 from testnet.bench.measures import WAIT_S, disk_bytes
 from testnet.creation import Settings, make_testnet
@@ -16,9 +16,10 @@ from testnet.network import await_agreement, await_ready, operating, restart, st
 from testnet.state import Testnet
 
 
-async def bytes_per_record(path: Path, bundles: int) -> tuple[float, float]:
+async def bytes_per_record(path: Path, bundles: int) -> tuple[float, float, float]:
     """Returns the growth in bytes of blocks, state and attachments for each record of a patient: at
-    its author, and at another member that keeps only its own content. Uses a network in `path`."""
+    its author, and at another member that keeps only its own content. The third figure is the
+    growth for each logged search. Uses a network in `path`."""
     testnet = make_testnet(path, Settings(2))
     author, other = names = [node.name for node in testnet.nodes]
     try:
@@ -29,10 +30,14 @@ async def bytes_per_record(path: Path, bundles: int) -> tuple[float, float]:
         before = [disk_bytes(testnet, name) for name in names]
         await resources_per_s(testnet, author, bundles - 1)  # It posts one more to warm up.
         await await_agreement(testnet, 1, lambda _: None, WAIT_S)
+        written = [disk_bytes(testnet, name) for name in names]
+        searches = await search_each_patient(testnet, author)
+        await await_agreement(testnet, 1, lambda _: None, WAIT_S)
         records = bundles * BUNDLE_RESOURCES
         return (
-            (disk_bytes(testnet, author) - before[0]) / records,
-            (disk_bytes(testnet, other) - before[1]) / records,
+            (written[0] - before[0]) / records,
+            (written[1] - before[1]) / records,
+            (disk_bytes(testnet, author) - written[0]) / searches,
         )
     finally:
         stop_all(testnet)

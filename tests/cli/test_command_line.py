@@ -95,6 +95,7 @@ def test_an_unknown_command_suggests_the_right_one(
     outcome = medlock.run(*typed.split())
     assert outcome.code == 2
     assert outcome.err.startswith(f"error[E070] unknown command: medlock {unknown}\n")
+    assert "  why: the name is misspelled" in outcome.err
     assert f"  fix: {fix}" in outcome.err
 
 

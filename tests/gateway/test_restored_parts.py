@@ -2,8 +2,8 @@
 
 import asyncio
 import shutil
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, closing
+from collections.abc import AsyncIterator, Iterable
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, closing
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import product
@@ -28,6 +28,7 @@ from ledger import queries
 from ledger.access import patient_queries
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureAttest, ErasureRequest
+from ledger.schema.consortium import StorageDeclare
 from node.assembly import assemble
 from node.blocks.mempool import Mempool, MempoolLimits
 from node.blocks.references import catch_up_attachments, follow_block
@@ -36,6 +37,7 @@ from node.daemon import _open_attachments, _open_store
 from node.member import Parts
 from node.metrics import Metrics
 from node.node_backend import NodeBackend
+from node.objects import ObjectMover
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import AttachmentsOfOtherHistory
@@ -64,12 +66,43 @@ class Patient:
     erasure: bytes | None = None
 
 
+class Bucket:
+    """An object store in memory. `tests/node/test_objects.py` uses a real one."""
+
+    is_usable = True
+
+    def __init__(self, url: str) -> None:
+        self.url = url
+        self.objects: dict[bytes, bytes] = {}
+
+    def check(self, *, may_claim: bool = False) -> None:
+        pass
+
+    def read(self, digest: bytes, start: int, size: int) -> bytes:
+        return self.objects.get(digest, b"")[start : start + size]
+
+    def write(self, digest: bytes, _size: int, chunks: Iterable[bytes]) -> None:
+        self.objects[digest] = b"".join(chunks)
+
+    def delete(self, digest: bytes) -> None:
+        self.objects.pop(digest, None)
+
+    def listing(self, start: bytes = b"") -> list[tuple[bytes, int]]:
+        found = sorted(self.objects.items())
+        return [(digest, len(raw)) for digest, raw in found if digest.startswith(start)]
+
+    def close(self) -> None:
+        pass
+
+
 @dataclass
 class Pair:
     """Two validators with real stores, connected by function calls. Only A has a gateway."""
 
     engine: str
     hospitals: Hospitals = field(default_factory=Hospitals)
+    bucket: Any = None
+    """The object store with which A starts."""
 
     def __post_init__(self) -> None:
         hospitals = self.hospitals
@@ -91,10 +124,16 @@ class Pair:
             closing(_open_store(directory, self.genesis, config)) as store,
             closing(_open_attachments(directory.attachments_path, config)) as attachments,
             closing(workers),
+            ExitStack() as stack,
         ):
+            mover = None
+            if name == A and self.bucket is not None:
+                mover = ObjectMover(attachments, self.bucket, directory.objects_path)
+                stack.callback(mover.close)
             mesh, mempool = Mesh(name, board), Mempool(MempoolLimits())
             machine = (SystemClock(), workers, workers, Metrics())
-            parts = Parts(name, self.genesis, store, attachments, mesh, mempool, *machine)
+            stores = (store, attachments)
+            parts = Parts(name, self.genesis, *stores, mesh, mempool, *machine, objects=mover)
             events = PeerEvents()
             events.node = assemble(parts, (self.keys[name],), votes)
             for patient in self.patients:
@@ -164,6 +203,18 @@ class Pair:
             )
 
         await async_until(is_settled)
+
+    async def withholds(self, gateway: Gateway, patient: Patient, cause: str) -> None:
+        """Erases `patient`, and checks that A warns of `cause` instead of attesting."""
+        await self.erase(patient)
+        height, store = self.backend.store.tip().header.height, self.backend.store
+        await async_until(lambda: min(gateway.heights().values()) >= height)
+        assert patient.erasure is not None
+        assert (A, None) in patient_queries.attestations(store.state, patient.erasure)
+        await async_until(lambda: cause in self.warning("erasure.withheld"))
+
+    def warning(self, code: str) -> str:
+        return "".join(str(each) for each in self.backend.health.warnings() if each.code == code)
 
     def copies(self, path: Path, gateway: Gateway, patient: Patient) -> set[bool]:
         """Returns, for each place in which A keeps data about `patient`, whether it has any."""
@@ -272,6 +323,79 @@ async def test_nothing_is_attested_while_the_former_sqlite_database_exists(
         assert pair.copies(tmp_path, gateway, later) == {False}
         for each in (tmp_path / A / "gateway").glob("gateway.db*"):
             each.unlink()
+        await pair.settle(gateway)
+
+
+@pytest.fixture
+def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes every attachment large enough to move, and shortens the pauses."""
+    monkeypatch.setattr("storage.attachments.LARGE_BYTES_MIN", 1)
+    monkeypatch.setattr("gateway.failures.RETRY_S_MIN", 0.02)
+    monkeypatch.setattr("node.objects.ROUND_S", 0.02)
+    monkeypatch.setattr("gateway.records.erasure.DECLARE_POLL_S", 0.02)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("quick")
+@pytest.mark.parametrize("earlier", [None, "https://former.example/documents"])
+async def test_node_from_before_its_object_store_attests_nothing_until_that_is_declared_empty(
+    tmp_path: Path, earlier: str | None
+) -> None:
+    pair, live, bucket = Pair("sqlite"), tmp_path / "live", Bucket("https://s3.example/documents")
+    async with pair.running(live) as gateway:
+        patient = await pair.register(gateway)
+    shutil.copytree(live / A, tmp_path / "backup")
+    pair.bucket = bucket
+    async with pair.running(live) as gateway:
+        await async_until(lambda: "declare-storage" in pair.warning("objects.failing"))
+        assert not bucket.objects, "a restore could otherwise forget these objects"
+        async with background(gateway.run()):
+            await async_until(lambda: patient.contents.items() <= bucket.objects.items())
+    shutil.rmtree(tmp_path / "backup" / "votes")
+    (live / A / "votes").rename(tmp_path / "backup" / "votes")
+    shutil.rmtree(live / A)
+    (tmp_path / "backup").rename(live / A)
+    pair.bucket = earlier and Bucket(earlier)
+    async with pair.running(live) as gateway, background(gateway.run()):
+        await pair.settle(gateway)
+        await pair.withholds(gateway, patient, f"declare-storage {earlier or 'local'}")
+        administrator = pair.hospitals.staff[A]["administrator"]
+        builder = TransactionBuilder(pair.network, administrator, pair.hospitals.random)
+        builder.add(StorageDeclare(None))
+        await pair.commit(builder)
+        await pair.settle(gateway)
+        assert not pair.warning("erasure.withheld")
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("quick")
+@pytest.mark.parametrize("place", ["attachments/", "unnamed_objects"])
+async def test_nothing_is_attested_while_the_node_has_content_of_lost_blocks(
+    tmp_path: Path, place: str
+) -> None:
+    pair, live, day_1 = Pair("sqlite"), tmp_path / "live", tmp_path / "day 1"
+    pair.bucket = bucket = None if place == "attachments/" else Bucket("https://s3.example/a")
+    async with pair.running(live) as gateway:
+        patient = await pair.register(gateway)
+    shutil.copytree(live, day_1)
+    async with pair.running(live) as gateway, background(gateway.run()):
+        *_, lost = [await pair.register(gateway) for _ in range(5)]
+        await async_until(lambda: not bucket or lost.contents.items() <= bucket.objects.items())
+    if bucket is None:
+        shutil.rmtree(day_1 / A / "attachments")
+        (live / A / "attachments").rename(day_1 / A / "attachments")
+    async with pair.running(day_1) as gateway, background(gateway.run()):
+        await pair.withholds(gateway, patient, place)
+        if bucket is not None:
+            assert lost.contents.items() <= bucket.objects.items(), "they may be the only copies"
+            for digest in bucket.objects.keys() - pair.backend.attachments.committed(
+                bucket.objects
+            ):
+                bucket.delete(digest)
+            await pair.settle(gateway)
+            return
+    shutil.rmtree(day_1 / A / "attachments")
+    async with pair.running(day_1) as gateway, background(gateway.run()):
         await pair.settle(gateway)
 
 

@@ -24,6 +24,7 @@ from ledger.schema.consent import (
     ProxyRevoke,
     ReaderIntroduce,
 )
+from ledger.schema.consortium import StorageDeclare
 from ledger.schema.fields import StandingKey
 from ledger.schema.identity import (
     KeyLease,
@@ -238,6 +239,9 @@ def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
             harness.prepared("anna", erasure()),
             harness.prepared("admin-a", ErasureApprove(gone)),
             harness.prepared("gateway-b", ErasureAttest(gone)),
+            harness.prepared("gateway-b", StorageDeclare(digest("bucket"))),
+            harness.prepared("gateway-b", StorageDeclare(None)),
+            harness.prepared("admin-b", StorageDeclare(digest("new bucket"))),
         ],
         [
             harness.prepared("admin-a", suspension("out", "wholesaler"), vote("out")),

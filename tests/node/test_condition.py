@@ -37,6 +37,11 @@ TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
     ),
     "former": (replace(HEALTHY, is_former=True, in_reach=0), "member.former", "stop the node"),
     "abstains": (replace(HEALTHY, vote_record="missing"), "votes.lost", "is abstaining"),
+    "abstains on an idle chain": (
+        replace(HEALTHY, vote_record="missing"),
+        "votes.lost",
+        "two more blocks, and an idle chain adds empty blocks",
+    ),
     "abstains up to a block": (
         replace(HEALTHY, vote_record="behind", abstains_until=17),
         "votes.lost",

@@ -5,7 +5,7 @@ import logging
 import shutil
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import closing
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
@@ -16,8 +16,9 @@ from minio.versioningconfig import VersioningConfig
 
 from ledger.ids import organization_owner
 from ledger.schema.care import ATTESTATION
+from ledger.schema.consortium import StorageDeclare
 from node.backend import Busy
-from node.objects import ObjectMover, open_mover
+from node.objects import ObjectMover, fingerprint, open_mover
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import OperatorError
@@ -135,7 +136,6 @@ def relay() -> Iterator[Relay]:
 def node(tmp_path: Path, relay: Relay, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
     monkeypatch.setattr("node.objects.ERASURE_ROUNDS", 1)
     monkeypatch.setattr("node.objects.ROUND_S", 0)
-    monkeypatch.setattr("node.objects.SETTLE_S", 0)
     with closing(Node(tmp_path, relay, server().new_prefix())) as opened:
         yield opened
 
@@ -252,35 +252,31 @@ async def test_a_restored_bucket_loses_erased_objects_and_its_gaps_are_fetched(n
     assert (node.prefix.hashes(), node.store.awaited()) == ({name(kept)}, [name(lost)])
 
 
-@pytest.mark.parametrize("end", ["timeout", "timeout and retry", "timeout and restart", "kill"])
-async def test_nothing_is_attested_while_an_abandoned_upload_may_still_complete(
-    node: Node, end: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def abandon(*_: object) -> None:
-        raise Killed if end == "kill" else ObjectStoreProblem("objects.failing", "timed out")
-
-    monkeypatch.setattr("node.objects.SETTLE_S", 3_600)
-    other, raw = node.moved(), node.commit()
-    with monkeypatch.context() as patch, suppress(Killed):
-        patch.setattr(ObjectStore, "write", abandon)
+@pytest.mark.parametrize("then", ["nothing", "retry", "restart", "restore"])
+async def test_an_abandoned_upload_cannot_complete_after_the_erasure(node: Node, then: str) -> None:
+    digest = name(node.commit())
+    node.relay.fault = "delaying"
+    for _ in range(2):
         node.mover.work()
-    node.store.erase([name(other)])
-    if end == "timeout and retry":
-        node.mover.work()
-        assert await node.may_attest(name(other)), "other erasures do not wait"
-    node.store.erase([name(raw)])
-    if end != "kill":
-        node.mover.work()
-    if end in {"kill", "timeout and restart"}:
-        node.restart()
-        node.mover.work()
-    assert node.prefix.hashes() == set()
-    assert not await node.may_attest(name(raw))
-    node.prefix.put(name(raw), raw)
-    monkeypatch.setattr("node.objects.SETTLE_S", 0)
+    node.relay.fault = ""
+    steps = {"retry": node.mover.work, "restart": node.restart, "restore": node.restore}
+    if then in steps:
+        steps[then]()
+    node.store.erase([digest])
     node.mover.work()
-    assert (await node.may_attest(name(raw)), node.prefix.hashes()) == (True, set())
-    assert node.store.uploads() == []
+    assert await node.may_attest(digest)
+    assert len(node.relay.delayed) == 2
+    for complete in node.relay.delayed:
+        complete()
+    assert node.prefix.hashes() == set()
+
+
+def test_nothing_moves_to_a_store_that_ignores_the_condition_of_an_upload(node: Node) -> None:
+    digest = name(node.commit())
+    node.relay.fault = "unconditional"
+    node.mover.work()
+    assert "ignores the header If-Match" in node.warning()
+    assert (node.prefix.hashes(), node.files()) == (set(), {digest})
 
 
 async def test_a_bucket_that_is_restored_under_a_running_node_loses_erased_objects(
@@ -358,10 +354,11 @@ def test_inspection_reports_content_of_blocks_that_the_chain_lacks(tmp_path: Pat
     assert "delete DIR/attachments" in found()["warning"]
 
 
-def test_a_file_that_a_restore_puts_back_beside_its_object_is_deleted(node: Node) -> None:
-    raw = node.moved()
-    node.restart(lambda: (node.folder / "large" / name(raw).hex()).write_bytes(raw))
-    assert node.files() == set()
+def test_a_file_that_a_restore_puts_back_beside_its_object_is_overwritten(node: Node) -> None:
+    raw, blocks = node.moved(), node.path / "blocks"
+    blocks.write_bytes(raw)
+    node.restart(lambda: (node.folder / "large" / name(raw).hex()).hardlink_to(blocks))
+    assert (node.files(), any(blocks.read_bytes())) == (set(), False)
 
 
 def test_a_node_without_attachments_takes_over_its_intact_objects(node: Node) -> None:
@@ -542,6 +539,10 @@ async def test_a_silent_store_delays_neither_votes_nor_commits(
         for each, prefix in prefixes.items():
             four.movers[each] = partial(mover_for, relay.url_of(prefix), tmp_path / each)
         backends = [four.start(each).backend for each in holders]
+        for each, prefix in prefixes.items():
+            declaration = StorageDeclare(fingerprint(relay.url_of(prefix)))
+            sent = await backends[0].submit(four.transaction(each, declaration), ())
+            assert await backends[0].committed(sent, TIMEOUT_S)
         await backends[0].submit(four.sealed(old), [old])
         await async_until(lambda: all(each.attachments.is_moved(name(old)) for each in backends))
 
@@ -560,7 +561,7 @@ async def test_a_silent_store_delays_neither_votes_nor_commits(
             await async_until(lambda: relay.withheld >= 5 * len(backends))
             four.nodes[holders[2]].node.parts.mesh.cut(NAMES)  # Now every other vote is needed.
             await backends[0].submit(four.sealed(new), [new])
-            await four.height(2, (*holders[:2], late))
+            await four.height(len(holders) + 2, (*holders[:2], late))
             assert not reads.done()
         finally:
             relay.fault = ""

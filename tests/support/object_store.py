@@ -10,6 +10,7 @@ import subprocess
 import tempfile
 import threading
 import time
+from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import cache
 from http.client import HTTPConnection
@@ -23,6 +24,7 @@ import urllib3
 from minio import Minio
 from minio.error import MinioException
 
+from storage.packs import LARGE_BYTES_MIN
 from tests.support.waiting import TIMEOUT_S, until
 
 ACCESS_KEY: Final = "MEDLOCKTESTACCESSKEY"
@@ -124,11 +126,14 @@ class Relay(ThreadingHTTPServer):
     - `full` rejects uploads, and `keeping` confirms deletions without making them.
     - `altering` changes the content of attachments, and `dripping` sends it a byte at a time.
     - `garbage` responds with something other than XML, which contains the request's credentials.
+    - `delaying` fails each upload of an attachment, and keeps it in `delayed` for later.
+    - `unconditional` ignores the conditions of uploads.
     """
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Forwarder)
         self.fault = ""
+        self.delayed: list[Callable[[], object]] = []
         self.withheld = 0
         """How many requests have met the fault `silent`."""
         threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
@@ -172,6 +177,11 @@ class _Forwarder(BaseHTTPRequestHandler):
     def _response(self, fault: str, body: bytes) -> tuple[int, str, bytes]:
         if fault == "garbage":
             return 502, "text/html", f"{self.path} {self.headers}".encode()
+        if fault == "delaying" and len(body) >= LARGE_BYTES_MIN:
+            self.server.delayed.append(lambda: self._response("", body))
+            return 504, "text/plain", b""
+        if fault == "unconditional":
+            del self.headers["If-Match"]
         if status := {("full", "PUT"): 507, ("keeping", "DELETE"): 204}.get((fault, self.command)):
             return status, "text/plain", b""
         with closing(HTTPConnection("127.0.0.1", server().port, timeout=TIMEOUT_S)) as upstream:

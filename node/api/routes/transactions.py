@@ -125,16 +125,19 @@ async def _exemptions(call: Call, raw: bytes) -> tuple[ExplainedExemption, ...]:
 async def _explained(call: Call, error: Rejected, raw: bytes) -> Problem:
     """Converts a rejection to a `Problem`, and adds what the code alone cannot say: which
     break-glass access is overdue for review, or when a rate-limited action is possible again."""
-    problem, member = problems.of(error), call.authenticated.member
+    problem = problems.of(error)
     rate = next((each for each in RATES if each.code == error.code), None)
-    # The caller may have relayed another member's transaction, whose actions are common data.
+
+    def member(state: StateSnapshot) -> str:
+        """Returns the sender's organization. The caller may have relayed its transaction."""
+        sender = principal(state, BODY.decode(SIGNED.decode(raw).body).sender)
+        assert sender is not None, "a rule has rejected the transaction, so its sender exists"
+        return sender.organization
+
     if rate is not None and (call.may(Scope.LEDGER_COMMON) or _may_see(call, raw)):
 
         def recent_actions(state: StateSnapshot) -> RecentActionsEntry | None:
-            sender = principal(state, BODY.decode(SIGNED.decode(raw).body).sender)
-            if sender is None:
-                return None
-            return RECENT_ACTIONS.get(DecodedState(state), rate.name, sender.organization)
+            return RECENT_ACTIONS.get(DecodedState(state), rate.name, member(state))
 
         recent = await read_state(call, recent_actions)
         # The time is 0 if the earlier actions are still pending or in the same transaction.
@@ -142,12 +145,13 @@ async def _explained(call: Call, error: Rejected, raw: bytes) -> Problem:
             when = dt.datetime.fromtimestamp(allowed_ms // 1_000 + 1, dt.UTC)
             problem.detail += f" The action is possible again at {when.isoformat()}."
             problem.extra["allowed_from_ms"] = allowed_ms
-    if error.code == "emergency.review_overdue":
-        owner = organization_owner(member)
-        overdue = await read_state(
-            call,
-            lambda state: overdue_review(ScannedState(state), owner, call.next_block_ms(state)),
-        )
+    if error.code == "emergency.review_overdue" and _may_see(call, raw):
+
+        def overdue_emergency(state: StateSnapshot) -> bytes | None:
+            owner = organization_owner(member(state))
+            return overdue_review(ScannedState(state), owner, call.next_block_ms(state))
+
+        overdue = await read_state(call, overdue_emergency)
         if overdue is not None:
             problem.detail += f" The overdue review is for emergency {overdue.hex()}."
             problem.extra["emergency"] = overdue.hex()

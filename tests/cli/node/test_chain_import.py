@@ -120,6 +120,8 @@ def flip(raw: bytes) -> bytes:
 
 
 WRONG_STATE = f"the state does not match block {LAST}"
+DIFFERS = "differs from the executed state"
+WRONG_ENTRY = "state entry {} " + DIFFERS
 FORGERIES: dict[str, tuple[Callable[[Frames], bytes], str]] = {
     "another network": (changed((0, 2), flip), "different networks"),
     "nothing": (lambda _: b"", "the header of the export: the export is truncated"),
@@ -143,10 +145,10 @@ FORGERIES: dict[str, tuple[Callable[[Frames], bytes], str]] = {
         changed((1, 3), lambda _: GENESIS.validators.encode()),
         "block 1: chain.other_validators",
     ),
-    "a changed value": (changed((STATE, 0, 3, 1), flip), WRONG_STATE),
-    "a missing entry": (changed((STATE, 0), lambda it: it[1:]), WRONG_STATE),
-    "an added entry": (changed((STATE, 0), lambda it: [*it, [b"\xff", b""]]), WRONG_STATE),
-    "no state": (lambda it: encoded([*it[:STATE], it[-1]]), WRONG_STATE),
+    "a changed value": (changed((STATE, 0, 3, 1), flip), WRONG_ENTRY.format(4)),
+    "a missing entry": (changed((STATE, 0), lambda it: it[1:]), WRONG_ENTRY.format(1)),
+    "an added entry": (changed((STATE, 0), lambda it: [*it, [b"\xff", b""]]), DIFFERS),
+    "no state": (lambda it: encoded([*it[:STATE], it[-1]]), WRONG_ENTRY.format(1)),
     "a repeated entry": (changed((STATE, 0), lambda it: it[:1] + it), "state entry 2 is repeated"),
     "swapped entries": (changed((STATE, 0), lambda it: it[::-1]), "state entry 2 is repeated"),
 }
@@ -162,10 +164,9 @@ def test_forged_export_is_rejected_and_leaves_nothing_behind(
     assert message in error["cause"]
     assert "run the command again" in error["fix"]
     assert not directory.data_path.exists()
-    if message == WRONG_STATE:
-        assert "medlock chain verify" in error["cause"]
+    if DIFFERS in message:
         verified = medlock.run("chain", "verify", "export", "--dir", directory.path, "--json")
-        assert re.match(r"state entry \d+ differs", verified.error["cause"])
+        assert error["cause"] == verified.error["cause"]
         assert run(medlock, directory, chain.export().read()).code == 0
         assert_equals_replay(directory, chain)
 

@@ -128,6 +128,15 @@ async def test_commands_give_each_person_the_ledgers_decision(
         await check_opening(desk, table, people, places, plan["record"])
         await check_listing(desk, table, people, places)
 
+        path = f"/CarePlan/{plan['record']}"
+        proposed = (await desk.ok(patient, "careplan", "show", plan["plan"]))["document"]
+        labeled = (await harness.a.get(path)).document | {"meta": {"security": [{"code": "R"}]}}
+        assert (await harness.a.put(path, labeled)).status == 200
+        for name in ("patient", "hospital-a-clinician", "hospital-a-service", "hospital-b-service"):
+            shown = await desk.ok(named[name], "careplan", "show", plan["plan"])
+            title = shown["document"] and shown["document"]["title"]
+            assert title == (None if name == "hospital-b-service" else proposed["title"]), name
+
 
 async def check_opening(
     desk: CommandRunner, table: Table, people: list[Person], places: dict[str, str], planned: str

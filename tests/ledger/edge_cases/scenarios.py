@@ -43,6 +43,7 @@ from ledger.schema.consortium import (
     ProposalOpen,
     ProposalRecount,
     ProposalVote,
+    StorageDeclare,
 )
 from ledger.schema.fields import Deferred, Period, StandingKey
 from ledger.schema.goods import PartyRegister, ProductRegister, ProductShare, SupplyCapture
@@ -765,6 +766,10 @@ def announce_node(harness: EdgeCaseHarness, run: str) -> Scenario:
     yield example(f"{OBSERVER}-admin", _announcement(harness, f"{OBSERVER} connects {run}"))
 
 
+def declare_storage(_: EdgeCaseHarness, run: str) -> Scenario:
+    yield example("hospital-a-admin", StorageDeclare(key(f"bucket {run}").public))
+
+
 def _announcement(harness: EdgeCaseHarness, key_name: str) -> NodeAnnounce:
     transport = key(key_name)
     node = replace(node_of(OBSERVER), transport_certificate=transport_certificate(transport))
@@ -1037,6 +1042,7 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     vote_on_admission,
     *UNREPEATABLE,
     announce_node,
+    declare_storage,
     register_party,
     register_product,
     share_product,

@@ -173,6 +173,7 @@ class Solo:
     def __post_init__(self) -> None:
         self.genesis = self.consortium.genesis
         self.store = memory_store(256)
+        self.objects_url: str | None = None
         self.attachments = AttachmentStore.create(
             self.directory / "attachments",
             lambda: self.clock.now_ms,

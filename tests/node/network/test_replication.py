@@ -7,11 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from node.blocks.admission import account_of
 from node.blocks.execution import InvalidBlock
 from node.network import replication, sync
 from p2p.mesh import Channel
 from p2p.wire import AttachmentHave, AttachmentOffer, AttachmentRequest, encode
-from storage.attachments import AttachmentStore
+from storage.attachments import AttachmentStore, AttachmentWriter
 from tests.node.cluster import NAMES, Cluster, cluster
 from tests.support.waiting import TIMEOUT_S, async_until
 
@@ -138,6 +139,33 @@ async def test_peer_with_an_impossible_size_is_penalized_and_another_is_used(
         node.replication.want([digest], "hospital-a", bytes(16))
         await async_until(lambda: node.parts.attachments.has(digest))
         assert ("wholesaler", "hospital-a", "attachment.too_large") in four.board.penalties
+
+
+async def test_size_that_a_peer_claims_does_not_use_the_senders_quota(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with cluster(tmp_path) as four:
+        content, peer, victim = 20 * LARGE, store(four, "hospital-b"), store(four, "wholesaler")
+        for name in ("hospital-a", "manufacturer"):
+            await four.stop(name)
+        peer.put(sha256(content).digest(), content)
+        await four.nodes["hospital-b"].backend.submit(four.sealed(content), ())
+        reserved, writer = [], victim.writer
+
+        def watched(digest: bytes, size: int, account: bytes) -> AttachmentWriter:
+            reserved.append((size, account))
+            return writer(digest, size, account)
+
+        monkeypatch.setattr(victim, "writer", watched)
+        monkeypatch.setattr(peer, "size", lambda _: 2 * len(content))
+        await async_until(lambda: bool(reserved))
+        assert reserved[0] == (2 * len(content), account_of("hospital-b"))
+        monkeypatch.delattr(peer, "size")
+        await async_until(lambda: victim.has(sha256(content).digest()))
+        assert reserved[-1] == (
+            len(content),
+            account_of("hospital-a", four.principal("hospital-a")),
+        )
 
 
 async def test_offers_of_one_peer_are_limited(

@@ -6,6 +6,7 @@ from chain.keys import Suite
 from client.builder import AccessClaim, TransactionBuilder
 from client.crypto.category import Recipient
 from client.wallets.wallet import Wallet, card, new_wallet
+from client.wire import SUBMISSION, Submission
 from ledger.actions import Action
 from ledger.schema.care import ErasureApprove, ErasureRequest, HoldPlace, HoldRelease
 from ledger.schema.consent import AccessDispute
@@ -97,6 +98,16 @@ async def test_overdue_review_error_names_the_emergency(node: Node) -> None:
     assert (reply.status, reply.code) == (422, "emergency.review_overdue")
     assert reply.document["emergency"] == due["id"]
     assert due["id"] in reply.document["detail"]
+
+    relayed = Submission(built.raw, built.attachments)
+    reply = await node.ask(
+        "POST",
+        "/v1/transactions",
+        wallet=node.cast.other_administrator,
+        data=SUBMISSION.encode(relayed),
+        headers={"Content-Type": "application/msgpack"},
+    )
+    assert (reply.code, reply.document.get("emergency")) == ("emergency.review_overdue", due["id"])
 
 
 async def test_another_organizations_tasks_are_denied(node: Node) -> None:
