@@ -657,5 +657,12 @@ async def test_a_real_node_through_an_outage_a_restore_and_an_erasure(
         await gateways.wait_for_entry(A, own, ATTESTATION)
         assert prefix.hashes() == set()
         assert not any(each in log(directory) for each in (ACCESS_KEY, SECRET_KEY))
+
+        declare = ("node", "declare-storage", "--dir", directory.path)
+        medlock(*declare, "s3://documents", exit_code=2)
+        medlock(*declare, "https://s3.example/documents")
+        await status(lambda it: "erasure.withheld" in str(it["warnings"]))
+        medlock(*declare, f"{relay.url_of(prefix)}/")
+        await status(lambda it: "erasure.withheld" not in str(it["warnings"]))
     finally:
         network.down()
