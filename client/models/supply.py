@@ -25,6 +25,7 @@ from ledger.schema.supply_fields import (
     Totals,
 )
 from ledger.supply.queries.alerts import SupplyAlertKind
+from ledger.supply.queries.recalled import Share
 from ledger.supply.queries.trace import Trace
 
 FindingCode = Literal[
@@ -170,10 +171,15 @@ class Verdict(Record, frozen=True):
 
 
 class ItemTrace(Record, frozen=True):
-    """The history of an item or lot. Each step's receipt is at /v1/receipts/{id}."""
+    """The history of an item or lot. Each step's receipt is at /v1/receipts/{id}.
+
+    `range_mc` is the permitted temperature range in millidegrees Celsius, or null if there is none.
+    For a container, it is the strictest range of its current contents.
+    """
 
     id: str
     trace: Trace
+    range_mc: tuple[int, int] | None
     height: Height
 
 
@@ -271,12 +277,19 @@ class DerivedLots(Record, frozen=True):
 
 class RecallDetails(Record, frozen=True):
     """A recall and its progress. `outcomes` lists lots that are recalled because they were made
-    from recalled goods, up to a limit. `cut` is true if lots or units were omitted."""
+    from recalled goods, up to a limit. `cut` is true if lots or units were omitted.
+
+    `whereabouts` counts each of the goods once. Goods in stock are `returned` if their manufacturer
+    has them, even if they never left it. Otherwise they are `held` if their custodian has
+    acknowledged the recall, and `unanswered` if not. `removed` goods were destroyed, exported or
+    decommissioned.
+    """
 
     id: SupplyId
     recall: RecallEntry
     outcomes: tuple[DerivedLot, ...]
     progress: tuple[RecallProgress, ...]
+    whereabouts: tuple[Share, ...]
     cut: bool
 
 

@@ -1,14 +1,20 @@
 """The Scan, Trace and Recalls pages, for a pharmacist and a manufacturer."""
 
+import json
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 from playwright.sync_api import Browser, Page, Playwright, expect
 
 from cli.dev.samples import PACKS, PATIENT, PRODUCT
 from gateway.http.recalls import CANDIDATES_MAX
+from testnet.goods import events
+from testnet.goods import names as goods
+from tests.web.charts import plotted, tabulated
 from tests.web.checks import check, loaded
 from tests.web.harness import ROOT, Consortium, Devices, launch, wait
 from tests.web.labels import photograph
@@ -191,7 +197,7 @@ def test_scan_links_to_the_trace_of_the_pack(devices: Devices, pharmacist: str) 
     page.get_by_role("link", name="Where has it been?").click()
     expect(page.locator(".answer")).to_have_text("They have been with Manufacturer and Hospital A.")
     expect(page.locator(".route p")).to_contain_text(
-        ["Made", "Shipped · to Hospital A", "Received", "Dispensed"]
+        ["Made", "Shipped · to Hospital A", "Received", "Dispensed", "No longer in circulation"]
     )
     check(page)
     for code, sentence in (
@@ -200,6 +206,90 @@ def test_scan_links_to_the_trace_of_the_pack(devices: Devices, pharmacist: str) 
     ):
         enter(page, code)
         expect(page.get_by_role("alert")).to_contain_text(sentence)
+
+
+def capture(consortium: Consortium, who: str, *happened: dict[str, Any]) -> None:
+    file = consortium.path.parent / "events.json"
+    file.write_text(json.dumps(events.document(happened, 0)), "utf-8")
+    consortium.do(who, "supply", "capture", file)
+    wait(consortium.wait_for_agreement())
+
+
+def measured(pack: str, at_ms: int, **report: object) -> dict[str, Any]:
+    """Returns a reading that hospital A took by hand."""
+    event = events.measuring("hospital-a", pack, pack, ("0", "0"), (at_ms, at_ms))
+    return event | {"sensorElementList": [{"sensorReport": [{"type": "Temperature", **report}]}]}
+
+
+def test_pictures_follow_cooled_goods_through_an_excursion_and_a_recall(
+    devices: Devices, consortium: Consortium, pharmacist: str
+) -> None:
+    gtin = goods.gtin(10_977)
+    packs = [goods.pack(gtin, serial) for serial in "123456"]
+    hour = [(int(time.time()) // 3_600 - 24 + each) * 3_600_000 for each in range(10)]
+    consortium.do(MANUFACTURER, "supply", "product", "register", gtin, "--temperature", 2, 8)
+    capture(
+        consortium,
+        "manufacturer",
+        events.commissioning("manufacturer", packs, "COLD", "2039-12-31", hour[0]),
+        events.shipping("manufacturer", packs[:3], "hospital-a", hour[1]),
+        events.shipping("manufacturer", packs[3:4], "hospital-a", hour[1]),
+    )
+    page = devices.open(pharmacist, "goods/trace")
+    enter(page, packs[3])
+    expect(page.locator(".route .now")).to_contain_text("On the way to Hospital A")
+    expect(page.get_by_role("main")).to_contain_text("No temperature has been recorded")
+    expect(page.get_by_role("figure")).to_have_count(0)
+
+    capture(
+        consortium,
+        "hospital-a",
+        events.receiving("hospital-a", packs[:3], hour[2]),
+        measured(packs[0], hour[7], value=8, uom="CEL"),
+        measured(packs[0], hour[3], value=41, uom="FAH"),
+        measured(packs[0], hour[4], value=99),
+        measured(packs[0], hour[5], value=1e30, uom="CEL"),
+        measured(packs[0], hour[8], value=275.15, uom="KEL"),
+        measured(packs[0], hour[6], value=8.001, uom="CEL"),
+    )
+    page.goto(devices.url(None, f"goods/trace?code={packs[0]}"))
+    chart = page.get_by_role("figure")
+    assert plotted(chart) == [[(hour[3], 5), (hour[6], 8.001), (hour[7], 8), (hour[8], 2)]]
+    assert [row[1:] for row in tabulated(chart)] == [
+        ["2 °C", "Hospital A"],
+        ["8 °C", "Hospital A"],
+        ["8.001 °C", "Hospital A · Too warm"],
+        ["5 °C", "Hospital A"],
+    ]
+    expect(page.get_by_role("main")).to_contain_text("1 of 4 readings was outside the permitted")
+    expect(chart).to_contain_text("2 to 8 °C")
+    expect(page.get_by_text("Measured · no usable temperature")).to_have_count(2)
+    expect(page.locator(".route .badge")).to_have_text(["Too warm"])
+    expect(page.locator(".route .now")).to_contain_text("At Hospital A")
+    check(page)
+
+    def recall(name: str) -> None:
+        opened = consortium.do(MANUFACTURER, "supply", "recall", "open", name, "--class", "II")
+        wait(consortium.wait_for_agreement())
+        page.goto(devices.url(None, f"goods/recalls?id={opened['recall']}"))
+
+    recall(goods.lot(gtin, "COLD"))
+    expect(page.locator(".whereabouts li")).to_have_text(
+        [
+            "At members that have not answered: 3 pieces",
+            "In transit: 1 piece",
+            "Returned or never shipped: 2 pieces",
+        ]
+    )
+    widths = [each.bounding_box() for each in page.locator(".shares > *").all()]
+    assert [round(each["width"] / widths[1]["width"]) for each in widths] == [3, 1, 2]
+    check(page)
+
+    unused = goods.gtin(10_978)
+    consortium.do(MANUFACTURER, "supply", "product", "register", unused)
+    recall(f"01/{unused}")
+    expect(page.get_by_role("main")).to_contain_text("None of the recalled goods are recorded")
+    expect(page.locator(".shares")).to_have_count(0)
 
 
 def test_alerts_and_blocks_show_a_rejected_attempt(
@@ -309,6 +399,10 @@ def test_runs_the_tutorial_recall_in_the_web_app(
     expect(page.get_by_role("row", name="In your stock")).to_contain_text(["1 piece", "98 pieces"])
     find_and_notify_patients(page)
     expect(page.locator(".answer")).to_have_text("Manufacturer has not answered yet.")
+    expect(page.locator(".shares")).to_have_count(2)  # pieces and kilograms
+    expect(page.locator(".whereabouts li")).to_have_text(
+        ["Held: 99 pieces", "Dispensed: 2 pieces", "Returned or never shipped: 4 kg"]
+    )
     check(page)
 
     expect(manufacturer.get_by_label("In stock (kg)")).to_have_value("4")

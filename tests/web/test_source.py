@@ -14,6 +14,7 @@ from ledger.schema.consortium import Subject
 from ledger.schema.supply_fields import QuarantineReason, RecallClass, SuspectReason
 from ledger.supply.queries.alerts import SupplyAlertKind
 from ledger.supply.queries.evidence import EVIDENCE
+from ledger.supply.queries.recalled import Place
 from node.api.routes.verdict import STEPS
 from node.blocks.stall import SENTENCES
 from node.condition import CODES, Facts, Refused, StuckConsumer, Unaccepted, reasons
@@ -78,6 +79,7 @@ GROUPS: dict[str, Iterable[str]] = {
     "goods.scan.findings": get_args(FindingCode),
     "goods.scan.faults": get_args(ScannerFault),
     "goods.conditions": get_args(QuarantineReason) + get_args(SuspectReason),
+    "goods.recall.places": get_args(Place),
     "goods.recall.classes": get_args(RecallClass),
     "network.members.roles": get_args(Role),
     "network.subjects": SUBJECTS,

@@ -28,6 +28,8 @@ from ledger.schema.quality import (
     VerificationEntry,
 )
 from ledger.state import StateReader, decoded
+from ledger.supply.custody import container_of, item_of, product_of
+from ledger.supply.quality.cold_chain import limits_of
 from ledger.supply.queries.items import event_number
 
 
@@ -87,6 +89,16 @@ def quarantines_of(state: StateReader, subject: str) -> tuple[QuarantineEntry, .
 def subject_of(key: bytes) -> str:
     """Extracts the quarantined item, lot or product from a `quarantine/` state key."""
     return key[len(QUARANTINE.prefix) : -OWNER_BYTES - 1].decode("ascii")
+
+
+def temperature_range(state: StateReader, name: str) -> tuple[int, int] | None:
+    """Returns the permitted range of an item and its contents, or of a lot, in millidegrees."""
+    view = decoded(state)
+    if (entry := item_of(view, name)) is not None:
+        limits = limits_of(view, entry, container_of(view, name) if entry.contains else None)
+        return None if limits is None else (limits.low_mc, limits.high_mc)
+    product = product_of(view, name)
+    return None if product is None else product.range_mc
 
 
 def excursion(state: StateReader, item: str) -> ExcursionEntry | None:

@@ -5,14 +5,17 @@ index, so the cost depends on the number of lots and members rather than packs.
 """
 
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from itertools import islice
+from typing import Final, Literal, NamedTuple, get_args
 
+from chain.codec import Record
 from ledger.schema.goods import DISPENSING, DISPENSING_COUNT, EventEntry
 from ledger.schema.quality import RECALL, RECALL_COVERED, AcknowledgementEntry, CoveredEntry
 from ledger.schema.supply_fields import EXPONENT_MIN, UNITS_MAX, Amount, Totals
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths, totals_of
 from ledger.supply.naming import gtin_of, is_product, product_name
+from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of, lots_of
 from ledger.supply.queries.items import event
 from ledger.supply.queries.quality import acknowledgements
@@ -64,6 +67,23 @@ class Progress(NamedTuple):
     dispensed: Totals
     dispensings: int
     acknowledgement: AcknowledgementEntry | None
+
+
+Place = Literal["unanswered", "held", "in_transit", "returned", "removed", "dispensed"]
+
+
+class Share(Record, frozen=True):
+    """The recalled goods of one unit that are in one kind of place."""
+
+    place: Place
+    amount: Amount
+
+
+_PLACES: Final[dict[str, Place]] = {
+    IN_TRANSIT: "in_transit",
+    **dict.fromkeys(TO_PATIENTS, "dispensed"),
+    **dict.fromkeys(("destroyed", "exported", "decommissioned"), "removed"),
+}
 
 
 def covered(
@@ -125,6 +145,23 @@ def progress_of(state: StateReader, recall: bytes) -> tuple[tuple[Progress, ...]
             held, dispensed = held[:UNITS_MAX], dispensed[:UNITS_MAX]
             result.append(Progress(name, held, dispensed, figures.dispensings, acknowledgement))
     return tuple(result), cut
+
+
+def whereabouts_of(state: StateReader, recall: bytes) -> tuple[Share, ...]:
+    """Returns where the goods of a recall's first `LOTS_READ_MAX` lots are. Goods used in a
+    transformation are left out, because they count as the lots made from them."""
+    answered = {name for name, answer in acknowledgements(state, recall) if answer is not None}
+    sums: dict[Place, dict[str, int]] = {place: {} for place in get_args(Place)}
+    for _, lot in islice(covered_lots(state, recall), LOTS_READ_MAX):
+        manufacturer = manufacturer_of_class(decoded(state), lot)
+        for each in inventory_of(state, lot):
+            place = _PLACES.get(each.state)
+            if each.state == IN_HAND:
+                place = "held" if each.member in answered else "unanswered"
+                place = "returned" if each.member == manufacturer else place
+            if place is not None:
+                _add(sums[place], each.pieces, each.amount)
+    return tuple(Share(place, amount) for place in sums for amount in totals_of(sums[place]))
 
 
 class _Figures:

@@ -27,7 +27,7 @@ from ledger.schema.goods import (
     History,
     SupplyCapture,
 )
-from ledger.schema.supply_fields import NESTED_LEVELS_MAX
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Reading
 from ledger.state import StateReader, decoded
 from ledger.supply.naming import names_in
 
@@ -47,12 +47,16 @@ does not record an EPCIS event."""
 
 
 class Step(Record, frozen=True):
-    """One event in a trace. `level` is 0 for the item's own event, 1 for its container's, etc."""
+    """One event in a trace. `level` is 0 for the item's own event, 1 for its container's, etc.
+
+    Only the steps of a trace's first leg list their temperature `readings`.
+    """
 
     number: EventNumber
     subject: str
     level: int
     event: EventEntry
+    readings: tuple[Reading, ...] = ()
 
 
 Way = Literal["itself", "origin", "outcome"]
@@ -131,6 +135,8 @@ class _Tracer:
         kept = tuple([steps[number] for number in sorted(steps)][: self.left])
         self.left -= len(kept)
         here = len(self.legs)
+        if not here:
+            kept = tuple(map(self._with_readings, kept))
         found = self._branches(branch, kept, here)
         cut = len(kept) < len(steps) or (bool(found) and branch.depth >= TRANSFORMATIONS_MAX)
         if branch.depth >= TRANSFORMATIONS_MAX:
@@ -142,6 +148,13 @@ class _Tracer:
         self.cut = self.cut or cut
         self.legs.append(Leg(branch.subject, branch.way, branch.of, kept, cut))
         return found
+
+    def _with_readings(self, step: Step) -> Step:
+        event = step.event
+        if event.min_mc is None:
+            return step
+        action = self.action_at(event.transaction, event.action_index)
+        return Step(step.number, step.subject, step.level, event, action.readings if action else ())
 
     def _branches(self, branch: _Branch, steps: tuple[Step, ...], here: int) -> list[_Branch]:
         found: dict[str, _Branch] = {}

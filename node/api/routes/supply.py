@@ -219,7 +219,8 @@ async def trace_item(call: Call) -> ItemTrace:
                 fix="specify a lot of the product; /v1/lots/{class}/holders lists the members "
                 "that have stock",
             )
-        return ItemTrace(name, or_404(found, "item", "path.epc"), state.header.height)
+        found = or_404(found, "item", "path.epc")
+        return ItemTrace(name, found, quality.temperature_range(state, name), state.header.height)
 
     return await read_state(call, read)
 
@@ -332,7 +333,9 @@ async def get_recall(call: Call) -> RecallDetails:
         rows, cut = recalled.progress_of(state, recall)
         found = islice(recalled.covered(state, recall, len(entry.scope)), OUTCOMES_LISTED_MAX)
         derived = _derived(state, [(each.item_class, each.source or "") for _, each in found])
-        return RecallDetails(recall, entry, derived, tuple(RecallProgress(*it) for it in rows), cut)
+        progress = tuple(RecallProgress(*it) for it in rows)
+        whereabouts = recalled.whereabouts_of(state, recall)
+        return RecallDetails(recall, entry, derived, progress, whereabouts, cut)
 
     return await read_state(call, read)
 

@@ -13,6 +13,7 @@ from ledger.supply.queries.recalled import (
     Progress,
     dispensings,
     progress_of,
+    whereabouts_of,
 )
 from tests.ledger.supply.harness import (
     COLD,
@@ -76,6 +77,25 @@ def test_each_site_finds_its_own_dispensings_of_a_lot(chain: SupplyHarness) -> N
     assert [each.pieces for each in found(chain, "hospital")] == [1]
     assert found(chain, "manufacturer") == []
     assert reported(chain, "pharmacy") == Progress("pharmacy", pieces(1), pieces(3), 2, None)
+
+
+def test_whereabouts_count_each_recalled_pack_once(chain: SupplyHarness) -> None:
+    def shares() -> dict[str, int]:
+        return {each.place: each.amount.mantissa for each in whereabouts_of(chain.state, RECALL)}
+
+    given(chain)
+    extra = pack("7")
+    chain.commission("manufacturer", extra)
+    sold_to(chain, "hospital", extra)
+    chain.submit("manufacturer-admin", recall(PRODUCT, lot()))
+    assert shares() == {"unanswered": 2, "dispensed": 5}
+    assert chain.submit("pharmacy-admin", acknowledgement()).ok
+    assert shares() == {"unanswered": 1, "held": 1, "dispensed": 5}
+    assert chain.ship("pharmacy", "manufacturer", PACKS[3], disposition="returned").ok
+    assert shares() == {"unanswered": 1, "in_transit": 1, "dispensed": 5}
+    assert chain.receive("manufacturer", PACKS[3]).ok
+    assert chain.capture("hospital", chain.event("object", "DELETE", "destroying", (extra,))).ok
+    assert shares() == {"returned": 1, "removed": 1, "dispensed": 5}
 
 
 def test_product_recall_covers_all_lots_of_each_product(

@@ -5,10 +5,14 @@ import { Details, Loaded, Page, Table, html, useLoad } from "../lib/ui.js";
 import { date, dateTime, listed, t } from "../lib/i18n.js";
 import { Acknowledge, Manage, mayRecall } from "./recall-forms.js";
 import { Patients } from "./recall-patients.js";
-import { amountsText, expiryText, goodsName, stockText } from "./wording.js";
+import { amountsText, expiryText, goodsName, stockText, valueOf } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 
-/** @typedef {{id: string, recall: any, outcomes: any[], progress: any[], cut: boolean}} Progress */
+/**
+ * @typedef {{id: string, recall: any, outcomes: any[], progress: any[],
+ *   whereabouts: Share[], cut: boolean}} Progress
+ * @typedef {{place: string, amount: import("./wording.js").Amount}} Share
+ */
 
 /**
  * Returns a sentence with the recall's author, date and class.
@@ -58,6 +62,7 @@ function Parts({ session, found, reload }) {
       <${Details}><code>${id}</code><//>
     </section>
     ${(cut || recall.ahead) && html`<p class="notice warning">${t("goods.recall.cut")}</p>`}
+    <${Whereabouts} shares=${found.whereabouts} />
     ${
       progress.length > 0 &&
       html`<h2>${t("goods.recall.who")}</h2>
@@ -81,6 +86,30 @@ function Note({ session, id }) {
   return error
     ? html`<p>${t("goods.recall.note_closed")}</p>`
     : data && html`<blockquote>${data.text}</blockquote>`;
+}
+
+/**
+ * Shows one bar for each unit, because pieces and kilograms cannot be added.
+ * @param {{shares: Share[]}} props
+ */
+function Whereabouts({ shares }) {
+  const units = [...new Set(shares.map(({ amount }) => amount.unit))].sort();
+  const bars = units.map((unit) => shares.filter(({ amount }) => amount.unit === unit));
+  /** Flex factors that add up to less than 1 would not fill the bar. @param {Share} share */
+  const growth = (share) => ({ flexGrow: valueOf(share.amount) * 1e6 });
+  return html`<section class="card whereabouts">
+    <h2>${t("goods.recall.whereabouts")}</h2>
+    ${!bars.length && html`<p>${t("goods.recall.no_goods")}</p>`}
+    ${bars.map(
+      (bar) =>
+        html`<div class="shares" aria-hidden="true">
+            ${bar.map((share) => html`<i class=${share.place} style=${growth(share)} />`)}
+          </div>
+          <ul class="legend">
+            ${bar.map(({ place, amount }) => html`<li class=${place}>${t(`goods.recall.places.${place}`)}: <strong>${amountsText([amount])}</strong></li>`)}
+          </ul>`,
+    )}
+  </section>`;
 }
 
 /** @param {{session: Session, progress: any[]}} props */

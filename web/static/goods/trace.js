@@ -1,10 +1,11 @@
-/** Shows the route of a pack or lot as a timeline. */
+/** Shows the route of a pack or lot as a timeline, and its temperature. */
 
 import { Problem } from "../lib/problems.js";
 import { Scanner } from "../lib/scanner.js";
 import { Details, Loaded, Page, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, hasText, listed, t } from "../lib/i18n.js";
-import { conditionText, goodsName, verdictOn } from "./wording.js";
+import { Temperature, excursionOf, isCharted, rangeText } from "./temperature.js";
+import { conditionText, goodsName, stockText, verdictOn } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
@@ -32,11 +33,34 @@ async function traceOf(session, code, after) {
   const { id, item, findings } = await verdictOn(session, code);
   if (findings[0]?.code === "serial_hidden") throw new Problem("product.key_not_shared");
   if (!id) throw new Problem("item.unknown");
-  const { trace } = await session.get(
-    `/v1/items/${encodeURIComponent(id)}/trace?${new URLSearchParams({ after })}`,
+  const name = encodeURIComponent(id);
+  const { trace, range_mc } = await session.get(
+    `/v1/items/${name}/trace?${new URLSearchParams({ after })}`,
   );
   trace.legs[0].subject = item; // show the serial number instead of its tag
-  return trace;
+  const isLot = /^01\/\d{14}(\/10\/[^/]+)?$/.test(id);
+  const now = await (isLot ? placesOfLot : placesOfItem)(session, name);
+  return { ...trace, range_mc, now, isWhole: !trace.legs[0].cut && after === "0" };
+}
+
+/** @param {Session} session @param {{receiver?: string, organization: string}} place */
+const placeText = (session, { receiver, organization }) =>
+  t(receiver ? "goods.trace.on_the_way" : "goods.trace.at", {
+    who: session.nameOf(receiver ?? organization),
+  });
+
+/** @param {Session} session @param {string} name */
+async function placesOfItem(session, name) {
+  const { status, custodian: organization, shipment } = await session.get(`/v1/items/${name}`);
+  const receiver = shipment?.shipment.receiver;
+  return status === "active" ? [placeText(session, { receiver, organization })] : [];
+}
+
+/** @param {Session} session @param {string} name */
+async function placesOfLot(session, name) {
+  return (await session.list(`/v1/lots/${name}/holders`, {}, "holders"))
+    .filter((each) => each.receiver || each.fate === "in hand")
+    .map((each) => `${placeText(session, each)}: ${stockText(each)}`);
 }
 
 /** @param {Session} session @param {{legs: {steps: any[]}[]}} trace */
@@ -48,31 +72,56 @@ function answerOf(session, { legs: [{ steps }] }) {
     : t("goods.trace.no_steps");
 }
 
-/** @param {{session: Session, trace: {legs: any[], cut: boolean, after: number | null}, code: string}} props */
+/** @param {{session: Session, trace: any, code: string}} props */
 const Legs = ({ session, trace, code }) => html`
-  ${trace.legs.map(
-    ({ subject, way, steps }) =>
-      html`<section class="card">
-        <h2>${t(`goods.trace.ways.${way}`, { goods: goodsName(subject) })}</h2>
-        <ol class="route">
-          ${staysOf(steps).map(
-            (stay) =>
-              html`<li>
-                <h3>${session.nameOf(stay[0].event.organization)}</h3>
-                ${stay.map((step) => html`<p>${stepText(session, step)}<br /><span class="muted">${dateTime(step.event.event_time_ms)}</span></p>`)}
-              </li>`,
-          )}
-        </ol>
-        <${Details} summary=${t("goods.trace.transactions")}>
-          <ol>
-            ${steps.map((/** @type {any} */ { event }) => html`<li><code>${event.transaction}</code></li>`)}
-          </ol>
-        <//>
-      </section>`,
-  )}
+  <div class="grid top">
+    <${Leg} session=${session} leg=${trace.legs[0]} now=${trace.now} range=${trace.range_mc} />
+    <${Temperature} session=${session} trace=${trace} />
+  </div>
+  ${trace.legs.slice(1).map((/** @type {any} */ leg) => html`<${Leg} session=${session} leg=${leg} />`)}
   ${trace.cut && html`<p class="notice warning">${t("goods.trace.cut")}</p>`}
   ${trace.after && html`<a class="button secondary" href=${href("goods/trace", { code, after: String(trace.after) })}>${t("goods.trace.later")}</a>`}
 `;
+
+/**
+ * `now` lists the places where the goods are at present.
+ * @param {{session: Session, leg: {subject: string, way: string, steps: any[]}, now?: string[],
+ *   range?: number[]}} props
+ */
+function Leg({ session, leg: { subject, way, steps }, now, range }) {
+  /** @param {any} step */
+  const excursion = ({ event }) => isCharted(event) && excursionOf(event, range);
+  // Routine sensor reports would bury the handovers, and the chart already shows them.
+  const shown = steps.filter(
+    (step) =>
+      !(step.readings.length && isCharted(step.event) && step.event.step === "sensor_reporting") ||
+      excursion(step),
+  );
+  return html`<section class="card">
+    <h2>${t(`goods.trace.ways.${way}`, { goods: goodsName(subject) })}</h2>
+    <ol class="route">
+      ${staysOf(shown).map(
+        (stay) =>
+          html`<li>
+            <h3>${session.nameOf(stay[0].event.organization)}</h3>
+            ${stay.map((step) => html`<p>${stepText(session, step)} ${excursion(step) && html`<span class="badge bad">${excursion(step)}</span>`}<br /><span class="muted">${dateTime(step.event.event_time_ms)}</span></p>`)}
+          </li>`,
+      )}
+      ${
+        now &&
+        html`<li class="now">
+          <h3>${t("goods.trace.now")}</h3>
+          ${(now.length ? now : [t("goods.trace.gone")]).map((place) => html`<p>${place}</p>`)}
+        </li>`
+      }
+    </ol>
+    <${Details} summary=${t("goods.trace.transactions")}>
+      <ol>
+        ${shown.map(({ event }) => html`<li><code>${event.transaction}</code></li>`)}
+      </ol>
+    <//>
+  </section>`;
+}
 
 /** Groups consecutive steps at the same organization. @param {any[]} steps */
 function staysOf(steps) {
@@ -93,8 +142,9 @@ function stepText(session, { event, level, subject }) {
     hasText(key) ? t(key) : t("goods.trace.other_step", event),
     event.receiver && t("goods.trace.to", { who: session.nameOf(event.receiver) }),
     hasText(`goods.conditions.${event.disposition}`) && conditionText(event.disposition),
-    event.min_mc !== null &&
-      t("goods.trace.temperature", { min: event.min_mc / 1000, max: event.max_mc / 1000 }),
+    event.min_mc !== null
+      ? rangeText(event)
+      : event.step === "sensor_reporting" && t("goods.temperature.unreadable"),
     level > 0 && goodsName(subject),
     event.error !== null &&
       t(event.declares_error ? "goods.trace.correction" : "goods.trace.withdrawn"),

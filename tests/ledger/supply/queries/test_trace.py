@@ -1,6 +1,10 @@
 """Tracing an item through the ledger's histories."""
 
+from ledger.schema.supply_fields import Reading
+from ledger.supply.queries.quality import temperature_range
 from ledger.supply.queries.trace import LEGS_MAX, STEPS_MAX, Trace, trace
+from tests.ledger.supply.harness import COLD, SupplyHarness, lot, pack
+from tests.ledger.supply.quality_harness import CASE
 from tests.ledger.supply.queries.trace_state import TraceState
 
 
@@ -76,6 +80,21 @@ def test_excludes_packing_of_other_items_unless_it_has_readings() -> None:
         items=("third",), min_mc=9_000, max_mc=12_000,
     )  # fmt: skip
     assert numbers(state.trace("pack")) == [boxed, warm]
+
+
+def test_steps_list_each_reading_of_the_container(chain: SupplyHarness) -> None:
+    cold = pack("1", COLD)
+    readings = (Reading(None, 1, 2, 3_000, 4_000), Reading(None, 3, 3, 7_000, 7_000))
+    assert chain.commission("manufacturer", cold).ok
+    assert chain.pack("manufacturer", CASE, cold).ok
+    report = chain.event("object", "OBSERVE", "sensor_reporting", (CASE,), readings=readings)
+    assert chain.capture("manufacturer", report).ok
+    found = trace(chain.state, cold, lambda *_: report)
+    assert found is not None
+    assert [each.readings for each in found.legs[0].steps] == [(), (), readings]
+    for name in (cold, CASE, lot(gtin=COLD)):
+        assert temperature_range(chain.state, name) == (2_000, 8_000)
+    assert temperature_range(chain.state, lot()) is None
 
 
 def test_reversed_event_packs_nothing() -> None:
