@@ -279,7 +279,7 @@ class RecallDetails(Record, frozen=True):
     """A recall and its progress. `outcomes` lists lots that are recalled because they were made
     from recalled goods, up to a limit. `cut` is true if lots or units were omitted.
 
-    `whereabouts` counts each of the goods once. Goods in stock are `returned` if their manufacturer
+    `distribution` counts all goods only once. Goods in stock are `returned` if their manufacturer
     has them, even if they never left it. Otherwise they are `held` if their custodian has
     acknowledged the recall, and `unanswered` if not. `removed` goods were destroyed, exported or
     decommissioned.
@@ -289,7 +289,7 @@ class RecallDetails(Record, frozen=True):
     recall: RecallEntry
     outcomes: tuple[DerivedLot, ...]
     progress: tuple[RecallProgress, ...]
-    whereabouts: tuple[Share, ...]
+    distribution: tuple[Share, ...]
     cut: bool
 
 

@@ -274,7 +274,7 @@ def test_pictures_follow_cooled_goods_through_an_excursion_and_a_recall(
         page.goto(devices.url(None, f"goods/recalls?id={opened['recall']}"))
 
     recall(goods.lot(gtin, "COLD"))
-    expect(page.locator(".whereabouts li")).to_have_text(
+    expect(page.locator(".distribution li")).to_have_text(
         [
             "At members that have not answered: 3 pieces",
             "In transit: 1 piece",
@@ -400,7 +400,7 @@ def test_runs_the_tutorial_recall_in_the_web_app(
     find_and_notify_patients(page)
     expect(page.locator(".answer")).to_have_text("Manufacturer has not answered yet.")
     expect(page.locator(".shares")).to_have_count(2)  # pieces and kilograms
-    expect(page.locator(".whereabouts li")).to_have_text(
+    expect(page.locator(".distribution li")).to_have_text(
         ["Held: 99 pieces", "Dispensed: 2 pieces", "Returned or never shipped: 4 kg"]
     )
     check(page)

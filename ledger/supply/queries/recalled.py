@@ -147,7 +147,7 @@ def progress_of(state: StateReader, recall: bytes) -> tuple[tuple[Progress, ...]
     return tuple(result), cut
 
 
-def whereabouts_of(state: StateReader, recall: bytes) -> tuple[Share, ...]:
+def distribution_of(state: StateReader, recall: bytes) -> tuple[Share, ...]:
     """Returns where the goods of a recall's first `LOTS_READ_MAX` lots are. Goods used in a
     transformation are left out, because they count as the lots made from them."""
     answered = {name for name, answer in acknowledgements(state, recall) if answer is not None}

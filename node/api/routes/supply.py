@@ -334,8 +334,8 @@ async def get_recall(call: Call) -> RecallDetails:
         found = islice(recalled.covered(state, recall, len(entry.scope)), OUTCOMES_LISTED_MAX)
         derived = _derived(state, [(each.item_class, each.source or "") for _, each in found])
         progress = tuple(RecallProgress(*it) for it in rows)
-        whereabouts = recalled.whereabouts_of(state, recall)
-        return RecallDetails(recall, entry, derived, progress, whereabouts, cut)
+        distribution = recalled.distribution_of(state, recall)
+        return RecallDetails(recall, entry, derived, progress, distribution, cut)
 
     return await read_state(call, read)
 

@@ -12,8 +12,8 @@ from ledger.supply.queries.recalled import (
     DispensingCursor,
     Progress,
     dispensings,
+    distribution_of,
     progress_of,
-    whereabouts_of,
 )
 from tests.ledger.supply.harness import (
     COLD,
@@ -79,9 +79,9 @@ def test_each_site_finds_its_own_dispensings_of_a_lot(chain: SupplyHarness) -> N
     assert reported(chain, "pharmacy") == Progress("pharmacy", pieces(1), pieces(3), 2, None)
 
 
-def test_whereabouts_count_each_recalled_pack_once(chain: SupplyHarness) -> None:
+def test_distribution_counts_each_recalled_pack_once(chain: SupplyHarness) -> None:
     def shares() -> dict[str, int]:
-        return {each.place: each.amount.mantissa for each in whereabouts_of(chain.state, RECALL)}
+        return {each.place: each.amount.mantissa for each in distribution_of(chain.state, RECALL)}
 
     given(chain)
     extra = pack("7")

@@ -10,7 +10,7 @@ import { amountsText, expiryText, goodsName, stockText, valueOf } from "./wordin
 
 /**
  * @typedef {{id: string, recall: any, outcomes: any[], progress: any[],
- *   whereabouts: Share[], cut: boolean}} Progress
+ *   distribution: Share[], cut: boolean}} Progress
  * @typedef {{place: string, amount: import("./wording.js").Amount}} Share
  */
 
@@ -62,7 +62,7 @@ function Parts({ session, found, reload }) {
       <${Details}><code>${id}</code><//>
     </section>
     ${(cut || recall.ahead) && html`<p class="notice warning">${t("goods.recall.cut")}</p>`}
-    <${Whereabouts} shares=${found.whereabouts} />
+    <${Distribution} shares=${found.distribution} />
     ${
       progress.length > 0 &&
       html`<h2>${t("goods.recall.who")}</h2>
@@ -92,13 +92,13 @@ function Note({ session, id }) {
  * Shows one bar for each unit, because pieces and kilograms cannot be added.
  * @param {{shares: Share[]}} props
  */
-function Whereabouts({ shares }) {
+function Distribution({ shares }) {
   const units = [...new Set(shares.map(({ amount }) => amount.unit))].sort();
   const bars = units.map((unit) => shares.filter(({ amount }) => amount.unit === unit));
   /** Flex factors that add up to less than 1 would not fill the bar. @param {Share} share */
   const growth = (share) => ({ flexGrow: valueOf(share.amount) * 1e6 });
-  return html`<section class="card whereabouts">
-    <h2>${t("goods.recall.whereabouts")}</h2>
+  return html`<section class="card distribution">
+    <h2>${t("goods.recall.distribution")}</h2>
     ${!bars.length && html`<p>${t("goods.recall.no_goods")}</p>`}
     ${bars.map(
       (bar) =>

@@ -91,7 +91,7 @@ const Legs = ({ session, trace, code }) => html`
 function Leg({ session, leg: { subject, way, steps }, now, range }) {
   /** @param {any} step */
   const excursion = ({ event }) => isCharted(event) && excursionOf(event, range);
-  // Routine sensor reports would bury the handovers, and the chart already shows them.
+  // Routine sensor reports would hide the handovers, and the chart already shows them.
   const shown = steps.filter(
     (step) =>
       !(step.readings.length && isCharted(step.event) && step.event.step === "sensor_reporting") ||
