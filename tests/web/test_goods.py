@@ -307,7 +307,7 @@ def test_alerts_and_blocks_show_a_rejected_attempt(
         expect(page.get_by_role("main")).to_contain_text(text)
     check(page)
     page.get_by_role("link", name="Blocks").click()
-    expect(page.get_by_role("list")).to_contain_text("1 rejected supply.unknown_item")
+    expect(page.get_by_role("main")).to_contain_text("1 rejected supply.unknown_item")
     check(page)
 
 
