@@ -18,7 +18,6 @@ from node.blocks.mempool import Mempool
 from node.clock import Clock
 from node.condition import (
     BEHIND_S,
-    CODES,
     CUT_OFF,
     SILENT,
     Facts,
@@ -30,7 +29,7 @@ from node.condition import (
 from node.metrics import Metrics
 from node.observations import Observations
 from node.software import LARGE_STATE, warnings_of
-from node.warnings import WARNING_CODES, NodeWarning
+from node.warnings import NodeWarning
 from p2p.mesh import Channel, Mesh
 from storage.attachments import AttachmentStore
 from storage.protocols import Store
@@ -166,10 +165,7 @@ class Health:
     def measure(self) -> None:
         """Updates the metrics and logs the warnings that have begun or ended."""
         found, warnings = self.reasons(), self.warnings()
-        for code in CODES:
-            self._metrics.not_ready.labels(code).set(is_any(found, (code,)))
-        for warned in WARNING_CODES:
-            self._metrics.warnings.labels(warned).set(sum(each.code == warned for each in warnings))
+        self._metrics.set_problems([each.code for each in found], [each.code for each in warnings])
         self._metrics.rules_version.set(self._active().parameters.rules_version)
         header = self._replica().tip.header
         self._metrics.height.set(header.height)

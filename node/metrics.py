@@ -10,6 +10,8 @@ from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from limits.usage import Usage
+from node.condition import CODES
+from node.warnings import WARNING_CODES
 
 _SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)
 
@@ -167,3 +169,14 @@ class Metrics:
             "Committed attachments that are still to be fetched",
             registry=self.registry,
         )
+        self._problems: tuple[list[str], list[str]] | None = None
+
+    def set_problems(self, reasons: list[str], warnings: list[str]) -> None:
+        """Sets `not_ready` and `warnings` from the codes of the current reasons and warnings."""
+        if (reasons, warnings) == self._problems:
+            return  # Setting dozens of gauges every second would be much of an idle node's work.
+        self._problems = reasons, warnings
+        for code in CODES:
+            self.not_ready.labels(code).set(code in reasons)
+        for warned in WARNING_CODES:
+            self.warnings.labels(warned).set(warnings.count(warned))

@@ -51,9 +51,14 @@ def pytest_configure(config: pytest.Config) -> None:
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(MEMORY_DISK))
     # In-process tests poll the gateway's index, which would otherwise pause after every block.
     gateway.LAG_S = 0.02  # type: ignore[attr-defined, misc]
-    # Deriving or checking a key takes as long as a signature, and tests reuse the same few keys.
+    # Deriving or checking a key takes as long as a signature, or a second if it is derived from a
+    # passphrase, and tests reuse the same few keys.
     # The cache belongs at this level, because the simulator replaces `bindings` with other keys.
-    for name in ("crypto_sign_seed_keypair", "crypto_core_ed25519_is_valid_point"):
+    for name in (
+        "crypto_sign_seed_keypair",
+        "crypto_core_ed25519_is_valid_point",
+        "crypto_pwhash_alg",
+    ):
         setattr(bindings, name, lru_cache(maxsize=4_096)(getattr(bindings, name)))
 
 

@@ -14,23 +14,20 @@ from heapq import heappop, heappush
 from math import ceil
 from typing import Any, Final, Never
 
+from msgspec import Struct
+
 CALLBACKS_PER_INSTANT_MAX: Final = 200_000
 """Running more callbacks than this without time passing counts as a livelock."""
 _US: Final = 1_000_000
 
 
-class Call:
+class Call(Struct, eq=False):
     """A scheduled callback; a minimal replacement for `asyncio.Handle`."""
 
-    __slots__ = ("args", "callback", "context", "is_cancelled")
-
-    def __init__(
-        self, callback: Callable[..., object], args: tuple[Any, ...], context: Context | None
-    ) -> None:
-        self.callback = callback
-        self.args = args
-        self.context = context or copy_context()
-        self.is_cancelled = False
+    callback: Callable[..., object]
+    args: tuple[Any, ...]
+    context: Context
+    is_cancelled: bool = False
 
     def cancel(self) -> None:
         self.is_cancelled = True
@@ -91,7 +88,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
     def call_soon(  # type: ignore[override]
         self, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> Call:
-        call = Call(callback, args, context)
+        call = Call(callback, args, context or copy_context())
         self._waiting.append(call)
         return call
 
@@ -103,13 +100,13 @@ class VirtualLoop(asyncio.BaseEventLoop):
         context: Context | None = None,
     ) -> Call:
         """Schedules a callback at `when` seconds. Simultaneous timers run in creation order."""
-        return self._at(ceil(when * _US - 0.001), Call(callback, args, context))
+        return self._at(ceil(when * _US - 0.001), Call(callback, args, context or copy_context()))
 
     def call_at_us(
         self, due_us: int, callback: Callable[..., object], *args: Any, context: Context
     ) -> Call:
         """Schedules a callback at a time given in microseconds."""
-        return self._at(due_us, Call(callback, args, context))
+        return self._at(due_us, Call(callback, args, context or copy_context()))
 
     def _at(self, due_us: int, call: Call) -> Call:
         self._sequence += 1

@@ -36,10 +36,12 @@ class MachineMesh:
         return tuple(each for each in self._members if self.send(each, channel, kind, payload))
 
     def members(self) -> Collection[str]:
-        return [peer.member for peer in self.peers()]
+        return self._members.copy()
 
     def connected(self, channel: Channel) -> list[str]:
-        return [peer.member for peer in self.peers() if channel in peer.channels]
+        del channel  # A simulated connection always has both channels.
+        links = self._endpoint.links
+        return [member for member in self._members if member in links]
 
     def peers(self) -> list[PeerView]:
         return [self._view(member) for member in self._members]

@@ -5,8 +5,7 @@ Its minimal engine performs effects in order, keeps what was persisted, and veri
 """
 
 import heapq
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from hashlib import sha256
@@ -211,6 +210,8 @@ class Cluster:
     def _can_see(self, source: str, target: str) -> bool:
         """Returns whether two nodes see each other now, given that peers alternate between
         twins."""
+        if not self.twins:
+            return True
         for copy, other in ((source, target), (target, source)):
             if member_of(copy) in self.twins:
                 turn = f"{self.seed} {int(self.now / TWINS_SWAP_S)} {member_of(copy)} {other}"
@@ -325,14 +326,12 @@ class Cluster:
 
     def _advance(self, end: float) -> bool:
         """Runs the next event or timeout. Returns False if none is due before `end`."""
-        at, name = min(
-            (
-                (deadline, name)
-                for name in self.up()
-                if (deadline := self._replica(name).deadline) is not None
-            ),
-            default=(end + 1, ""),
-        )
+        deadlines = [
+            (deadline, name)
+            for name, node in self.nodes.items()
+            if node.replica is not None and (deadline := node.replica.deadline) is not None
+        ]
+        at, name = min(deadlines, default=(end + 1, ""))
         if self._queue and self._queue[0][0] <= min(at, end):
             due_s, _, action = heapq.heappop(self._queue)
             self.now = max(self.now, due_s)
@@ -347,20 +346,18 @@ class Cluster:
         return True
 
     def _perform(self, name: str, effects: list[Effect]) -> None:
-        with self._power(name):
+        try:
             for effect in effects:
                 self._maybe_cut_power(name)
                 self._effect(name, effect)
             self._offer(name)
-
-    @contextmanager
-    def _power(self, name: str) -> Iterator[None]:
-        try:
-            yield
         except PowerCutError:
-            if self.nodes[name].replica is not None:
-                self.crash(name)
-                self._later(self.random.uniform(0.1, 3.0), lambda: self._restart_later(name))
+            self._lose_power(name)
+
+    def _lose_power(self, name: str) -> None:
+        if self.nodes[name].replica is not None:
+            self.crash(name)
+            self._later(self.random.uniform(0.1, 3.0), lambda: self._restart_later(name))
 
     def _maybe_cut_power(self, name: str) -> None:
         left = self.effects_left.pop(name, None)
@@ -519,8 +516,10 @@ class Cluster:
             return
         assert certificate.block_hash == block.header.hash
         if is_certified(certificate, self.validators(name)):
-            with self._power(name):
+            try:
                 self._commit(name, block, certificate)
+            except PowerCutError:
+                self._lose_power(name)
 
     def _commit(self, name: str, block: Block, certificate: Certificate) -> None:
         node = self.nodes[name]

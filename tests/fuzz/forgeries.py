@@ -67,6 +67,12 @@ def shape_of(kind: type) -> Any:
     return inspect.type_info(kind)
 
 
+@cache
+def _fitting_texts(pattern: str, length_max: int | None) -> Sequence[str]:
+    fitting = (each for each in TEXTS if re.match(pattern, each))
+    return [each for each in fitting if len(each) <= (length_max or len(each))]
+
+
 @dataclass
 class Forger:
     """The staff member `wallet`, who is also the patient `as_patient` and has made extra keys."""
@@ -180,8 +186,7 @@ class Forger:
             case inspect.LiteralType():
                 return (*kind.values, *(each for each in ("TREAT",) * 7 if each in kind.values))
             case inspect.StrType():
-                fitting = (each for each in TEXTS if re.match(kind.pattern or "", each))
-                return [each for each in fitting if len(each) <= (kind.max_length or len(each))]
+                return _fitting_texts(kind.pattern or "", kind.max_length)
             case inspect.IntType():
                 found = self._plausible(name, aim) or (0, 1, self.harness.clock.now_ms + HOUR_MS)
                 return [each for each in found if kind.ge <= each <= kind.le] or (kind.ge,)

@@ -1,5 +1,6 @@
 """A small in-memory consortium, with helpers to build and commit transactions."""
 
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
 from itertools import count
@@ -43,6 +44,9 @@ ENCRYPTION = EncryptionKey(1, b"e" * 32)
 class DictState:
     """A `StateReader` backed by a dict."""
 
+    _index: tuple[list[bytes], list[bytes]] = ([], [])
+    """The keys at the last scan, in the order of `entries` and sorted."""
+
     def __init__(self, entries: dict[bytes, bytes] | None = None) -> None:
         self.entries = dict(entries or {})
 
@@ -50,8 +54,21 @@ class DictState:
         return self.entries.get(key)
 
     def scan(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        for key in sorted(key for key in self.entries if key.startswith(prefix) and key > after):
+        keys = self._sorted_keys()
+        for key in keys[bisect_left(keys, max(prefix, after + b"\0")) :]:
+            if not key.startswith(prefix):
+                return
             yield key, self.entries[key]
+
+    def _sorted_keys(self) -> list[bytes]:
+        """Compares the keys on every call, because tests also change `entries` directly."""
+        current, (known, ordered) = list(self.entries), self._index
+        if current[: len(known)] != known:
+            ordered = sorted(current)
+        elif added := current[len(known) :]:
+            ordered = sorted(ordered + added)
+        self._index = current, ordered
+        return ordered
 
     def apply(self, writes: dict[bytes, bytes | None]) -> None:
         for key, value in writes.items():

@@ -4,6 +4,8 @@ import json
 import os
 import subprocess
 import sys
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
@@ -20,20 +22,16 @@ from simulator.reports.report import ExitCode, Report
 from simulator.run import Outcome, Run, run_seed
 from simulator.runtime.trace import Event, Trace
 from simulator.scenarios.scenario import swarm_rates
+from tests.cli import terminal
 from tests.simulator.reports.worker_tasks import die
 
-SIMULATE = [sys.executable, "-m", "cli", "simulate"]
+Simulate = Callable[..., terminal.Outcome]
 
 
-def simulate(*arguments: str, **environment: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [*SIMULATE, *arguments],
-        env={**os.environ, **environment},
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=300,
-    )
+@pytest.fixture
+def simulate(capsys: pytest.CaptureFixture[str]) -> Simulate:
+    """Runs `medlock simulate` through the command line's entry point."""
+    return partial(terminal.Terminal(capsys).run, "simulate")
 
 
 def test_first_seeds_violate_no_invariant() -> None:
@@ -67,7 +65,7 @@ def test_trace_is_independent_of_the_hash_seed() -> None:
 
 
 def test_different_seeds_have_different_traces() -> None:
-    assert run_seed(11).trace_hash != run_seed(31).trace_hash
+    assert run_seed(3).trace_hash != run_seed(12).trace_hash
 
 
 def test_real_signatures_give_the_same_result_as_keyed_hashes() -> None:
@@ -103,22 +101,24 @@ def test_trace_hash_covers_every_event() -> None:
     assert one.hash != other.hash
 
 
-def test_trace_file_has_one_event_per_line(tmp_path: Path) -> None:
+def test_trace_file_has_one_event_per_line(simulate: Simulate, tmp_path: Path) -> None:
     file = tmp_path / "trace.jsonl"
-    outcome = simulate("--repro", "11", "--trace", str(file))
-    assert outcome.returncode == 0, outcome.stderr
+    outcome = simulate("--repro", "3", "--trace", str(file))
+    assert outcome.code == 0, outcome.err
     events = [json.loads(line) for line in file.read_text().splitlines()]
     assert {"start", "send", "deliver", "persist", "commit"} <= {each["kind"] for each in events}
     assert [each["at_us"] for each in events] == sorted(each["at_us"] for each in events)
 
 
-def test_passing_campaign_exits_with_0_and_writes_reports(tmp_path: Path) -> None:
+def test_passing_campaign_exits_with_0_and_writes_reports(
+    simulate: Simulate, tmp_path: Path
+) -> None:
     junit, report = tmp_path / "junit.xml", tmp_path / "report.json"
     outcome = simulate(
         "--seeds", "1..4", "--jobs", "2", "--json", "--junit", str(junit), "--report", str(report)
     )
-    assert outcome.returncode == 0, outcome.stderr
-    document = json.loads(outcome.stdout)
+    assert outcome.code == 0, outcome.err
+    document = json.loads(outcome.out)
     assert document == json.loads(report.read_text())
     assert document["seeds"] == {"first": 1, "last": 4, "run": 4}
     assert document["result"] == "pass"
@@ -127,31 +127,33 @@ def test_passing_campaign_exits_with_0_and_writes_reports(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("arguments", [("--seeds", "none"), ("--seeds", "9..1"), ("--bogus",)])
-def test_invalid_input_exits_with_4(arguments: tuple[str, ...]) -> None:
+def test_invalid_input_exits_with_4(simulate: Simulate, arguments: tuple[str, ...]) -> None:
     outcome = simulate(*arguments)
-    assert outcome.returncode == 4
-    assert outcome.stderr
+    assert outcome.code == 4
+    assert outcome.err
 
 
-def test_invalid_scenario_exits_with_4(tmp_path: Path) -> None:
+def test_invalid_scenario_exits_with_4(simulate: Simulate, tmp_path: Path) -> None:
     path = tmp_path / "scenario.toml"
     path.write_text('title = "x"\nnodes = 4\n', encoding="utf-8")
     outcome = simulate(str(path))
-    assert outcome.returncode == 4
-    assert f"{path}:1: no expectation" in outcome.stderr
+    assert outcome.code == 4
+    assert f"{path}:1: no expectation" in outcome.err
 
 
-def test_violation_exits_with_1_and_prints_how_to_reproduce_it(tmp_path: Path) -> None:
+def test_violation_exits_with_1_and_prints_how_to_reproduce_it(
+    simulate: Simulate, tmp_path: Path
+) -> None:
     path = tmp_path / "scenario.toml"
     path.write_text(
         'title = "x"\nnodes = 4\nseconds = 2\n[expect]\nheight_at_least = 5\n', encoding="utf-8"
     )
     outcome = simulate(str(path), "--seeds", "7..7")
-    assert outcome.returncode == 1
-    assert "seed 7 (4 nodes), commit" in outcome.stdout
-    assert "height_at_least = 5" in outcome.stdout
-    assert f"medlock simulate {path} --repro 7" in outcome.stdout
-    assert " start " in outcome.stdout, "the last transitions are printed"
+    assert outcome.code == 1
+    assert "seed 7 (4 nodes), commit" in outcome.out
+    assert "height_at_least = 5" in outcome.out
+    assert f"medlock simulate {path} --repro 7" in outcome.out
+    assert " start " in outcome.out, "the last transitions are printed"
 
 
 def report(*outcomes: Outcome) -> Report:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from hashlib import sha256
 
 import pytest
@@ -49,9 +50,9 @@ def commit(simulation: Simulation, name: str, size: int = 0) -> Submission:
     return submission
 
 
-def everyone_has(simulation: Simulation, content: bytes) -> bool:
+def everyone_has(simulation: Simulation, digest: bytes) -> bool:
     stores = [node(simulation, name).parts.attachments for name in simulation.running]
-    return all(store.has(sha256(content).digest()) for store in stores)
+    return all(store.has(digest) for store in stores)
 
 
 @pytest.mark.parametrize("observers", [5, pytest.param(30, marks=pytest.mark.long)])
@@ -70,7 +71,7 @@ def test_traffic_grows_linearly_with_the_observers(observers: int) -> None:
             simulation.until(lambda: max(simulation.heights().values()) > height)  # noqa: B023
             sent = sum(len(each.payload) for each in frames[before:] if each.source == name)
             assert sent <= 5 * DOCUMENT_BYTES
-            simulation.until(lambda: everyone_has(simulation, document), 2)  # noqa: B023
+            simulation.until(partial(everyone_has, simulation, sha256(document).digest()), 2)
             assert len(frames) - before <= 130 + 15 * observers
 
         before = len(frames)

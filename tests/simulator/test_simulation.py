@@ -1,7 +1,6 @@
 """Whole networks in virtual time, under one fault at a time."""
 
 import asyncio
-import gc
 from hashlib import sha256
 
 import pytest
@@ -216,8 +215,15 @@ def test_messages_are_relayed_around_a_broken_link() -> None:
         simulation.until(lambda: all_acknowledged(submission), within_s=30)
 
 
-def test_invalid_arguments_leave_nothing_open() -> None:
-    before = chain.keys.bindings
+def test_invalid_arguments_leave_nothing_open(monkeypatch: pytest.MonkeyPatch) -> None:
+    before, create = chain.keys.bindings, VirtualLoop.__init__
+    loops: list[VirtualLoop] = []
+
+    def create_and_record(loop: VirtualLoop) -> None:
+        create(loop)
+        loops.append(loop)
+
+    monkeypatch.setattr(VirtualLoop, "__init__", create_and_record)
     for wrong in (
         {"n": 0},
         {"n": MEMBERS_MAX + 1},
@@ -227,7 +233,6 @@ def test_invalid_arguments_leave_nothing_open() -> None:
         with pytest.raises(AssertionError, match=r"members|no such member"):
             Simulation(**wrong)  # type: ignore[arg-type]
     assert chain.keys.bindings is before
-    loops = [each for each in gc.get_objects() if isinstance(each, VirtualLoop)]
     assert all(each.is_closed() for each in loops)
 
 

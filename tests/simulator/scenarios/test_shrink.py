@@ -100,8 +100,8 @@ def test_recorded_seed_replays_with_the_same_trace(seed: int, action: str, tmp_p
     assert play(written(tmp_path, recorded), seed).trace_hash == once.trace_hash
 
 
-def test_small_quorum_bug_shrinks_from_six_nodes_to_two(
-    two_f_plus_one: None, tmp_path: Path
+def test_small_quorum_bug_shrinks_to_two_nodes_and_passes_once_it_is_fixed(
+    two_f_plus_one: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert draw(10).n == 6
     found = smaller(10)
@@ -111,6 +111,8 @@ def test_small_quorum_bug_shrinks_from_six_nodes_to_two(
     assert found.scenario.conditions == NetworkConditions()
     again = written(tmp_path, found.scenario)
     assert play(again, again.seed).invariant == "S5"
+    monkeypatch.undo()
+    assert play(again, again.seed).passed
 
 
 def test_forgotten_view_bug_shrinks_to_a_crash_and_a_transaction(
@@ -133,16 +135,6 @@ def test_forgotten_view_bug_shrinks_to_a_crash_and_a_transaction(
     assert sorted(each.action for each in scenario.events) == ["crash", "submit"]
     again = written(tmp_path, scenario)
     assert play(again, again.seed).invariant == "S4"
-
-
-def test_shrunk_scenario_passes_once_the_bug_is_fixed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    with monkeypatch.context() as broken:
-        broken.setattr("chain.validators.quorum", lambda n: 2 * faults_max(n) + 1)
-        found = smaller(10)
-    again = written(tmp_path, found.scenario)
-    assert play(again, again.seed).passed
 
 
 def test_command_writes_a_file_that_reproduces_the_failure(
