@@ -104,7 +104,7 @@ function Leg({ session, leg: { subject, way, steps }, now, range }) {
         (stay) =>
           html`<li>
             <h3>${session.nameOf(stay[0].event.organization)}</h3>
-            ${stay.map((step) => html`<p>${stepText(session, step)} ${excursion(step) && html`<span class="badge bad">${excursion(step)}</span>`}<br /><span class="muted">${dateTime(step.event.event_time_ms)}</span></p>`)}
+            ${stay.map((step) => html`<p>${stepText(session, step)} ${excursion(step) && html`<span class="badge bad">${excursion(step)}</span>`}<br /><span class="muted">${dateTime(step.event.event_time_ms)}${step.level > 0 && ` · ${goodsName(step.subject)}`}</span></p>`)}
           </li>`,
       )}
       ${
@@ -136,7 +136,7 @@ function staysOf(steps) {
 }
 
 /** @param {Session} session @param {any} step */
-function stepText(session, { event, level, subject }) {
+function stepText(session, { event }) {
   const key = `goods.trace.steps.${event.kind === "transformation" ? event.kind : event.step}`;
   return [
     hasText(key) ? t(key) : t("goods.trace.other_step", event),
@@ -145,7 +145,6 @@ function stepText(session, { event, level, subject }) {
     event.min_mc !== null
       ? rangeText(event)
       : event.step === "sensor_reporting" && t("goods.temperature.unreadable"),
-    level > 0 && goodsName(subject),
     event.error !== null &&
       t(event.declares_error ? "goods.trace.correction" : "goods.trace.withdrawn"),
     !event.binding && t("goods.trace.not_binding"),

@@ -30,7 +30,7 @@ export default function Alerts({ session }) {
       ([group, alerts]) =>
         alerts.length > 0 &&
         html` <h2>${t(`network.alerts.groups.${group}`)}</h2>
-          <ul class="list">
+          <ul class="list card">
             ${alerts.map(
               (/** @type {Alert} */ { text, about, link }) =>
                 html`<li>
