@@ -22,9 +22,9 @@ from gateway.database.engines import open_database
 from gateway.epcis.service.supply import QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE
 from gateway.keys.vault import GATEWAY_FOLDER, VAULT_KEY, open_vault_key
 from gateway.records.local_log import set_aside
-from gateway.records.staff_names import STAFF_FILE, STAFF_NAMESPACE
+from gateway.records.staff_names import STAFF_NAMESPACE
 from node.operator.config import SETTINGS, NodeConfig
-from node.operator.directory import Directory
+from node.operator.directory import STAFF_FILE, Directory
 from node.operator.errors import BackupUnreadable, FileUnusable, KeysUnavailable
 from node.operator.keys import PASSPHRASE
 from node.operator.last_backup import key_files, record_backup

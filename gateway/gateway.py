@@ -42,7 +42,7 @@ from gateway.records.patient_webhook import PatientWebhook
 from gateway.records.reading import AuditedReader
 from gateway.records.record_index import RecordIndex
 from gateway.records.record_index_follower import LAG_S, RecordIndexUpdater
-from gateway.records.staff_names import STAFF_FILE, STAFF_NAMESPACE, ReaderIntroducer, StaffNames
+from gateway.records.staff_names import STAFF_NAMESPACE, ReaderIntroducer, StaffNames
 from gateway.records.writing import DemoWallets, RecordWriter
 from gateway.submitter import Submitter
 from ledger.access import patient_queries
@@ -50,6 +50,7 @@ from limits.usage import Usage
 from node.backend import Backend, Busy
 from node.clock import Clock
 from node.operator.database_url import DatabaseUrl
+from node.operator.directory import STAFF_FILE
 from node.operator.keys import SERVICE_WALLET, load_service_wallet
 from node.warnings import NodeWarning
 

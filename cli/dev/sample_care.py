@@ -45,7 +45,7 @@ async def load_care(users: Users) -> tuple[bytes, bytes]:
         _propose_plan(doctor, first["CarePlan"]),
         _request_erasure(await users.session(f"patient-{records[-1]['patient']}")),
         pharmacist.api.content(first["MedicationRequest"], None, "TREAT"),
-        *(doctor.api.content(each, None, "TREAT") for each in seen),
+        *(doctor.api.content(each, None, "TREAT") for each in seen[:2]),
     )
     return patient, owner_of(seen[-1])
 

@@ -2,7 +2,7 @@
 
 import os
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from chain.types import PrincipalKind
@@ -10,6 +10,7 @@ from cli.connection import ConnectionOptions, resolve
 from cli.session import Invocation, Session
 from client.builder import TransactionBuilder
 from client.wallets.wallet import Wallet, card, new_wallet, save_wallet
+from node.operator.directory import Directory
 from node.operator.keys import RANDOM_PASSPHRASE
 from testnet.links import link
 from testnet.state import PASSPHRASE, Testnet
@@ -37,11 +38,15 @@ class Users:
 
     network: Testnet
     stack: AsyncExitStack
+    _open: dict[ConnectionOptions, Session] = field(default_factory=dict)
 
     async def session(self, wallet: str, node: str = HOSPITAL) -> Session:
         """Connects a demo wallet, by default to one node so that it sees all earlier commits."""
         options = ConnectionOptions(node=node, directory=self.network.path, wallet=wallet)
-        return await self.stack.enter_async_context(Invocation(options).session(resolve(options)))
+        if options not in self._open:
+            opening = Invocation(options).session(resolve(options))
+            self._open[options] = await self.stack.enter_async_context(opening)
+        return self._open[options]
 
     def new_wallet(self, name: str, kind: PrincipalKind, member: str | None) -> Wallet:
         """Creates and saves the demo wallet `name`."""
@@ -52,14 +57,12 @@ class Users:
 
     def enroll_staff(self, builder: TransactionBuilder, member: str) -> None:
         """Adds the enrollment of a hospital's `STAFF`, and gives their names to its gateway."""
-        from gateway.records.staff_names import STAFF_FILE  # noqa: PLC0415 - slow to import
-
         lines = []
         for file, (kind, name) in STAFF[member].items():
             wallet = self.new_wallet(file, kind, member)
             builder.enroll(card(wallet))
             lines.append(f'{wallet.principal.hex()} = "{name}"\n')
-        (self.network.path / member / STAFF_FILE).write_text("".join(lines), "utf-8")
+        Directory(self.network.path / member).staff_path.write_text("".join(lines), "utf-8")
 
 
 def demo_wallet(network: Testnet, name: str) -> Wallet:

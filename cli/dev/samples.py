@@ -4,6 +4,7 @@ import asyncio
 import datetime as dt
 import json
 import os
+import uuid
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
@@ -12,7 +13,8 @@ from typing import Final
 from cli.dev.sample_care import load_care
 from cli.dev.sample_users import HOSPITAL, OTHER, STAFF, Users, demo_wallet
 from cli.records.bundle_submission import now_ms
-from cli.supply.capture import CaptureOptions, EventKeys, LedgerContext, add_capture, read_events
+from cli.supply.capture import CaptureOptions, EventKeys, LedgerContext, add_capture
+from client.epcis.document import parse_document
 from client.files import write_atomically
 from client.wallets.wallet import card, card_code, new_wallet
 from ledger.actions import Action
@@ -38,7 +40,7 @@ _PARTIES: Final = {names.gln(each): each for each in names.PARTIES if each != "r
 _CHILLED: Final = names.gtin(10_201)
 _CASE: Final = names.sscc(999_999_001)
 _LOGGER: Final = names.asset(999_999_001)
-_CELSIUS: Final = (4.6, 4.9, 5.2, 5.0, 5.8, 7.4, 10.9, 12.3, 9.1, 6.2, 5.1, 4.8)
+_CELSIUS: Final = (4.6, 5.2, 7.4, 10.9, 12.3, 6.2, 4.8)
 """The logger's hourly readings on the way to hospital A. The permitted range is 2 to 8 °C."""
 _DISTANT_EXPIRY: Final = dt.date(2039, 12, 31)
 
@@ -196,7 +198,9 @@ async def _submit(
         context = LedgerContext(_PARTIES, {}, await session.api.members(), {})
         keys = EventKeys(session.api, session.wallet, session.network, "consortium", context)
         key, _ = await keys.shared_key(builder)
-        parsed = read_events(json.dumps(events.document(made, now_ms())).encode())
+        # Without an ID, every member would have to compute each event's hash.
+        named = [each | {"eventID": uuid.uuid4().urn} for each in made]
+        parsed = parse_document(json.dumps(events.document(named, now_ms())).encode()).events
         for raw, event in zip(made, parsed, strict=True):
             options = CaptureOptions(patient=PATIENT if raw["bizStep"] == "dispensing" else None)
             add_capture(builder, event, key, options, context)

@@ -31,7 +31,6 @@ from ledger.schema.consent import ACCESS, APPOINTMENT, AccessLog, ReaderIntroduc
 from ledger.state import DecodedState, decoded
 
 _LOG: Final = logging.getLogger("medlock.gateway")
-STAFF_FILE: Final = "staff.toml"
 STAFF_NAMESPACE: Final = "staff names"
 STAFF_BYTES_MAX: Final = 4 << 20
 NAME_LENGTH_MAX: Final = 200

@@ -38,6 +38,7 @@ from node.operator.keys import (
     load_service_wallet,
 )
 
+STAFF_FILE: Final = "staff.toml"
 LOCK_TRIES_MAX: Final = 10
 LOCK_PAUSE_S: Final = 0.02
 """The pause between attempts to lock a node's directory. Locking is retried because a process that
@@ -59,6 +60,7 @@ class Directory:
         self.path = path
         self.config_path = path / "node.toml"
         self.genesis_path = path / "genesis.json"
+        self.staff_path = path / STAFF_FILE
         self.demo_path = path / "demo.json"
         self.card_path = path / "card.json"
         self.address_path = path / "address"
