@@ -141,4 +141,4 @@ def test_follows_the_start_page_and_takes_the_readme_pictures(
     take("scan", 375, "It has been recalled")
 
     named = re.findall(r"docs/pictures/([\w.-]+)", (ROOT / "README.md").read_text("utf-8"))
-    assert sorted(named) == sorted(path.name for path in folder.iterdir())
+    assert sorted(named) == sorted(path.name for path in folder.glob("*.png"))
