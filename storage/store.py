@@ -349,7 +349,9 @@ class LedgerStore(BlockReader):
     @contextmanager
     def snapshot(self) -> Iterator[SnapshotState]:
         with self._all.snapshot() as frozen:
-            tip = self._read_tip(frozen)
+            tip, height = self._tip, int.from_bytes(frozen.get(keyspace.TIP) or b"", "big")
+            if tip is None or tip.header.height != height:  # A commit is in progress.
+                tip = self._read_tip(frozen)
             assert tip is not None, "the store has no genesis block"
             yield SnapshotState(frozen, self._known, tip.header)
 

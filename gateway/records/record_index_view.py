@@ -37,6 +37,7 @@ class View:
         only: Collection[GroupKey] | None = None,
     ) -> None:
         self.author: bytes | None = None
+        self._with_public = False
         self.permissions = permissions
         self.state = state
         self.row_filter = row_filter
@@ -45,10 +46,11 @@ class View:
         self._only = only
         self._known: dict[bytes, IndexedRecord] = {}
 
-    def written_by(self, author: bytes | None) -> "View":
-        """Returns a view whose searches find only the records of `author`, if one is given."""
+    def written_by(self, author: bytes | None, *, with_public: bool = False) -> "View":
+        """Returns a view whose searches find only the records of `author`, if one is given.
+        `with_public` adds the records that organizations own."""
         view = copy(self)
-        view.author = author
+        view.author, view._with_public = author, with_public
         return view
 
     def find(self, query: Query, position: Position | None = None) -> SearchResult:
@@ -106,7 +108,8 @@ class View:
         return queries.organization_of_owner(self.state, group.owner) is not None
 
     def _search(self) -> Search:
-        visible = ReaderFilter(self._condition, partial(same_person, self.state), self.author)
+        persons = partial(same_person, self.state)
+        visible = ReaderFilter(self._condition, persons, self.author, self._with_public)
         return Search(self._index, self._rows, visible)
 
     def _condition(self, table: str) -> str:

@@ -22,7 +22,7 @@ ASK_ALL_S: Final = 0.02
 
 @dataclass(slots=True)
 class _Round:
-    timer: asyncio.TimerHandle
+    timers: tuple[asyncio.TimerHandle, ...]
     heights: dict[str, int] = field(default_factory=dict)
     asked: set[str] = field(default_factory=set)
     done: asyncio.Event = field(default_factory=asyncio.Event)
@@ -32,12 +32,13 @@ class _Round:
 class ReadIndex:
     """Runs this node's rounds and responds to those of peers. Use it only from the event loop."""
 
-    def __init__(self, mesh: Mesh, replica: Callable[[], Replica]) -> None:
+    def __init__(self, mesh: Mesh, replica: Callable[[], Replica], started_ms: int) -> None:
         self._mesh = mesh
         self._replica = replica
         self._rounds: dict[int, _Round] = {}
-        self._begun = 0
-        """The number of the latest round that has begun. New reads share the next one."""
+        self._begun = started_ms * 1_000
+        """The number of the latest round that has begun. New reads share the next one. It starts
+        from the clock, so that a response to a round before a restart matches no new round."""
         self._last_quorum: Sequence[str] = ()
 
     async def confirm(self) -> bool:
@@ -45,7 +46,7 @@ class ReadIndex:
         number = self._begun + 1
         if (shared := self._rounds.get(number)) is None:
             timer = asyncio.get_running_loop().call_later(CONFIRM_S, self._expire, number)
-            shared = self._rounds[number] = _Round(timer)
+            shared = self._rounds[number] = _Round((timer,))
             self.advance()
         await shared.done.wait()
         return shared.is_confirmed
@@ -70,12 +71,12 @@ class ReadIndex:
         is_answered = latest is None or len(latest.heights) >= validators.quorum
         if is_answered and self._begun + 1 in self._rounds:
             self._begun += 1
+            begun, loop = self._rounds[self._begun], asyncio.get_running_loop()
             if (own := replica.read_index) is not None:
-                self._rounds[self._begun].heights[replica.me] = own
+                begun.heights[replica.me] = own
             self._ask(self._begun, self._last_quorum or validators.members)
-            asyncio.get_running_loop().call_later(
-                ASK_ALL_S, self._ask, self._begun, validators.members
-            )
+            ask_all = loop.call_later(ASK_ALL_S, self._ask, self._begun, validators.members)
+            begun.timers = (*begun.timers, ask_all)
         for number, each in list(self._rounds.items()):
             reached = [it for it, at in each.heights.items() if at <= tip and it in validators]
             if len(reached) >= validators.quorum:
@@ -83,9 +84,7 @@ class ReadIndex:
                 self._end(number)
 
     def _ask(self, number: int, members: Sequence[str]) -> None:
-        if (current := self._rounds.get(number)) is None:
-            return
-        request = encode(ReadIndexRequest(number))
+        current, request = self._rounds[number], encode(ReadIndexRequest(number))
         for member in members:
             if member != self._replica().me and member not in current.asked:
                 current.asked.add(member)
@@ -97,5 +96,6 @@ class ReadIndex:
 
     def _end(self, number: int) -> None:
         ended = self._rounds.pop(number)
-        ended.timer.cancel()
+        for timer in ended.timers:
+            timer.cancel()
         ended.done.set()

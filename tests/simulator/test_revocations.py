@@ -157,8 +157,7 @@ def test_reads_share_rounds_but_never_join_one_that_has_begun(network: Simulatio
     reads = [begin(network, "c") for _ in range(50)]
     network.until(lambda: all(each.done() for each in reads))
     assert {each.result() for each in reads} == {0}
-    rounds = [decode(each.kind, each.payload) for each in asked]
-    assert set(rounds) == {ReadIndexRequest(1), ReadIndexRequest(2)}
+    assert len({each.payload for each in asked}) == 2
 
 
 def test_round_asks_only_a_quorum_until_one_of_them_fails(network: Simulation) -> None:
@@ -173,9 +172,14 @@ def test_round_asks_only_a_quorum_until_one_of_them_fails(network: Simulation) -
         assert len(asked) == requests
 
 
-def test_replayed_responses_confirm_nothing(network: Simulation) -> None:
+@pytest.mark.parametrize("restarts", [False, True])
+def test_replayed_responses_confirm_nothing(network: Simulation, *, restarts: bool) -> None:
     answers = record(network, lambda frame: frame.kind == Kind.READ_INDEX_RESPONSE)
     assert read_at(network, "c") == 0
+    if restarts:
+        network.crash("c")
+        network.start("c")
+        network.advance(2)
     network.drop(lambda frame, _: frame.kind == Kind.READ_INDEX_REQUEST)
     read = begin(network, "c")
     network.advance(0.01)
@@ -211,12 +215,15 @@ def test_only_current_validators_vouch(network: Simulation) -> None:
     network.heal()
     network.until(lambda: network.height("d") == network.height("a"))
     assert read_at(network, "d") == network.height("a")
-    network.isolate("a", "b")
+    asked = record(network, lambda frame: frame.kind == Kind.READ_INDEX_REQUEST)
+    network.drop(lambda frame, _: frame.source in "ab" and frame.kind in READ_KINDS)
     read = begin(network, "c")
     network.advance(0.01)
     observer = network.machines["d"].process
     assert observer is not None
-    forged = Frame("d", "c", Channel.BULK, *encode(ReadIndexResponse(1, 0)))
+    request = decode(asked[0].kind, asked[0].payload)
+    assert isinstance(request, ReadIndexRequest)
+    forged = Frame("d", "c", Channel.BULK, *encode(ReadIndexResponse(request.round, 0)))
     network.network.inject(observer.endpoint, forged)
     network.until(read.done)
     assert read.result() is None

@@ -40,12 +40,15 @@ from gateway.records.reading import Opened
 from gateway.records.record_index_view import View
 from ledger.access.decision import EMERGENCY_PURPOSE
 from ledger.identity.persons import same_person
+from ledger.schema.fields import RESEARCH
 from ledger.state import StateReader, decoded
 from node.api.server.bodies import read_bounded, read_pairs
 from node.api.server.calls import Call
 
 T = TypeVar("T")
 BASE: Final = "/fhir/R4"
+CONFIRM_TRIES_MAX: Final = 5
+"""How often an unlogged search asks the validators, for a second each, before it omits records."""
 Resource = dict[str, Value]
 
 
@@ -53,11 +56,13 @@ class OmittedRecords:
     """Tracks the records left out of a search result because they could not be read.
 
     A record may be corrupt, or its author's node may be down. The search then returns the other
-    records with a warning. `undecided` is true if some consents have not been evaluated yet.
+    records with a warning. `undecided` is true if some consents have not been evaluated yet, and
+    `unconfirmed` if the node may have missed a revocation.
     """
 
     def __init__(self) -> None:
         self.undecided = False
+        self.unconfirmed = False
         self._errors: dict[bytes, ReadError] = {}
 
     def __contains__(self, record: bytes) -> bool:
@@ -90,6 +95,10 @@ class OmittedRecords:
                 "evaluated yet"
             )
             fix = "search again; if this persists, read by id and contact the operator"
+            yield Issue("incomplete", "search.incomplete", text, ("http.request",), fix, "warning")
+        if self.unconfirmed:
+            text = "records that need a consent were not searched because there is no quorum"
+            fix = "search again later; if this persists, contact the operator"
             yield Issue("incomplete", "search.incomplete", text, ("http.request",), fix, "warning")
         causes = Counter(errors.to_problem(each).issues[0] for each in self._errors.values())
         for cause, count in causes.items():
@@ -188,6 +197,17 @@ class RequestContext:
         self.omitted.keep_opened(failed.items())
         return self if self.searchable is None and not failed else replace(self, searchable=groups)
 
+    async def confirm_consents(self) -> None:
+        """Prepares a search that is not logged, and so is not decided by the ledger. Unless the
+        node confirms that it has every revocation, `view` omits the records that need a consent."""
+        # Break-glass access must work without a quorum.
+        if self.requester.purpose == EMERGENCY_PURPOSE or self.omitted.unconfirmed:
+            return
+        for _ in range(CONFIRM_TRIES_MAX):
+            if await self.call.backend.confirm_current():
+                return
+        self.omitted.unconfirmed = True
+
     @contextmanager
     def view(self, *, logged_only: bool = True) -> Iterator[View]:
         """Opens the part of the record index that the caller may search. If some permissions are
@@ -195,7 +215,9 @@ class RequestContext:
         only = self.searchable if logged_only else None
         with self.gateway.record_index.view(self.requester, only) as view:
             self.omitted.undecided |= view.row_filter.incomplete
-            yield view
+            # Even the author's research rests on a consent.
+            own = b"" if self.requester.purpose == RESEARCH else self.gateway.submitter.owner
+            yield view.written_by(own, with_public=True) if self.omitted.unconfirmed else view
 
     def random_for(self, entry: Entry, owner: bytes = b"") -> Random:
         """Returns the source of ids for what `entry` creates. With an idempotency key, a caller who

@@ -110,6 +110,8 @@ async def type_history(context: RequestContext) -> Resource:
     patient_searches.check_history(context, types)
     inputs = await Inputs.of(context, _PARAMETERS)
     wanted, position = _Selection.of(inputs), inputs.position()
+    if context.searchable is None:
+        await context.confirm_consents()
 
     def fetch() -> tuple[list[Version], Position | None]:
         with context.view() as view:

@@ -100,6 +100,12 @@ def is_lookup(query: Query) -> bool:
     )
 
 
+def is_unlogged(context: RequestContext, query: Query) -> bool:
+    """Returns whether the result of `query` can depend on patients who have not been logged, in the
+    context that `log_named` returned."""
+    return context.searchable is None or is_lookup(query)
+
+
 def check_names_patient(context: RequestContext, view: View, query: Query) -> None:
     """Raises `FhirProblem` (403) if a human user searches a clinical type without a patient."""
     if _is_person(context) and not _names_patient(view.state, query):

@@ -168,6 +168,8 @@ async def find(context: RequestContext, query: Query, position: Position | None)
     for _ in range(ATTEMPTS_MAX):
         opened, denials = await _opened_for(context, scope)
         logged = await patient_searches.log_named(context, [query])
+        if patient_searches.is_unlogged(logged, query):
+            await context.confirm_consents()
         found = await context.in_search_thread(partial(_found, logged, query, position))
         page = await read_page(context, (*found.matches, *found.included), opened)
         if page is not None:

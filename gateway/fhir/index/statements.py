@@ -27,11 +27,13 @@ _BOUND: Final = re.compile(r"\$(\d+)")
 @dataclass(frozen=True, slots=True)
 class ReaderFilter:
     """What a reader may see. `condition` returns the SQL filter for a table alias. `same_person`
-    maps a pseudonym to all of that person's pseudonyms. `author` hides all other authors."""
+    maps a pseudonym to all of that person's pseudonyms. `author` hides all other authors,
+    except for the records that organizations own if `with_public` is set."""
 
     condition: Callable[[str], str]
     same_person: Callable[[bytes], Iterable[bytes]] = lambda owner: (owner,)
     author: bytes | None = None
+    with_public: bool = False
 
 
 EVERYTHING: Final = ReaderFilter(lambda _: "1 = 1")
@@ -87,7 +89,9 @@ class Statements:
         """Returns SQL that is true if the reader may see the current row of the table `alias`."""
         condition = f"({self.visible.condition(alias)})"
         if self.visible.author is not None:
-            ours = f"ours.id = {alias}.id AND ours.author = {self.bind(self.visible.author)}"
+            public = " OR ours.public = 1" if self.visible.with_public else ""
+            author = self.bind(self.visible.author)
+            ours = f"ours.id = {alias}.id AND (ours.author = {author}{public})"
             condition += f" AND {exists('resource ours', ours)}"
         return condition
 

@@ -113,7 +113,9 @@ async def renewed(api: ApiState, token_digest: bytes) -> Caller:
     if grant is None or known is None or not known.accepts(grant.credential):
         raise _invalid_token()
     allowed = scopes_of(known.kind, known.member, api.backend.me)
-    scopes = narrowed(allowed, {scope.value for scope in grant.scopes})
+    scopes = grant.scopes
+    if not scopes <= allowed:
+        scopes = narrowed(allowed, {scope.value for scope in scopes})
     return Caller(grant.principal, grant.party, known.kind, known.member, scopes, token_digest)
 
 

@@ -326,3 +326,40 @@ def test_few_places_use_the_index_without_logging() -> None:
         "fhir/http/transactions.py": 2,  # Logs a wrong type, and finds the Patient of a pseudonym.
         "http/accesses.py": 2,  # Flags accesses for a privacy officer, without the data.
     }
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+async def test_unlogged_search_is_not_answered_from_before_a_revocation(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, *, is_cut_off: bool
+) -> None:
+    liz, wallet = await harness.liz()
+    consent = await harness.grant(wallet)
+    await harness.b.get(f"/Patient/{liz.hex()}/$everything")
+    await harness.b.post("/Observation", observation(f"Patient/{liz.hex()}"))
+    await harness.b.post("/Practitioner", {"resourceType": "Practitioner"})
+    await harness.a.post("/Practitioner", {"resourceType": "Practitioner"})
+    searches = [
+        ("service", "/Observation?"),
+        ("service", "/Observation?patient.name=Liz&"),
+        ("clinician", "/Patient?name=Liz&"),
+        ("service", "/Practitioner?"),
+    ]
+
+    async def counts() -> list[int]:
+        replies = [await harness.b.get(f"{it}_summary=count", who=who) for who, it in searches]
+        return [each.document["total"] for each in replies]
+
+    before = await counts()
+    assert before[:3] == [2, 2, 1]
+
+    async def confirm() -> bool:
+        if not is_cut_off:
+            monkeypatch.undo()
+            await harness.revoke(wallet, consent)
+        return not is_cut_off
+
+    monkeypatch.setattr(harness.b.solo, "confirm_current", confirm)
+    assert await counts() == [1, 0, 0, before[3]]
+    history = await harness.b.get("/Observation/_history", who="service")
+    assert history.body.count(b'"resourceType":"Observation"') == 1
+    assert (b"search.incomplete" in history.body) == is_cut_off
