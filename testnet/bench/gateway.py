@@ -70,16 +70,6 @@ async def consented_read_ms(
     return median(first), median(repeated)
 
 
-async def search_each_patient(testnet: Testnet, member: str) -> int:
-    """Searches for 20 observations of each patient of `member`. Returns the number of searches."""
-    async with operating(testnet, member, WAIT_S) as transport:
-        listed = await Client(transport).get_json(f"{BASE}/Patient")
-        for each in listed["entry"]:
-            query = {"patient": each["resource"]["id"], "_count": "20"}
-            await transport.call(Request("GET", f"{BASE}/Observation", query))
-    return len(listed["entry"])
-
-
 async def _post(transport: Transport, body: bytes) -> None:
     await transport.call(Request("POST", BASE, {}, body, _HEADERS))
 

@@ -268,7 +268,7 @@ async def _storage(path: Path, scale: float, progress: Progress) -> list[Figure]
     return [
         Figure('disk, keep = "all"', everything, "B/record"),
         Figure('disk, keep = "own", for another member\'s record', own, "B/record"),
-        Figure("disk, for a logged search with 20 results", search, "B/search"),
+        Figure("disk, for the first access log entry of a search", search, "B/search"),
     ]
 
 

@@ -7,9 +7,10 @@ from pathlib import Path
 from client.api import Client
 from client.builder import Network, TransactionBuilder
 from client.genesis_file import load_genesis
+from client.transport import Request
 from ledger.schema.consortium import ValidatorRemove
-from testnet.bench.gateway import BUNDLE_RESOURCES, resources_per_s, search_each_patient
-from testnet.bench.load import administrator_of
+from testnet.bench.gateway import BASE, BUNDLE_RESOURCES, resources_per_s
+from testnet.bench.load import administrator_of, enroll_services
 from testnet.bench.measures import WAIT_S, disk_bytes
 from testnet.creation import Settings, make_testnet
 from testnet.network import await_agreement, await_ready, operating, restart, start, stop_all
@@ -19,7 +20,7 @@ from testnet.state import Testnet
 async def bytes_per_record(path: Path, bundles: int) -> tuple[float, float, float]:
     """Returns the growth in bytes of blocks, state and attachments for each record of a patient: at
     its author, and at another member that keeps only its own content. The third figure is the
-    growth for each logged search. Uses a network in `path`."""
+    growth for the first access log entry of a search. Uses a network in `path`."""
     testnet = make_testnet(path, Settings(2))
     author, other = names = [node.name for node in testnet.nodes]
     try:
@@ -30,17 +31,27 @@ async def bytes_per_record(path: Path, bundles: int) -> tuple[float, float, floa
         before = [disk_bytes(testnet, name) for name in names]
         await resources_per_s(testnet, author, bundles - 1)  # It posts one more to warm up.
         await await_agreement(testnet, 1, lambda _: None, WAIT_S)
-        written = [disk_bytes(testnet, name) for name in names]
-        searches = await search_each_patient(testnet, author)
-        await await_agreement(testnet, 1, lambda _: None, WAIT_S)
         records = bundles * BUNDLE_RESOURCES
         return (
-            (written[0] - before[0]) / records,
-            (written[1] - before[1]) / records,
-            (disk_bytes(testnet, author) - written[0]) / searches,
+            (disk_bytes(testnet, author) - before[0]) / records,
+            (disk_bytes(testnet, other) - before[1]) / records,
+            await _bytes_per_search(testnet, author),
         )
     finally:
         stop_all(testnet)
+
+
+async def _bytes_per_search(testnet: Testnet, member: str) -> float:
+    async with operating(testnet, member, WAIT_S) as transport:
+        patients = (await Client(transport).get_json(f"{BASE}/Patient"))["entry"]
+    # The first reader's next search would be a repeated one, which has no entry of its own.
+    (reader,) = await enroll_services(testnet, member, 1)
+    before = disk_bytes(testnet, member)
+    async with operating(testnet, member, WAIT_S, reader) as transport:
+        for each in patients:
+            query = {"patient": each["resource"]["id"], "_count": "20"}
+            await transport.call(Request("GET", f"{BASE}/Observation", query))
+    return (disk_bytes(testnet, member) - before) / len(patients)
 
 
 async def keep_own(testnet: Testnet, name: str) -> None:
