@@ -17,10 +17,12 @@ from nacl import bindings
 
 from gateway import gateway
 from gateway.database import Database
+from testnet.plan import free_ports
 from tests.support import samples
 from tests.support.campaign import configure_hypothesis
 from tests.support.cpu_report import CpuReport
 from tests.support.databases import ENGINES, new_database
+from tests.support.ports import take_turns
 from tests.support.randomness import reseed, rng
 
 pytest.register_assert_rewrite("tests.web.checks", "tests.web.every_page")
@@ -49,6 +51,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if _has_memory_disk():
         # Stores sync on every write, which on a disk takes a third of a typical test's time.
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(MEMORY_DISK))
+    take_turns(free_ports)
     # In-process tests poll the gateway's index, which would otherwise pause after every block.
     gateway.LAG_S = 0.02  # type: ignore[attr-defined, misc]
     # Deriving or checking a key takes as long as a signature, or a second if it is derived from a

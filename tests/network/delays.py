@@ -25,7 +25,7 @@ class Meter:
 
     def __init__(self, network: Testnet, node: str = AT) -> None:
         self._network = network
-        self._pid = network.nodes()[node]["pid"]
+        self._pid = network.pid(node)
         self._unit_s = verification_s()
 
     async def delay(self, request: Awaitable[Any]) -> float:

@@ -22,6 +22,7 @@ from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.genesis_file import load_genesis
 from client.transport import Request, RetryPolicy
 from client.wallets.wallet import Wallet, card, load_wallet, new_wallet
+from node.operator.directory import Directory
 from testnet.creation import Settings, make_testnet
 from tests.support import zygote
 from tests.support.randomness import random_bytes
@@ -116,24 +117,31 @@ class Testnet:
         until(lambda: all(map(is_stopped, pids)), "the nodes to stop")
 
     def _signal(self, number: signal.Signals, names: tuple[str, ...]) -> list[int]:
-        nodes = self.nodes()
-        pids = [nodes[name]["pid"] for name in names]
+        pids = list(map(self.pid, names))
         for pid in pids:
             os.kill(pid, number)
         return pids
+
+    def pid(self, name: str) -> int:
+        process = Directory(self.path / name).running()
+        assert process is not None, f"{name} is not running"
+        return process.pid
 
     async def isolate(self, name: str) -> None:
         """Cuts a node off and waits until it notices. `testnet("heal")` reconnects it."""
         others = ",".join(each for each in NODES if each != name)
         self.testnet("partition", f"{name}/{others}")
+        await self.wait_for_readiness(name, 503)
 
+    async def wait_for_readiness(self, name: str, status: int = 200) -> None:
+        """Waits until the node's `/readyz` responds with `status`."""
         async with aiohttp.ClientSession() as session:
 
-            async def is_alone() -> bool:
+            async def has_status() -> bool:
                 async with session.get(f"{self.base(name)}/readyz") as response:
-                    return response.status == 503
+                    return response.status == status
 
-            await async_until(is_alone)
+            await async_until(has_status, f"status {status} from {name}", poll_s=POLL_S)
 
     def nodes(self) -> dict[str, Any]:
         """Returns the output of `testnet ps` by node name."""
@@ -213,13 +221,20 @@ class Testnet:
 
             await async_until(has_block, f"height {height} at {node}", poll_s=POLL_S)
 
-    async def wait_for_agreement(self, height: int = 0) -> dict[str, Any]:
-        """Waits until all nodes are at the same block, at `height` or above. Returns one status."""
+    async def wait_for_agreement(self, height: int = 0, *, idle: bool = False) -> dict[str, Any]:
+        """Waits until all nodes are at the same block, at `height` or above. Returns one status.
+
+        With `idle`, the nodes must also have no pending transactions and no missing attachments.
+        """
         async with AsyncExitStack() as stack:
             apis = [await stack.enter_async_context(self.api(name)) for name in self.names]
 
             async def agreed() -> dict[str, Any] | None:
                 seen = await asyncio.gather(*(api.get_json("/v1/status") for api in apis))
+                if idle and any(
+                    each["mempool"]["transactions"] or each["attachments_missing"] for each in seen
+                ):
+                    return None
                 tips = {(each["height"], each["block_hash"], each["state_root"]) for each in seen}
                 return seen[0] if len(tips) == 1 and seen[0]["height"] >= height else None
 

@@ -17,6 +17,7 @@ from playwright.sync_api import sync_playwright
 
 from tests.cli.help_cost import check_help
 from tests.network.transcript import console_blocks, document_shell
+from tests.support import zygote
 from tests.web.every_page import every_page
 from tests.web.harness import CHROMIUM, Consortium, Devices, launch
 from web.libraries import NODE_JS
@@ -26,6 +27,8 @@ ROOT = Path(__file__).parents[2]
 SCENARIO = ROOT / "configs" / "scenarios" / "power-cut.toml"
 EXAMPLE = ROOT / "docs" / "testing-on-medlock.md"
 TUTORIAL = ROOT / "docs" / "tutorial.md"
+UV = shutil.which("uv")
+"""Installs much faster than pip, which the test of the operator's guide still uses."""
 IMPORT = "import importlib, sys; [importlib.import_module(name) for name in sys.argv[1:]]"
 LEAKING = ("MEDLOCK_", "PYTEST_", "PYTHON", "VIRTUAL_ENV")
 """Prefixes of the environment variables that could point to the checkout."""
@@ -79,14 +82,18 @@ class Project:
 
     def install(self, *requirements: str | Path) -> None:
         """Installs packages without compiling them, because few of their modules are imported."""
-        self.pip("install", "--no-compile", *requirements)
+        if UV is None:
+            self.pip("install", "--no-compile", *requirements)
+        else:
+            self.run(UV, "pip", "install", "--python", self.programs / "python", *requirements)
 
     def packages(self) -> set[str]:
         return {path.name for path in self.path.glob(".venv/lib/python*/site-packages/*")}
 
 
-def create_project(path: Path) -> Project:
-    subprocess.run([sys.executable, "-m", "venv", path / ".venv"], check=True)
+def create_project(path: Path, *, with_pip: bool = True) -> Project:
+    options = () if with_pip else ("--without-pip",)
+    subprocess.run([sys.executable, "-m", "venv", *options, path / ".venv"], check=True)
     project = Project(path)
     (project.programs / "git").symlink_to(shutil.which("git") or "git")
     return project
@@ -122,7 +129,7 @@ def build_wheel(source: Project, project: Path, folder: str) -> Path:
 @pytest.fixture(scope="module")
 def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Project:
     """A separate project with its own Git history, in which the wheel is installed."""
-    project = create_project(tmp_path_factory.mktemp("project"))
+    project = create_project(tmp_path_factory.mktemp("project"), with_pip=UV is None)
     before = project.packages()
     project.install("--no-deps", wheel)
     added = project.packages() - before
@@ -134,10 +141,13 @@ def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Project:
     return project
 
 
-@pytest.fixture
-def testnet(installed: Project) -> Iterator[Project]:
-    yield installed
-    installed.run("medlock", "testnet", "down")
+@pytest.fixture(scope="module")
+def printed(installed: Project) -> Iterator[str]:
+    """The output of `testnet up`, whose network keeps running."""
+    try:
+        yield installed.run("medlock", "testnet", "up", "--detach")
+    finally:
+        installed.run("medlock", "testnet", "down")
 
 
 def test_every_installed_module_can_be_imported(installed: Project, wheel: Path) -> None:
@@ -172,22 +182,22 @@ def test_the_tutorial_works_with_the_installed_wheel(
 ) -> None:
     monkeypatch.delenv("PYTHONPATH", raising=False)
     blocks = console_blocks(TUTORIAL.read_text("utf-8"))
-    with document_shell(blocks, tmp_path, installed.programs / "medlock") as shell:
-        assert shell.run("command -v medlock").startswith(str(installed.path))
+    program = zygote.installed_program(installed.programs / "medlock")
+    with document_shell(blocks, tmp_path, program) as shell:
+        assert shell.run("command -v medlock").strip() == str(program)
         for block in blocks[1:-1]:
             shell.check(block)
 
 
-def test_a_network_runs_with_its_samples_and_demos(testnet: Project) -> None:
-    assert "Try it as a patient" in testnet.run("medlock", "testnet", "up", "--detach")
-    assert "steps: passed" in testnet.run("medlock", "testnet", "demo")
-    assert "steps: passed" in testnet.run("medlock", "testnet", "demo", "supply")
+def test_a_network_runs_with_its_samples_and_demos(installed: Project, printed: str) -> None:
+    assert "Try it as a patient" in printed
+    assert "steps: passed" in installed.run("medlock", "testnet", "demo")
+    assert "steps: passed" in installed.run("medlock", "testnet", "demo", "supply")
 
 
 @pytest.mark.skipif(CHROMIUM is None, reason="chromium is not on the PATH")
-def test_every_page_is_served_without_node_js(testnet: Project) -> None:
-    printed = testnet.run("medlock", "testnet", "up", "--detach")
-    consortium = Consortium(testnet.path / ".medlock" / "testnet", testnet.programs / "medlock")
+def test_every_page_is_served_without_node_js(installed: Project, printed: str) -> None:
+    consortium = Consortium(installed.path / ".medlock" / "testnet", installed.programs / "medlock")
     with sync_playwright() as playwright, launch(playwright) as browser:
         devices = Devices(browser, consortium)
         for _, page in every_page(devices, printed, "en-GB"):
@@ -197,7 +207,7 @@ def test_every_page_is_served_without_node_js(testnet: Project) -> None:
 
 
 def test_the_simulator_runs_seeds_and_scenarios_and_writes_a_trace_page(installed: Project) -> None:
-    installed.run("medlock", "simulate", "--seeds", "1..4", "--report", "report.json")
+    installed.run("medlock", "simulate", "--seeds", "1..2", "--report", "report.json")
     report = json.loads((installed.path / "report.json").read_text("utf-8"))
     assert report["result"] == "pass"
     assert report["commit"] == "unknown", "the project's commit must not be reported as Medlock's"

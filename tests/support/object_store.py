@@ -5,13 +5,12 @@ import itertools
 import json
 import os
 import shutil
-import socket
 import subprocess
 import tempfile
 import threading
 import time
 from collections.abc import Callable
-from contextlib import ExitStack, closing, suppress
+from contextlib import closing, suppress
 from functools import cache
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -25,6 +24,7 @@ from minio import Minio
 from minio.error import MinioException
 
 from storage.packs import LARGE_BYTES_MIN
+from testnet.plan import free_ports
 from tests.support.waiting import TIMEOUT_S, until
 
 ACCESS_KEY: Final = "MEDLOCKTESTACCESSKEY"
@@ -47,7 +47,8 @@ class Server:
         identity = {"name": "test", "credentials": [keys], "actions": ["Admin", "Read", "Write"]}
         (self._folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
         parts = ("s3", "master", "volume", "filer")
-        ports = _free_ports([f"{part}.port{kind}" for part in parts for kind in ("", ".grpc")])
+        names = [f"{part}.port{kind}" for part in parts for kind in ("", ".grpc")]
+        ports = dict(zip(names, free_ports(len(names)), strict=True))
         self.port, self._ports = ports["s3.port"], ports.values()
         options = [f"-{name}={port}" for name, port in ports.items()]
         options += ["-ip=127.0.0.1", "-dir=.", "-s3", "-s3.config=s3.json", "-s3.port.iceberg=0"]
@@ -199,14 +200,6 @@ def write_credentials(path: Path, secret_key: str = SECRET_KEY) -> Path:
     path.touch(0o600)
     path.write_text(f"{ACCESS_KEY}:{secret_key}\n")
     return path
-
-
-def _free_ports(names: list[str]) -> dict[str, int]:
-    with ExitStack() as held:
-        return {
-            name: held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
-            for name in names
-        }
 
 
 @cache

@@ -22,17 +22,18 @@ import sys
 import tempfile
 import time
 import traceback
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from functools import cache, partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, NoReturn
 
+from tests.support.ports import take_turns
 from tests.support.waiting import TIMEOUT_S
 
 ROOT = Path(__file__).parents[2]
-PRELOADED = ("cli", "client", "node", "gateway", "testnet", "biip")
+PACKAGES = ("cli", "client", "node", "gateway", "testnet")
 HASH_SEEDS = ("1", "2")
 """One server runs per seed, so that nodes disagree if a result depends on the order of a set."""
 PR_SET_CHILD_SUBREAPER = 36
@@ -48,6 +49,11 @@ with socket.socket(socket.AF_UNIX) as zygote:
     zygote.shutdown(socket.SHUT_WR)
     sys.exit(struct.unpack("ii", zygote.makefile("rb").read(8))[1])
 """
+_INSTALLED_PROGRAM = """#!/bin/sh
+[ -e '{folder}/used'"$1" ] && exec '{forked}' "$@"
+: >'{folder}/used'"$1"
+exec '{real}' "$@"
+"""
 
 
 def program(patches: str = "") -> Path:
@@ -56,31 +62,58 @@ def program(patches: str = "") -> Path:
     The first call starts the servers. `patches` names a module whose `installed` context manager
     changes the product in them.
     """
-    return _start_servers(patches) / "medlock"
+    return _checkout_program(patches)
 
 
 @cache
-def _start_servers(patches: str) -> Path:
-    folder = Path(tempfile.mkdtemp(prefix="medlock-zygote-"))
-    atexit.register(shutil.rmtree, folder)
-    servers = [
-        subprocess.Popen(
-            [sys.executable, "-m", __name__, folder / seed, patches],
-            cwd=ROOT,
-            env=os.environ | {"PYTHONHASHSEED": seed},
+def _checkout_program(patches: str) -> Path:
+    return _start_servers(Path(sys.executable), ROOT, dict(os.environ), "", patches)
+
+
+@cache
+def installed_program(real: Path) -> Path:
+    """Works like `program`, but runs the wheel whose `medlock` executable is `real`.
+
+    The first use of each top-level command runs `real` itself, to test what that command imports.
+    """
+    folder = _temporary_folder()
+    (folder / "tests").symlink_to(ROOT / "tests")  # The rest of the checkout must stay hidden.
+    environ = {name: text for name, text in os.environ.items() if not name.startswith("PYTHON")}
+    forked = _start_servers(real.with_name("python"), folder, environ, "medlock.", "")
+    text = _INSTALLED_PROGRAM.format(folder=folder, forked=forked, real=real)
+    return _write_program(folder, text)
+
+
+def _start_servers(python: Path, cwd: Path, environ: dict[str, str], *arguments: str) -> Path:
+    """Starts one server per hash seed, and returns the program that sends commands to them."""
+    folder = _temporary_folder()
+    # One at a time, so that only the first has to compile the modules.
+    for seed in HASH_SEEDS:
+        server = subprocess.Popen(
+            [python, "-m", __name__, folder / seed, *arguments],
+            cwd=cwd,
+            env=environ | {"PYTHONHASHSEED": seed},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         )
-        for seed in HASH_SEEDS
-    ]
-    for server in servers:
         atexit.register(server.communicate)
         assert server.stdout is not None
         assert server.stdout.readline() == b"ready\n"
-    path = folder / "medlock"
-    path.write_text(_PROGRAM.format(python=sys.executable, path=str(folder / HASH_SEEDS[0])))
-    path.chmod(0o755)
+    text = _PROGRAM.format(python=sys.executable, path=str(folder / HASH_SEEDS[0]))
+    return _write_program(folder, text)
+
+
+def _temporary_folder() -> Path:
+    folder = Path(tempfile.mkdtemp(prefix="medlock-zygote-"))
+    atexit.register(shutil.rmtree, folder)
     return folder
+
+
+def _write_program(folder: Path, text: str) -> Path:
+    path = folder / "medlock"
+    path.write_text(text)
+    path.chmod(0o755)
+    return path
 
 
 class Fork:
@@ -145,14 +178,18 @@ class Fork:
         self.poll(TIMEOUT_S)
 
 
-def serve(address: Path) -> None:
-    """Runs commands until standard input closes, which happens even if the tests are killed."""
-    for name in PRELOADED:
+def serve(address: Path, prefix: str) -> None:
+    """Runs commands until standard input closes, which happens even if the tests are killed.
+
+    `prefix` precedes the names of the product's packages.
+    """
+    for name in (*(prefix + each for each in PACKAGES), "biip"):
         for module in pkgutil.walk_packages(importlib.import_module(name).__path__, f"{name}."):
             with suppress(ImportError):  # An optional dependency may be missing.
                 importlib.import_module(module.name)
     forking = vars(subprocess) | {"Popen": partial(_start_node, address.parent)}
-    vars(sys.modules["testnet.processes"])["subprocess"] = SimpleNamespace(**forking)
+    vars(sys.modules[f"{prefix}testnet.processes"])["subprocess"] = SimpleNamespace(**forking)
+    take_turns(sys.modules[f"{prefix}testnet.plan"].free_ports)
     gc.freeze()
     gc.enable()
     if sys.platform == "linux":
@@ -178,7 +215,7 @@ def serve(address: Path) -> None:
                 signal.signal(signal.SIGCHLD, signal.SIG_DFL)
                 for inherited in (exited, wakeup, listener, *callers.values()):
                     inherited.close()
-                _run(caller)
+                _run(caller, sys.modules[f"{prefix}cli.main"].main)
             callers[pid] = caller
             _reply(caller, pid)
 
@@ -210,7 +247,7 @@ def _reply(caller: socket.socket, number: int) -> None:
         caller.send(_NUMBER.pack(number))
 
 
-def _run(caller: socket.socket) -> NoReturn:
+def _run(caller: socket.socket, main: Callable[[list[str]], object]) -> NoReturn:
     """Runs one command in the forked process."""
     code = CRASHED
     try:
@@ -227,7 +264,7 @@ def _run(caller: socket.socket) -> NoReturn:
         os.environ.update(environment)
         time.tzset()
         sys.argv = ["medlock", *arguments]
-        sys.modules["cli.main"].main(arguments)
+        main(arguments)
     except SystemExit as ended:
         code = int(ended.code or 0)
     except BaseException:  # noqa: BLE001 - printed as the interpreter would print it
@@ -241,5 +278,5 @@ def _run(caller: socket.socket) -> NoReturn:
 
 if __name__ == "__main__":
     gc.disable()  # Nearly everything that importing allocates stays alive.
-    with importlib.import_module(sys.argv[2]).installed() if sys.argv[2] else nullcontext():
-        serve(Path(sys.argv[1]))
+    with importlib.import_module(sys.argv[3]).installed() if sys.argv[3] else nullcontext():
+        serve(Path(sys.argv[1]), sys.argv[2])

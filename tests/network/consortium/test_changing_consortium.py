@@ -81,7 +81,7 @@ async def test_a_fifth_member_becomes_a_validator_and_reads_shared_records(
     consortium.start(NEW)
     (waiting,) = (await async_until(lambda: consortium.status(NEW)))["reasons"]
     assert waiting["code"] == "member.not_admitted"
-    assert "waiting to be admitted" in consortium.log(NEW)
+    await async_until(lambda: "waiting to be admitted" in consortium.log(NEW))
     assert await failing_routes(consortium, NEW) == []
 
     async with consortium.load():
@@ -256,7 +256,11 @@ async def test_the_first_member_is_removed(consortium: Consortium) -> None:
     opened = await consortium.run_as(B, *leaving, version=NEXT_VERSION)
     await consortium.vote(opened, B, MANUFACTURER, NEW)
     await consortium.submit(B, B, enrollment())
-    assert A not in (await consortium.wait_for_agreement(*others))["peers"]
+
+    async def is_disconnected() -> bool:
+        return A not in (await consortium.wait_for_agreement(*others))["peers"]
+
+    await async_until(is_disconnected)
     with pytest.raises(ApiError):
         await consortium.submit(B, A, enrollment())
     assert (await consortium.wait_for_exit(A, signal.SIGTERM))[0] == 0

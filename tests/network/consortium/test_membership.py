@@ -142,7 +142,8 @@ async def test_a_member_creates_and_announces_a_node_that_then_follows_the_chain
     medlock("init", "--org", NEW, "--genesis", genesis, "--dir", newcomer.path, *listening)
     newcomer.start()
     await async_until(lambda: newcomer.has_reached(0, "observing"))
-    assert "the node of pharmacy has not been announced with this key" in newcomer.log()
+    unannounced = "the node of pharmacy has not been announced with this key"
+    await async_until(lambda: unannounced in newcomer.log())
     announce = ("node", "announce", "--dir", newcomer.path, "--json")
     alone = medlock(*announce, exit_code=2)
     assert "pass --api with the URL" in alone.err

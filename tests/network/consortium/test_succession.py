@@ -10,9 +10,11 @@ import pytest
 from client.builder import Provision
 from client.errors import ApiError
 from ledger.schema.consortium import ProposalVote, ValidatorRemove
+from node.operator.directory import Directory
 from tests.gateway.http.harness import observation, patient, transaction
 from tests.network.gateways import A, B, Gateways
 from tests.network.harness import CommandResult, Testnet, running
+from tests.network.reconfigured import log
 from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -67,9 +69,13 @@ async def test_records_of_a_former_member_stay_readable_through_its_successor(
             return "member.former" in await response.text()
 
     await async_until(knows_it_left)
-    logs = "".join(each.read_text() for each in (network.path / A / "log").iterdir())
-    assert "this organization was removed from the consortium" in logs
-    assert A not in (await network.get(B))["peers"]
+    removed = "this organization was removed from the consortium"
+    await async_until(lambda: removed in log(Directory(network.path / A)))
+
+    async def is_disconnected() -> bool:
+        return A not in (await network.get(B))["peers"]
+
+    await async_until(is_disconnected)
     with pytest.raises(ApiError):
         async with network.api(B, A) as api:
             await api.members()

@@ -13,14 +13,17 @@ from client.api import connect
 from client.errors import ApiError
 from client.transport import RetryPolicy
 from node.operator.directory import Directory
-from testnet import processes
 from tests.network.harness import Testnet, running
+from tests.network.reconfigured import log
 from tests.support.certificates import certificate_for
-from tests.support.waiting import async_until
+from tests.support.waiting import async_until, until
+from tests.support.zygote import Fork
 
 pytestmark = pytest.mark.long
 
-AHEAD_MS = 11_000
+AHEAD_MS = 16_000
+"""Six seconds above the allowed drift, so that a proposal is too early even if it is handled late.
+A larger offset delays the first sign-in at that node."""
 HOUR_MS = 3_600_000
 SKEWED = "wholesaler"
 
@@ -82,18 +85,18 @@ async def test_a_clock_jump_is_logged_and_stops_no_other_node(
     offset = f"clock_offset_ms = {hours * HOUR_MS}\n"
     toml.write_text(original.replace("development = true\n", f"development = true\n{offset}"))
     directory = Directory(faulty_network.path / SKEWED)
-    process = processes.spawn(directory)
+    before = log(directory).count("block.time_off")
+    process = Fork(("run", "--dir", directory.path))
     try:
 
         async def is_logged() -> bool:
             await faulty_network.commit("hospital-a")
-            return "block.time_off" in (directory.log_path / "node.log").read_text()
+            return log(directory).count("block.time_off") > before
 
         await async_until(is_logged)
     finally:
         toml.write_text(original)
         process.kill()
-        process.wait()
     faulty_network.testnet("restart", SKEWED)
     await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"))
 
@@ -110,7 +113,7 @@ async def test_a_node_with_an_expired_api_certificate_keeps_voting(
     files = f'[api]\ntls_certificate = "{expired.certificate}"\ntls_key = "{expired.key}"\n'
     toml.write_text(original.replace("[api]\n", files))
     directory = Directory(faulty_network.path / SKEWED)
-    process = processes.spawn(directory)
+    process = Fork(("run", "--dir", directory.path))
     try:
         context = ssl.create_default_context(cafile=str(expired.certificate))
         base = faulty_network.base(SKEWED).replace("http://", "https://")
@@ -123,12 +126,11 @@ async def test_a_node_with_an_expired_api_certificate_keeps_voting(
             return caught.value.code == "api.tls"
 
         await async_until(rejected)
-        assert "the API certificate has expired" in (directory.log_path / "node.log").read_text()
+        until(lambda: "the API certificate has expired" in log(directory))
         faulty_network.testnet("kill", "hospital-b")
         await faulty_network.commit("hospital-a")
     finally:
         toml.write_text(original)
         process.kill()
-        process.wait()
     faulty_network.up()
     await faulty_network.wait_for_agreement()

@@ -32,7 +32,7 @@ async def test_the_primary_is_killed_under_load(faulty_network: Testnet) -> None
 async def test_a_network_split_in_half_commits_nothing_and_reports_why(
     faulty_network: Testnet,
 ) -> None:
-    before = await faulty_network.wait_for_agreement()
+    before = await faulty_network.wait_for_agreement(idle=True)
     faulty_network.testnet("partition", "hospital-a,hospital-b/manufacturer,wholesaler")
     waiting = [faulty_network.new_transaction(), faulty_network.new_transaction()]
     for node, signed in zip(("hospital-a", "wholesaler"), waiting, strict=True):
@@ -67,7 +67,7 @@ async def test_a_bundle_put_again_after_a_lost_quorum_registers_one_patient(
     error = json.loads(output.err.splitlines()[-1])["error"]
     assert error["code"] == "E040"
     faulty_network.testnet("heal")
-    await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"))
+    await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"), idle=True)
     done = faulty_network.run("record", *put).document
     (wallet,) = set((faulty_network.path / "wallets").glob("patient-*")) - before
     assert {f"patient-{each['patient']}" for each in done["records"]} == {wallet.stem}
@@ -79,7 +79,7 @@ async def test_a_bundle_put_again_after_a_lost_quorum_registers_one_patient(
 async def test_three_nodes_continue_without_the_fourth_which_catches_up_later(
     faulty_network: Testnet,
 ) -> None:
-    before = await faulty_network.wait_for_agreement()
+    before = await faulty_network.wait_for_agreement(idle=True)
     faulty_network.testnet("partition", "wholesaler/hospital-a,hospital-b,manufacturer")
     heights = [await faulty_network.commit("hospital-b") for _ in range(5)]
     assert heights[-1] > before["height"]

@@ -37,9 +37,9 @@ def largest(data: Path) -> Path:
 
 
 @pytest.fixture
-def stopped(faulty_network: Testnet, tmp_path: Path) -> Path:
+async def stopped(faulty_network: Testnet, tmp_path: Path) -> Path:
     """A copy of the directory of a node that was killed after committing."""
-    faulty_network.up()
+    await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"), idle=True)
     faulty_network.testnet("kill", DAMAGED)
     return Path(shutil.copytree(faulty_network.path / DAMAGED, tmp_path / DAMAGED))
 
@@ -81,7 +81,7 @@ async def test_wiped_attachments_and_a_wiped_store_are_resynced(
 
 
 async def test_a_node_with_a_damaged_vote_record_does_not_vote(faulty_network: Testnet) -> None:
-    await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"))
+    await faulty_network.wait_for_agreement(await faulty_network.commit("hospital-a"), idle=True)
     faulty_network.testnet("kill", DAMAGED)
     for slot in (faulty_network.path / DAMAGED / "votes").glob("slot-*"):
         raw = bytearray(slot.read_bytes())

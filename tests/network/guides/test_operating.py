@@ -23,6 +23,7 @@ from node.operator.directory import Directory
 from testnet.plan import free_ports
 from testnet.processes import stop
 from tests.network.transcript import ROOT, Shell, console_blocks
+from tests.support import zygote
 from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -39,7 +40,12 @@ class OperatorShell(Shell):
         until(self._has_settled)
         kept = self.folder / "shell"
         keep = f"unset {' '.join(self.variables)}; {{ export -p; echo cd $PWD; }} > {kept}"
-        return super().run(f"source {kept}\n{command}\n{keep}")
+        return super().run(f"source {kept}\n{self._forking()}\n{command}\n{keep}")
+
+    def _forking(self) -> str:
+        """Returns a shell function that forks `medlock`, once the guide has put it on the PATH."""
+        real = Shell.run(self, f"source {self.folder / 'shell'}; command -v medlock").strip()
+        return real and f'medlock() {{ {zygote.installed_program(Path(real))} "$@"; }}'
 
     def nodes(self) -> list[Directory]:
         found = (Directory(each.parent) for each in self.folder.glob("*/*/node.toml"))

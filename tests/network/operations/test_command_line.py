@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from tests.network.harness import NODES, Testnet, medlock
+from tests.network.harness import NODES, Testnet, medlock, running
 
 pytestmark = pytest.mark.network
 ROOT = Path(__file__).parents[3]
@@ -115,12 +115,12 @@ def test_a_node_can_be_killed_paused_and_restarted(faulty_network: Testnet) -> N
 
 def test_inspect_does_not_modify_a_stopped_store(tmp_path: Path) -> None:
     path = tmp_path / "net"
-    started = medlock("testnet", "up", "-n", "1", "--detach", "--json", "--dir", path).document
-    medlock("testnet", "down", "--dir", path)
+    with running(path, names=NODES[:1]) as single:
+        height = asyncio.run(single.commit("hospital-a"))
     store = path / "hospital-a" / "data"
     before = {each.name: each.read_bytes() for each in store.iterdir() if each.is_file()}
     shown = medlock("inspect", "--dir", path / "hospital-a", "--json").document
-    assert shown["chain"]["height"] == started["nodes"][0]["height"] > 0
+    assert shown["chain"]["height"] == height > 0
     assert before == {each.name: each.read_bytes() for each in store.iterdir() if each.is_file()}
     (store / "CURRENT").unlink()
     damaged = medlock("inspect", "--dir", path / "hospital-a", "--json", exit_code=7).document

@@ -66,6 +66,7 @@ async def test_sign_in_and_links_work_behind_a_proxy(faulty_network: Testnet) ->
     outside.public = f"http://localhost:{port}"
     lines = f'public_url = "{outside.public}"\ntrusted_proxies = ["127.0.0.1"]\n'
     with reconfigured(faulty_network, "api", lines) as directory:
+        await faulty_network.wait_for_readiness(AT)
         async with proxy(port, node) as requested:
             gateways = Gateways(outside)
             await fhir_pages(gateways)

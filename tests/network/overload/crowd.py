@@ -5,7 +5,7 @@
 Keeps `CONNECTIONS` connections in the given state until it is killed, and reopens those that the
 node closes. Prints a line once each has connected. With PROXY, all connections come from that
 address and name their caller as a reverse proxy would. With the node's CERTIFICATE, they send a
-PROXY protocol header and then use TLS.
+PROXY protocol header and then use TLS, and the line also waits for `HANDSHAKES`.
 """
 
 import asyncio
@@ -23,6 +23,8 @@ CONNECTIONS = 5_000
 ADDRESSES = 1_000
 OPENING = 200
 """The number of connection attempts in progress at one time."""
+HANDSHAKES = 600
+"""The number of TLS connections that complete before the crowd is ready: more than a node keeps."""
 RECONNECT_S = 0.1
 """The pause before a closed connection is reopened."""
 DRIP_S = 0.5
@@ -115,9 +117,13 @@ FORWARDED: dict[str, Callable[[bytes], Behavior]] = {
 """The states behind a proxy, which connects only once it has all headers of a request."""
 
 
+def proxy_header(caller: str) -> bytes:
+    return f"PROXY TCP4 {caller} 127.0.0.1 50000 443\r\n".encode()
+
+
 async def start_tls(writer: asyncio.StreamWriter, caller: str, context: ssl.SSLContext) -> None:
     """Sends a PROXY protocol header that names `caller`, then performs the TLS handshake."""
-    writer.write(f"PROXY TCP4 {caller} 127.0.0.1 50000 443\r\n".encode())
+    writer.write(proxy_header(caller))
     await writer.start_tls(context, server_hostname="127.0.0.1")
 
 
@@ -129,6 +135,7 @@ async def crowd(
     asyncio.sslproto.SSLProtocol.max_size = 1 << 12
     opening = asyncio.Semaphore(OPENING)
     arrived, everyone = count(1), asyncio.Event()
+    handshakes, encrypted = count(1), asyncio.Event()
 
     async def hold(number: int) -> None:
         """Keeps one connection open, reconnecting forever."""
@@ -144,12 +151,20 @@ async def crowd(
                     )
                 if first and next(arrived) == CONNECTIONS:
                     everyone.set()
-                first = False
                 try:
-                    if context is not None:
+                    if context is None:
+                        await act(reader, writer)
+                    elif first:
+                        # The node counts the caller from this header. A handshake on each of the
+                        # first connections would delay the start by 40 CPU seconds.
+                        writer.write(proxy_header(address))
+                    else:
                         await start_tls(writer, address, context)
-                    await act(reader, writer)
+                        if next(handshakes) == HANDSHAKES:
+                            encrypted.set()
+                        await act(reader, writer)
                 finally:
+                    first = False
                     writer.close()
             await asyncio.sleep(RECONNECT_S)
 
@@ -157,6 +172,8 @@ async def crowd(
         for number in range(CONNECTIONS):
             tasks.create_task(hold(number))
         await everyone.wait()
+        if context is not None:
+            await encrypted.wait()
         sys.stdout.write("crowded\n")
         sys.stdout.flush()
 

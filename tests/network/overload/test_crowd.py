@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.network, pytest.mark.long]
 PROXY = "127.8.0.1"
 ROUNDS = 10
 KEEP_ALIVE_S = 2
-PAUSE_S = 0.2
+PAUSE_S = 0.1
 """Spreads the samples over the crowd's cycle of connecting and being dropped."""
 
 

@@ -14,6 +14,7 @@ from tests.network.delays import DELAY_MAX, NOISE, Meter
 from tests.network.gateways import Gateways
 from tests.network.harness import Testnet
 from tests.network.overload.producers import PATIENTS, PRODUCERS, Callers, Table, gets_health
+from tests.support.campaign import rounds
 from tests.support.waiting import async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -36,6 +37,12 @@ SHARES = {
     "connections with a token": 0.4,
 }
 """The minimum usage of each shared table while the greedy caller is active."""
+SMALLER_TABLES = """
+import node.api.server.limits
+node.api.server.limits.TOKENS_MAX = 1_024
+node.api.server.limits.JTI_MAX = 8_192
+"""
+"""Only a campaign takes the time for the 32,768 sign-ins that fill the real tables."""
 LOWER_LIMITS = f"""
 import gateway.records.access_log, gateway.records.local_log
 gateway.records.access_log.WAITING_MAX = {2 * PATIENTS}
@@ -113,7 +120,9 @@ async def test_a_caller_that_takes_all_its_shares_does_not_delay_others(network:
 def callers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callers]:
     """Callers on a separate network, because its tables stay full for minutes."""
     folder = tmp_path_factory.mktemp("callers")
-    (folder / "sitecustomize.py").write_text(LOWER_LIMITS)
+    (folder / "sitecustomize.py").write_text(
+        LOWER_LIMITS if rounds(1) > 1 else SMALLER_TABLES + LOWER_LIMITS
+    )
     network = Testnet(folder / "testnet")
     network.up("--set", "gateway.epcis_hosts=127.0.0.1", "--launcher", f"env PYTHONPATH={folder}")
     gateways = Gateways(network)
@@ -169,6 +178,9 @@ async def test_a_caller_that_fills_its_share_of_a_table_does_not_delay_others(
             await asyncio.gather(filling, return_exceptions=True)
             if not producer.needs_quorum:
                 network.testnet("heal")
+                # The next test must not compete with the transactions that have piled up.
+                await network.wait_for_readiness(AT)
+                await network.wait_for_agreement(idle=True)
 
 
 async def test_every_table_that_callers_can_fill_has_a_producer(network: Testnet) -> None:

@@ -38,7 +38,8 @@ def put(uncompressed: Testnet, fhir: Path) -> dict[str, Any]:
         ).document
         for name in (*ORGANIZATION_BUNDLES, *PATIENT_BUNDLES)
     }
-    asyncio.run(uncompressed.wait_for_agreement(max(each["height"] for each in printed.values())))
+    height = max(each["height"] for each in printed.values())
+    asyncio.run(uncompressed.wait_for_agreement(height, idle=True))
     return printed
 
 

@@ -213,6 +213,7 @@ async def test_only_a_standing_consent_works_while_the_authors_node_is_down(
     await gateways.network.wait_for_agreement()
     gateways.network.kill_and_wait(A)
     try:
+        await gateways.network.commit(B)  # Otherwise the read could wait for a view change.
         served = await gateways.get(B, standing.path, "doctor-b")
         assert served.status == 200, served.body
         assert served.document["code"] == observation()["code"]
@@ -293,6 +294,11 @@ async def test_a_tampered_local_log_is_detected_and_no_entry_is_skipped(
     assert "was modified" in await async_until(deferred_problem)
     log = b"".join(each.read_bytes() for each in (gateways.network.path / A / "log").iterdir())
     assert b"local log" in log
+
+    async def has_sent_all() -> bool:
+        return len(await gateways.accesses(case.pseudonym)) >= before + 3
+
+    await async_until(has_sent_all, "the gateway to commit three lines")
     await gateways.network.commit(A)
     assert len(await gateways.accesses(case.pseudonym)) == before + 3, (
         "the running gateway must commit the line that was removed from the file"

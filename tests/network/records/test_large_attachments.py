@@ -48,7 +48,7 @@ async def test_a_large_attachment_is_replicated_on_upload_and_then_committed(
     built = await imaging(network)
     large = max(built.attachments, key=len)
     assert len(large) > CONTENT_BYTES
-    height = (await network.get(AT))["height"]
+    height = (await network.wait_for_agreement(idle=True))["height"]
     async with network.api(AT) as api:
         digest = await api.put_attachment(large)
 

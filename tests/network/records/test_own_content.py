@@ -69,7 +69,7 @@ async def test_observer_stores_little_more_than_its_own_content(gateways: Gatewa
         own_bytes = sum(len(each[0]["text"]) for each in notes)
         findings = [observation(note=each) for each in notes]
         await gateways.load(name, transaction(patient("Sam", name), *findings))
-    await network.wait_for_agreement()
+    await network.wait_for_agreement(idle=True)
     grown = {name: (len(stored(network, name)) - before[name]) / own_bytes for name in writers}
     assert 1 <= grown[A] <= 1.2
     assert 1 <= grown[B] <= 1.2
@@ -83,9 +83,10 @@ async def test_reads_and_erasures_survive_a_dead_and_a_lying_validator(
     liz, record, ciphertext = await written(gateways, "consent")
     unconscious, summary, urgent = await written(gateways, "emergency")
     await gateways.grant(liz, Provision())
-    await network.wait_for_agreement()
+    await network.wait_for_agreement(idle=True)
     assert ciphertext not in stored(network, B)
     network.kill_and_wait(DOWN)
+    await network.commit(B)  # A view change would use up the time that a read may take.
     for path in (network.path / LYING / "attachments").rglob("*"):
         for content in (ciphertext, urgent) if path.is_file() else ():
             if (at := path.read_bytes().find(content)) >= 0:
@@ -102,7 +103,7 @@ async def test_reads_and_erasures_survive_a_dead_and_a_lying_validator(
     reason = tmp_path / "reason"
     reason.write_text("unconscious after an accident", "utf-8")
     opening = ("open", "--patient", unconscious.hex(), "--note-file", reason)
-    network.run("emergency", *opening, "--as", "doctor-b")
+    network.run("emergency", *opening, "--as", "doctor-b", "--node", B)
     read = await gateways.get(B, f"/Observation/{summary.hex()}", "doctor-b", purpose="ETREAT")
     assert read.status == 200, read.body
     assert ciphertext in stored(network, B)

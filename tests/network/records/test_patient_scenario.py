@@ -98,7 +98,7 @@ async def load_bundles(gateways: Gateways, fhir: Path) -> Scenario:
     for name in (*ORGANIZATION_BUNDLES, *PATIENT_BUNDLES):
         bundle = json.loads((fhir / f"{name}.json").read_bytes())
         loaded[name] = Loaded(bundle, await gateways.load(A, bundle))
-    await gateways.network.wait_for_agreement()
+    await gateways.network.wait_for_agreement(idle=True)
     return Scenario(gateways, loaded)
 
 
@@ -157,6 +157,7 @@ async def test_consent_allows_reading_and_revocation_ends_it(
     assert {it.contents for it in logged.values()} == {
         (AccessedContent(each, general.author),) for each in both
     }
+    await network.wait_for_agreement()
     releases = await gateways.key_grants(liz.pseudonym)
     assert sorted((it.entry.access, it.reader) for it in releases) == [
         (each, organization_owner(B)) for each in sorted(logged)
@@ -221,6 +222,7 @@ async def test_an_emergency_opens_the_summary_and_nothing_else(
         if alert["kind"] == "emergency.open":
             assert alert["subject"] == emergency.hex()
             break
+    await network.wait_for_agreement()
     async with network.api(B, "doctor-b") as api:
 
         async def read_summary() -> None:
@@ -238,6 +240,7 @@ async def test_an_emergency_opens_the_summary_and_nothing_else(
     assert observation_read.status == 403
     logged = [each for each in await gateways.accesses(pseudonym, B) if each.entry.cited]
     assert {(each.entry.basis, each.entry.cited) for each in logged} == {("emergency", emergency)}
+    await network.wait_for_agreement()
     (release,) = await gateways.key_grants(pseudonym)
     assert (release.category, release.entry.access) == (emergency_summary(pseudonym), logged[0].id)
 

@@ -1,6 +1,7 @@
 """EPCIS 2.0 on real nodes. The standard's example documents are captured under the recording policy
 and can be queried unchanged at any member. Private events reach only their parties."""
 
+import asyncio
 import json
 from collections.abc import Iterator
 from pathlib import Path
@@ -172,6 +173,7 @@ def hidden(gateways: Gateways) -> Testnet:
     as_manufacturer = ("--as", f"{MANUFACTURER}-administrator")
     member("supply", "product", "register", HIDDEN, "--hidden", *as_manufacturer)
     member("supply", "product", "share", HIDDEN, "wholesaler", *as_manufacturer)
+    asyncio.run(gateways.network.wait_for_agreement())
     return gateways.network
 
 

@@ -19,6 +19,7 @@ from testnet.network import await_agreement, operating
 from testnet.state import load_testnet
 from tests.network.harness import NODES, Testnet, running
 from tests.support.randomness import random_bytes
+from tests.support.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 PALLETS, PACKS_CASE = 5, 1_000
@@ -85,7 +86,7 @@ class Shipments:
         """Dispenses `pack` as hospital B through the node `at`, and returns the result code."""
         event = events.dispensing("hospital-b", [pack], now_ms())
         built = self.goods.capture("hospital-b", event, random_bytes(16)).sign(now_ms() + 600_000)
-        async with operating(self.goods.testnet, at) as transport:
+        async with operating(self.goods.testnet, at, TIMEOUT_S) as transport:
             try:
                 submitted = await Client(transport).submit(built.raw, built.attachments)
             except ApiError as error:
@@ -112,7 +113,7 @@ async def test_a_recall_names_all_holders_and_blocks_dispensing(
     builder = TransactionBuilder(goods.authors[MANUFACTURER].network, officer, random_bytes)
     builder.add(RecallOpen(recall, (lot,), True, "I", None))
     await goods.commit(MANUFACTURER, builder.sign(now_ms() + 600_000))
-    async with operating(goods.testnet, MANUFACTURER) as transport:
+    async with operating(goods.testnet, MANUFACTURER, TIMEOUT_S) as transport:
         api = Client(transport)
         recalled = to_document(await api.get(endpoints.RECALL, recall))
         found = to_document(await api.lot(lot))

@@ -6,11 +6,13 @@ The ledger's edge case tests pin which values are accepted, and the error codes 
 
 import asyncio
 import time
-from collections.abc import Iterator
-from contextlib import AsyncExitStack, suppress
+from collections import defaultdict
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import cache
 from hashlib import sha256
-from itertools import cycle
+from itertools import count, cycle
+from urllib.parse import parse_qsl
 
 import pytest
 from msgspec.structs import replace
@@ -23,6 +25,8 @@ from client.api import Client
 from client.builder import TransactionBuilder
 from client.crypto.category import CategoryName, Recipient, new_category_key, seal_category_key
 from client.errors import ApiError
+from client.transport import Request
+from gateway.fhir.http.context import BASE
 from ledger.actions import ACTION, Action
 from ledger.ids import organization_owner
 from ledger.rules import attachments_of
@@ -54,13 +58,13 @@ from tests.ledger.edge_cases.scenarios import (
 from tests.ledger.edge_cases.trials import Case, Trial, try_all
 from tests.ledger.edge_cases.values import locations_of, replaced
 from tests.ledger.harness import ENCRYPTION, key, person
-from tests.network.gateways import Gateways
 from tests.network.harness import NODES, Testnet, in_half_an_hour_ms, running
 from tests.support.randomness import random_bytes
-from tests.support.waiting import async_until
+from tests.support.waiting import POLL_S_MAX, async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 CONCURRENCY = 200
+READERS = 16
 OPENERS = [f"hospital-b-nurse{number}" for number in range(16)]
 """Clinicians who take turns in emergency scenarios, because each has a share of ten."""
 RESOURCES = ("AuditEvent", "Consent")
@@ -147,6 +151,24 @@ class ScenarioRunner:
             for afterwards in reversals(run):
                 await self._submit(api, afterwards)
             return code
+
+    async def run_rejected(self, cases: list[Case], run: str) -> dict[Case, str]:
+        """Runs edge cases of one scenario that should change nothing, and so can share its setup.
+
+        Returns "ok" or the error code of each.
+        """
+        api = next(self._apis)
+        self._pass_time()
+        step = await self._until_example(api, cases[0].scenario(self.harness, run))
+
+        async def submit(case: Case) -> str:
+            async with self._slots:
+                return (await self._submit(api, case.change(step)))[0]
+
+        codes = dict(zip(cases, await asyncio.gather(*map(submit, cases)), strict=True))
+        for afterwards in reversals(run):
+            await self._submit(api, afterwards)
+        return codes
 
     async def replace_key(self, case: Case, member: str) -> str:
         """Runs an edge case that replaces the key of `member`, which is allowed once an hour."""
@@ -240,11 +262,11 @@ def repeatable_trials() -> list[Trial]:
 
 async def test_no_accepted_edge_case_stops_a_node(network: Testnet) -> None:
     accepted = [each for each in repeatable_trials() if each.outcome == "ok"]
-    codes = await submit_all(network, accepted)
+    codes = await submit_accepted(network, [each.case for each in accepted])
     rejected = {
         f"{each.tag} {each.case.field} {each.value!r:.80}: {code}"
-        for each, code in zip(accepted, codes, strict=True)
-        if code != "ok" and code not in RACE_CODES
+        for each in accepted
+        if (code := codes[each.case]) != "ok" and code not in RACE_CODES
     }
     assert rejected == set()
     assert await unreadable(network, len(accepted)) == set()
@@ -256,13 +278,14 @@ async def test_no_accepted_edge_case_stops_a_node(network: Testnet) -> None:
 
 async def test_nodes_reject_the_edge_cases_that_the_ledger_rejects(network: Testnet) -> None:
     rejected = [each for each in repeatable_trials() if each.outcome != "ok"]
-    codes = await submit_all(network, rejected)
+    codes = await submit_rejected(network, [each.case for each in rejected])
     # A gateway opens epoch 1 by itself after a consent or key change, and may win that race.
     raced = ("key.unknown_epoch", 1, "ok")
     differing = {
         f"{each.tag} {each.case.field} {each.value!r:.80}: {code}, not {each.outcome}"
-        for each, code in zip(rejected, codes, strict=True)
-        if code not in {each.outcome, *RACE_CODES} and (each.outcome, each.value, code) != raced
+        for each in rejected
+        if (code := codes[each.case]) not in {each.outcome, *RACE_CODES}
+        and (each.outcome, each.value, code) != raced
     }
     assert not differing, "\n".join(sorted(differing))
     await check_all_nodes(network)
@@ -271,8 +294,9 @@ async def test_nodes_reject_the_edge_cases_that_the_ledger_rejects(network: Test
     await check_all_nodes(network)
 
 
-async def submit_all(network: Testnet, tried: list[Trial]) -> list[str]:
-    """Submits each edge case and returns the result codes."""
+@asynccontextmanager
+async def scenario_runner(network: Testnet) -> AsyncIterator[ScenarioRunner]:
+    """Yields a runner once every node has the staff and the setup that all scenarios need."""
     async with AsyncExitStack() as stack:
         apis = [await stack.enter_async_context(network.api(name)) for name in NODES]
         runner = ScenarioRunner(network, apis)
@@ -280,35 +304,62 @@ async def submit_all(network: Testnet, tried: list[Trial]) -> list[str]:
         await network.wait_for_agreement(await network.commit(NODES[0]))
         await runner.set_up()
         await network.wait_for_agreement(await network.commit(NODES[0]))
+        yield runner
+
+
+async def submit_rejected(network: Testnet, cases: list[Case]) -> dict[Case, str]:
+    """Submits edge cases that the ledger rejects, and returns their result codes."""
+    by_scenario = defaultdict(list)
+    for case in cases:
+        by_scenario[case.scenario].append(case)
+    runs = map(str, count(1))
+    async with scenario_runner(network) as runner:
+
+        async def submit(group: list[Case]) -> dict[Case, str]:
+            codes = await runner.run_rejected(group, next(runs))
+            if "ok" in codes.values():
+                # That case has changed the setup, so each of the others needs its own.
+                others = [case for case in group if codes[case] != "ok"]
+                again = (runner.run_case(case, next(runs)) for case in others)
+                codes.update(zip(others, await asyncio.gather(*again), strict=True))
+            return codes
+
+        found = await asyncio.gather(*map(submit, by_scenario.values()))
+    return {case: code for codes in found for case, code in codes.items()}
+
+
+async def submit_accepted(network: Testnet, cases: list[Case]) -> dict[Case, str]:
+    """Submits edge cases that the ledger accepts, and returns their result codes."""
+    async with scenario_runner(network) as runner:
         # Replacing a member's key ends the epochs of all other scenarios, so do that last.
-        last = [each.case for each in tried if each.case.scenario is rekey and each.outcome == "ok"]
-        first = [each.case for each in tried if each.case not in last]
+        last = [case for case in cases if case.scenario is rekey]
+        first = [case for case in cases if case not in last]
         runs = (runner.run_case(case, str(run)) for run, case in enumerate(first, start=1))
         codes = dict(zip(first, await asyncio.gather(*runs), strict=True))
         await check_all_nodes(network)
         for case, member in zip(last, NODES[: len(last)], strict=True):
             codes[case] = await runner.replace_key(case, member)
-        return [codes[each.case] for each in tried]
+        return codes
 
 
 async def unreadable(network: Testnet, runs: int) -> set[str]:
     """Returns the requests about the scenarios' patients that fail at hospital A's node."""
-    gateways = Gateways(network)
-    slots = asyncio.Semaphore(CONCURRENCY)
-    api = network.base("hospital-a")
     found = set()
 
-    async def fetch(path: str) -> None:
-        async with slots:
-            reply = await gateways.get("hospital-a", path)
-        if reply.status != 200:
-            found.add(f"{path}: {reply.status}")
+    async def fetch(api: Client, paths: Iterator[str]) -> None:
+        for path in paths:
+            route, _, query = path.partition("?")
+            try:
+                await api._transport.call(Request("GET", route, dict(parse_qsl(query))))
+            except ApiError as error:
+                found.add(f"{path}: {error.status}")
 
-    await fetch("/metadata")  # Signs in once for all requests.
     patients = [person(f"anna {run}").hex() for run in range(1, runs + 1)]
-    lists = [f"{api}/v1/patients/{patient}/{name}" for patient in patients for name in LISTS]
-    searches = [f"/{kind}?patient={patient}" for patient in patients for kind in RESOURCES]
-    await asyncio.gather(*map(fetch, lists + searches))
+    lists = [f"/v1/patients/{patient}/{name}" for patient in patients for name in LISTS]
+    searches = [f"{BASE}/{kind}?patient={patient}" for patient in patients for kind in RESOURCES]
+    paths = iter(lists + searches)
+    async with network.api("hospital-a") as api:
+        await asyncio.gather(*(fetch(api, paths) for _ in range(READERS)))
     return found
 
 
@@ -327,4 +378,4 @@ async def check_all_nodes(network: Testnet) -> None:
             for height in document["gateway"]["consumers"].values()
         )
 
-    await async_until(followed)
+    await async_until(followed, poll_s=POLL_S_MAX)
