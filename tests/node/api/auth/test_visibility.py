@@ -26,6 +26,7 @@ from tests.node.api.helpers import committed, with_a_record
 
 ABOUT_PATIENTS = {"patients", "records", "consents", "careplans", "identity-changes"}
 ABOUT_OTHER_THINGS = {
+    "activity",
     "chain",
     "cosignings",
     "genesis",
