@@ -92,7 +92,12 @@ VALUE_TYPES: list[tuple[Json, str, str]] = [
     ({"valueInteger": 0}, "0", " | Low"),
     ({"valueRange": limits(3, 5.5)}, "3 to 5.5 mg", ""),
     (
-        {"valueRatio": {"numerator": {"value": 1, "comparator": "<"}, "denominator": {"value": 64}}},
+        {
+            "valueRatio": {
+                "numerator": {"value": 1, "comparator": "<"},
+                "denominator": {"value": 64},
+            }
+        },
         "< 1 : 64",
         "",
     ),
@@ -117,6 +122,7 @@ CASES: list[tuple[Json, str]] = [
     (measured(5.000412, limits(1, 5)), "5.0004 mg | High"),
     (measured(4.999612, limits(1, 5)), "4.9996 mg"),
     (measured(199.99612, {"text": "<200"}), "199.996 mg"),
+    (measured(-2.000412, {"text": "-2 to 1,000"}), "-2.0004 mg"),
     (measured(5, limits(5, 5)), "5 mg"),
     (measured(0.1234567, comparator="<="), "≤ 0.1234567 mg"),
     (measured(5, limits(5, 9), comparator="<"), "< 5 mg | Low"),
@@ -138,8 +144,8 @@ CASES: list[tuple[Json, str]] = [
     (measured(7, unit="10*3/uL"), "7 × 10³/µL"),
     (measured(37, unit="Cel"), "37 °C"),
     (measured(7, unit=""), "7"),
-    (pressure(152, 95), "152/95 mmHg"),
-    (pressure(140.00312, 95.12345, limits(90, 140, "mm[Hg]")), "140.003/95.1 mmHg | High"),
+    (pressure(151.912345, 94.712345), "152/95 mmHg"),
+    (pressure(140.00312, 95.12345, limits(90, 140, "mm[Hg]")), "140.003/95 mmHg | High"),
     (
         pressure(250, 95, comparator=">"),
         "Lower blood pressure: 95 mmHg; Upper blood pressure: > 250 mmHg",
@@ -208,6 +214,7 @@ def test_synthea_patients_have_no_raw_code_unit_or_number(page: Page, fhir: Path
         assert all(f"Bill: US${amount:,.2f}" in titles for amount in bills)
 
         show(page, *resources)
+        expect(section(page, "Personal details").get_by_text("Date of birth")).to_be_hidden()
         expect(section(page, "Insurance and bills")).to_have_count(0)
         visit = section(page, "Visits").locator("li").first
         visit.locator("summary").click()
@@ -266,6 +273,27 @@ def test_summary_has_only_what_is_current_and_claims_only_what_it_knows(page: Pa
     expect(show(page, *past, isWhole=True)).to_contain_text("No current allergies are recorded")
     for more, props in (((), {}), ((), {"total": 7}), (({},), {"isWhole": True})):
         assert "are recorded" not in show(page, *past, *more, **props).inner_text()
+
+
+def damaged(value: Any) -> Iterator[Any]:
+    """Yields copies of `value` in which one element has the wrong type."""
+    yield from (None, "x", {"toString": 1})
+    if isinstance(value, list):
+        yield from ([each] for each in damaged(value[0]))
+    if isinstance(value, dict):
+        yield from (value | {name: it} for name in value for it in damaged(value[name]))
+
+
+def test_an_element_of_the_wrong_type_does_not_break_the_page(page: Page) -> None:
+    value = measured(1, limits(0, 5, age=limits(1, 99, "a"), **WOMEN), comparator="<")
+    price = {"value": 1, "currency": "EUR"}
+    whole = result("2020-01-01", value, component=[measured(2, limits(0, 5))], total=price)
+    resources = [each for each in damaged(whole) if isinstance(each, dict)]
+    expect(show(page, WOMAN, *resources, isFlat=True).locator("h3")).to_have_count(
+        len(resources) + 1
+    )
+    show(page, WOMAN, *resources)
+    assert chart_lines(page) != []
 
 
 def test_searches_and_filters(page: Page) -> None:
@@ -377,7 +405,12 @@ def test_long_record_shows_its_summary_first(consortium: Consortium, devices: De
         if value == count // 2:
             withheld.append(sealed.attachment)
             page.route(f"**/{sealed.hash.hex()}", lambda route: waiting.append(route))
-            return template | {"id": record.hex(), "record": entry, "header": text, "attachment": ""}
+            return template | {
+                "id": record.hex(),
+                "record": entry,
+                "header": text,
+                "attachment": "",
+            }
         return template | {"id": record.hex(), "record": entry, "attachment": text}
 
     def lengthen(route: Route) -> None:

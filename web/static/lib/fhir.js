@@ -54,6 +54,7 @@ export const GROUPS = {
   personal: ["Patient", "RelatedPerson"],
   rest: [],
 };
+const ONE_TIME = ["Immunization", "Procedure"];
 const BILLS = ["Claim", "ExplanationOfBenefit"];
 const CONCEPTS = ["code", "medicationCodeableConcept", "vaccineCode", "type", "description"];
 const DATES = [
@@ -124,6 +125,7 @@ export const statusesOf = (resource) =>
     .map((path) => text(resource, path))
     .concat(resource?.doNotPerform ? "do-not-perform" : "")
     .filter((code) => code && !USUAL_STATUSES.includes(code))
+    .filter((code) => code !== "completed" || !ONE_TIME.includes(resource.resourceType))
     .map((code) => plain("statuses", code) || code);
 
 /** @param {any} step */

@@ -14,6 +14,7 @@ const SYSTEMS = new Map([
 const RIGHT_TO_LEFT = /[\u0590-\u08ff\u200f\ufb1d-\ufdff\ufe70-\ufefc\u{10800}-\u{1efff}]/u;
 const DIRECTION_CONTROLS = /[\u202a-\u202e\u2066-\u2069]/g;
 const SNOMED_SUFFIX = / \((procedure|finding|disorder|situation|substance|regime\/therapy)\)$/;
+const LOINC_JARGON = / \[[\w #]+\/volume\]| \[(Entitic|Volume) \w+\]| by Automated count$/g;
 /** A laboratory reports at most this many digits. Longer values come from a calculation. */
 const REPORTED_DIGITS = 5;
 const SEXES = new Map(Object.entries({ 248152002: "female", 248153007: "male" }));
@@ -72,7 +73,7 @@ export const medicalName = (concept) =>
 /** @param {any} concept */
 export function nameOf(concept) {
   const code = text(concept, "coding.code");
-  const known = plain("codes", codeOf(concept)) || medicalName(concept);
+  const known = plain("codes", codeOf(concept)) || medicalName(concept).replace(LOINC_JARGON, "");
   return known || (code && t("fhir.unnamed", { code }));
 }
 
@@ -95,15 +96,17 @@ function decimal(value) {
 
 /**
  * Rounds a calculated value to about three digits, and to more if it would reach or cross a limit.
- * @param {number} value @param {number[]} limits
+ * @param {number} value @param {number[]} limits @param {string} unit
  */
-function rounded(value, limits) {
+function rounded(value, limits, unit) {
   const digits = Math.abs(value)
     .toExponential()
     .replace(/\.|e.*/g, "");
   if (digits.length <= REPORTED_DIGITS) return value;
   const whole = String(Math.trunc(Math.abs(value))).split(".")[0].length;
-  for (let count = Math.max(digits[0] === "1" ? 4 : 3, whole); count < digits.length; count++) {
+  const isCoarse = whole > 2 || (whole === 2 && unit === "mmHg");
+  const least = digits[0] === "1" ? 4 : 3;
+  for (let count = isCoarse ? whole : least; count < digits.length; count++) {
     const near = Number(value.toPrecision(count));
     const isSameSide = limits.every((each) => Math.sign(near - each) === Math.sign(value - each));
     if (isSameSide && Number.isFinite(near)) return near;
@@ -140,7 +143,8 @@ export const unitKey = (quantity) =>
 export function amount(quantity, limits) {
   if (!Number.isFinite(quantity?.value)) return "";
   const comparator = text(quantity, "comparator").replace("<=", "≤").replace(">=", "≥");
-  const value = limits && !comparator ? rounded(quantity.value, limits) : quantity.value;
+  const value =
+    limits && !comparator ? rounded(quantity.value, limits, unitOf(quantity)) : quantity.value;
   // A unit such as "10³/µL" must not look like more digits.
   return joined(
     " ",
@@ -152,9 +156,10 @@ export function amount(quantity, limits) {
 
 /** @param {any} price */
 export function money(price) {
+  if (!Number.isFinite(price?.value)) return "";
   const currency = text(price, "currency");
-  if (!(Math.abs(price?.value) < 1e15 && /^[A-Z]{3}$/.test(currency)))
-    return joined(" ", decimal(price?.value), currency);
+  if (Math.abs(price.value) >= 1e15 || !/^[A-Z]{3}$/.test(currency))
+    return joined(" ", decimal(price.value), currency);
   return number(price.value, { style: "currency", currency });
 }
 
@@ -202,6 +207,12 @@ export function momentOf(written) {
 export const quantityOf = (part) =>
   [part?.valueQuantity, { value: part?.valueInteger }].find((each) => Number.isFinite(each?.value));
 
+/** Returns every number that a range's text could mean. @param {string} written */
+const numbersIn = (written) =>
+  [".", ""]
+    .flatMap((comma) => written.replaceAll(",", comma).match(/\d*\.?\d+/g) ?? [])
+    .flatMap((digits) => [Number(digits), -digits]);
+
 /**
  * Formats the value of an observation or of one of its components.
  * @param {any} part @param {any} observation If given, the value is rounded within its ranges.
@@ -210,11 +221,7 @@ export function partValue(part, observation = null) {
   const ranges = [part, observation].flatMap((each) => all(each, "referenceRange"));
   const limits = ranges.flatMap((range) => [
     ...[range?.low?.value, range?.high?.value].filter(Number.isFinite),
-    ...(
-      text(range, "text")
-        .replaceAll(",", ".")
-        .match(/\d*\.?\d+/g) ?? []
-    ).map(Number),
+    ...numbersIn(text(range, "text")),
   ]);
   const period = ["start", "end"].map((end) => momentOf(text(part?.valuePeriod, end)));
   const ratio = ["numerator", "denominator"].map((each) => amount(part?.valueRatio?.[each]));
@@ -258,6 +265,7 @@ function isFor(/** @type {any} */ range, /** @type {Person} */ person, written =
     texts(each, "coding.code").some((code) => (SEXES.get(code) ?? code) === person.gender),
   );
   const ends = [range?.age?.low, range?.age?.high];
+  if (ends.some((end) => end && !Number.isFinite(end.value))) return false;
   if (!isForSex || !ends.some(Boolean)) return isForSex;
   const [day, born] = [written, person.birthDate ?? ""].map((each) =>
     Number(

@@ -14,6 +14,8 @@ import { dayOf, joined, plain } from "./values.js";
 const SEARCHED = /^(text|display|title|description|conclusion|valueString|patientInstruction)$/;
 const NO_FILTER = { search: "", group: "", author: "", from: "", to: "" };
 const SHOWN_FIRST = 5;
+/** A record with more entries collapses its less important sections. */
+const UNFOLDED_MAX = 25;
 /** The paths that lead from an entry to its visit. */
 const TO_VISIT = ["encounter", "context", "context.encounter", "item.encounter"];
 
@@ -76,7 +78,7 @@ function Browser({ items, Entry, isFlat }) {
   function section(name) {
     const heading = t(`fhir.groups.${name}`);
     let own = found.filter((item) => item.group === name);
-    if (isFlat) return list(heading, own, Infinity);
+    if (isFlat) return list(heading, own);
     if (!isFiltered && ["allergies", "medicines"].includes(name)) return null;
     if (!isFiltered && name === "insurance") own = own.filter((item) => !visitOf(item));
     if (name === "results")
@@ -87,7 +89,7 @@ function Browser({ items, Entry, isFlat }) {
           own.filter((item) => !isResult(item)),
         ),
       ];
-    if (name !== "visits" || !own.length) return list(heading, own);
+    if (name !== "visits" || !own.length) return list(heading, own, name !== "conditions");
     return html`<section class="card entries visits">
       <h2>${heading}</h2>
       <${Paged} items=${own} first=${2 * SHOWN_FIRST}>
@@ -96,12 +98,18 @@ function Browser({ items, Entry, isFlat }) {
     </section>`;
   }
   /** @param {string} heading @param {Item[]} items */
-  const list = (heading, items, first = SHOWN_FIRST) =>
-    items.length > 0 &&
-    html`<section class="card entries">
-      <h2>${heading}</h2>
-      <${Entries} ...${{ items, Entry, first }} />
+  function list(heading, items, isMinor = true) {
+    const title = html`<h2>${heading}</h2>`;
+    const entries = html`<${Entries}
+      ...${{ items, Entry }}
+      first=${isFlat ? Infinity : SHOWN_FIRST}
+    />`;
+    const isFolded = isMinor && !isFlat && !isFiltered && readable.length > UNFOLDED_MAX;
+    if (!items.length) return null;
+    return html`<section class="card entries">
+      ${isFolded ? html`<${Details} summary=${title}>${entries}<//>` : [title, entries]}
     </section>`;
+  }
   /** @param {keyof typeof NO_FILTER} name @param {object} attributes */
   const field = (name, attributes) =>
     html`<${Field}
@@ -117,6 +125,7 @@ function Browser({ items, Entry, isFlat }) {
   return html`${list(
       t("patient.record.failed"),
       items.filter(({ error }) => error),
+      false,
     )}
     <div role="search" class="no-print">
       ${field("search", { type: "search", autocomplete: "off", spellcheck: false })}
