@@ -404,7 +404,7 @@ def test_long_record_shows_its_summary_first(consortium: Consortium, devices: De
         text = base64.urlsafe_b64encode(sealed.attachment).decode()
         if value == count // 2:
             withheld.append(sealed.attachment)
-            page.route(f"**/{sealed.hash.hex()}", lambda route: waiting.append(route))
+            page.route(f"**/{sealed.hash.hex()}", lambda route, _: waiting.append(route))
             return template | {
                 "id": record.hex(),
                 "record": entry,

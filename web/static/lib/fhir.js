@@ -24,12 +24,12 @@ import { Details, html } from "./ui.js";
 import { t } from "./i18n.js";
 
 /**
- * @typedef {object} Surroundings What the rest of the record says about a resource.
+ * @typedef {object} RecordContext What the rest of the record says about a resource.
  * @property {import("../record/values.js").Person} person
  * @property {(resource: any, path: string) => any} follow Returns the target of a reference.
  */
 
-/** @type {Surroundings} */
+/** @type {RecordContext} */
 const ALONE = { person: {}, follow: () => undefined };
 export const Around = createContext(ALONE);
 

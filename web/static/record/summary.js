@@ -49,8 +49,8 @@ function isCurrent({ kind, resource }) {
   return !ENDED_MEDICINE.test(text(resource, "status"));
 }
 
-/** @param {Item[]} items @returns {import("../lib/fhir.js").Surroundings} */
-function surroundingsOf(items) {
+/** @param {Item[]} items @returns {import("../lib/fhir.js").RecordContext} */
+function contextOf(items) {
   const people = items.filter(({ kind }) => kind === "Patient");
   /** Merged records may disagree, and then no range is chosen by it. @param {string} field */
   function agreed(field) {
@@ -118,7 +118,7 @@ export function Fold({ summary, children }) {
  * @param {ViewProps & {isNamed?: boolean, children: Children}} props
  */
 export function Summary({ items, Entry, total = 0, isWhole, isNamed, children }) {
-  const around = useMemo(() => surroundingsOf(items), [items]);
+  const around = useMemo(() => contextOf(items), [items]);
   const isLoading = items.length < total;
   const failed = items.filter(({ error }) => error).length;
   // An entry that is not FHIR, such as a letter, may also name an allergy.

@@ -8,7 +8,7 @@ import { Results, isResult } from "./results.js";
 import { Entries, Fold, Paged, Summary, newestFirst } from "./summary.js";
 import { dayOf, joined, plain } from "./values.js";
 /** @import {ComponentChildren as Children} from "preact" */
-/** @import {Surroundings} from "../lib/fhir.js" */
+/** @import {RecordContext} from "../lib/fhir.js" */
 /** @import {Item, ViewProps} from "./summary.js" */
 
 const SEARCHED = /^(text|display|title|description|conclusion|valueString|patientInstruction)$/;
@@ -37,7 +37,7 @@ const wordsIn = (value, name = "", depth = 0) =>
       ? [value]
       : [];
 
-/** @param {Item} item @param {Surroundings} around */
+/** @param {Item} item @param {RecordContext} around */
 const searchText = ({ resource, kind, author, title }, around) =>
   folded(
     [title || subjectOf(resource, around), plain("kinds", kind), author, wordsIn(resource)].join(),
