@@ -8,6 +8,7 @@ from msgspec.structs import astuple
 from node.activity import INTERVAL_S, SAMPLES_MAX, WINDOW_S, ActivityLog
 from node.metrics import Metrics
 from tests.node.cluster import cluster
+from tests.support.waiting import async_until
 
 
 @dataclass
@@ -74,7 +75,8 @@ async def test_a_node_measures_the_latency_of_each_block(tmp_path: Path) -> None
         started_s = clock.monotonic_s()
         transaction_id = await running.backend.submit(four.transaction(), ())
         assert await running.backend.committed(transaction_id, 30)
-        assert value("medlock_commit_latency_seconds_count") == 1
+        # The block is in the store a moment before the node counts it.
+        assert await async_until(lambda: value("medlock_commit_latency_seconds_count")) == 1
         latency_s = value("medlock_commit_latency_seconds_sum")
         assert latency_s is not None
         assert 0 < latency_s <= clock.monotonic_s() - started_s

@@ -14,7 +14,10 @@ from playwright.sync_api import Locator, Page, Route, expect
 
 from chain.card import card_fingerprint
 from chain.receipt import RECEIPT, verify_receipt
+from chain.transaction import SIGNED
+from client.builder import TransactionBuilder
 from client.genesis_file import load_genesis, save_card
+from ledger.schema.consortium import ParametersChange, ParameterValue
 from ledger.schema.identity import PrincipalEnroll
 from node.operator.keys import for_restore, new_organization
 from testnet.network import partition
@@ -41,6 +44,13 @@ POLL_INTERVAL_MS = """() => new Promise((resolve) => {
 })"""
 """Evaluates to the delay of the timer that starts a poll of the node's condition."""
 PLOTTED = """() => [...document.querySelectorAll(".plot")].map((each) => each.plot?.data)"""
+CUT_OFF = """() => {
+  const send = fetch;
+  self.fetch = async (url, options) => url.endsWith("/v1/peers")
+    ? new Response(new ReadableStream({start: (body) => body.error(new TypeError("cut off"))}))
+    : send(url, options);
+}"""
+"""Makes one of the page's polls fail after the response's headers have arrived."""
 FIELDS = ("transactions_per_s", "commit_latency_ms", "mempool_transactions")
 
 
@@ -119,10 +129,9 @@ def test_explorer_finds_a_transaction_and_verifies_its_receipt(
 
     # The node lies: it changes a receipt, or sends a genuine one for another transaction.
     tampered = raw.replace(b"clinician", b"clinicial")
-    encoded = base64.urlsafe_b64encode(tampered).rstrip(b"=").decode()
     foreign = wait(consortium.get("hospital-a", f"/v1/receipts/{other['transactions'][0]['id']}"))
     for document, alert in (
-        ({"receipt": encoded}, "was changed"),
+        ({"receipt": base64url(tampered)}, "was changed"),
         (foreign, "another transaction"),
     ):
         respond(page, "receipts/*", document)
@@ -130,18 +139,33 @@ def test_explorer_finds_a_transaction_and_verifies_its_receipt(
         expect(page.get_by_role("alert")).to_contain_text(alert)
         expect(page.get_by_text("This receipt is genuine")).to_have_count(0)
 
-    rejected = entry | {"result": {"code": "principal.exists", "field": "actions[0]"}}
+    # A primary includes transactions with an integer that JavaScript cannot represent.
+    builder = TransactionBuilder(consortium.network, consortium.wallet(ADMINISTRATOR), random_bytes)
+    for _ in range(2):
+        builder.open_proposal(ParametersChange((ParameterValue("term_blocks", 2**63 - 1),)))
+    rejected = entry | {
+        "transaction": {"body": base64url(SIGNED.decode(builder.sign(0).raw).body)},
+        "result": {"code": "parameters.out_of_range", "field": "actions[0]"},
+    }
     respond(page, "blocks/*", block | {"transactions": [entry] * 50 + [rejected] * 974})
     find(page, height, "with 1,024 transactions")
     expect(page.locator("tbody tr")).to_have_count(50)
     page.get_by_role("button", name="Show more transactions").click()
-    expect(page.get_by_role("row", name="Rejected principal.exists")).to_have_count(50)
+    hostile = "proposal.open \u00d7 2 Rejected parameters.out_of_range"
+    expect(page.get_by_role("row", name=hostile)).to_have_count(50)
 
     (tmp_path / "receipt").write_bytes(tampered)
+    respond(page, "transactions/*", {"id": entry["id"], "status": "pending"})
+    find(page, entry["id"], "still waiting for a block")
+    page.unroute("**/v1/transactions/*")
     find(page, entry["id"], "took effect")
     page.get_by_role("link", name="Verify a receipt").click()
     page.get_by_label("Receipt or export").set_input_files(tmp_path / "receipt")
     expect(page.locator(".answer")).to_contain_text("was changed")
+
+
+def base64url(raw: bytes) -> str:
+    return base64.urlsafe_b64encode(raw).rstrip(b"=").decode()
 
 
 def respond(page: Page, path: str, document: object) -> None:
@@ -273,11 +297,15 @@ def test_charts_survive_a_reload_and_are_cleared_by_a_restart(
         samples = wait(consortium.get("hospital-a", "/v1/activity"))["samples"]
         times = [each["time_ms"] for each in samples]
         expected = [[times, [each[field] for each in samples]] for field in FIELDS]
-        has_commit = any(each["transactions_per_s"] for each in samples)
+        has_commit = any(each["commit_latency_ms"] for each in samples)
+        if samples and not has_commit:
+            # A node that stalls on a busy machine records a gap in place of the commit.
+            wait(consortium.commit("hospital-a"))
         return has_commit and now.evaluate(PLOTTED) == expected and samples
 
     wait(consortium.commit("hospital-a"))
     before = until(plotted, poll_s=0.5)
+    assert any(each["transactions_per_s"] for each in before)
     now.reload()
     assert before[-1] in until(plotted, poll_s=0.5)
 
@@ -296,7 +324,9 @@ def test_charts_survive_a_reload_and_are_cleared_by_a_restart(
     shows_links(now, up=6)
 
 
-def test_a_node_that_hangs_is_not_shown_as_working(now: Page, consortium: Consortium) -> None:
+def test_a_node_that_hangs_or_cuts_off_a_response_is_not_shown_as_working(
+    now: Page, consortium: Consortium
+) -> None:
     consortium.testnet("pause", "hospital-a")
     try:
         expect(now.get_by_role("alert")).to_contain_text("cannot be reached")
@@ -305,6 +335,8 @@ def test_a_node_that_hangs_is_not_shown_as_working(now: Page, consortium: Consor
     finally:
         consortium.testnet("resume", "hospital-a")
     expect(now.locator(".answer")).to_have_text(WORKS)
+    now.evaluate(CUT_OFF)
+    expect(now.locator(".answer")).to_contain_text("(Hospital A) is not responding")
 
 
 def propose(page: Page, subject: str) -> None:

@@ -15,11 +15,17 @@ export const pack = (value) => encoder.encode(value);
 export const encode = (value) => concat([FORMAT_VERSION], pack(value));
 
 /**
+ * Decodes bytes without checking their form. Integers above 2⁵³ are rounded.
+ * @param {Uint8Array} raw @returns {any}
+ */
+export const decodeLoosely = (raw) => decoder.decode(raw.subarray(1));
+
+/**
  * Decodes bytes. Throws unless they are in canonical form.
  * @param {Uint8Array} raw @returns {any}
  */
 export function decode(raw) {
-  const value = decoder.decode(raw.subarray(1));
+  const value = decodeLoosely(raw);
   if (!equal(encode(value), raw)) throw new SyntaxError("not canonical");
   return value;
 }

@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { fromBase64url } from "../lib/bytes.js";
-import { decode } from "../lib/codec.js";
+import { decodeLoosely } from "../lib/codec.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Loaded, Table, download, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, listed, number, t } from "../lib/i18n.js";
@@ -92,9 +92,10 @@ function Block({ session, block: { hash, header, certificate, transactions, next
 
 /** Lists a transaction's action types, each with its count. @param {any} entry */
 function actionsOf({ transaction }) {
+  // `decode` refuses valid actions with very large integers, which would let a sender hide a block.
   /** @type {Uint8Array[]} */
-  const actions = decode(fromBase64url(transaction.body))[3];
-  const types = actions.map((raw) => decode(raw)[0]);
+  const actions = decodeLoosely(fromBase64url(transaction.body))[3];
+  const types = actions.map((raw) => decodeLoosely(raw)[0]);
   return [...new Set(types)].map((type) => {
     const count = types.filter((each) => each === type).length;
     return html`<div><code>${type}</code>${count > 1 && ` × ${number(count)}`}</div>`;
