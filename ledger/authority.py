@@ -13,6 +13,7 @@ from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.request import Request, is_blocked
 from ledger.schema.care import ErasureAttest
+from ledger.schema.consortium import StorageDeclare
 from ledger.schema.identity import (
     ORGANIZATION,
     PRINCIPAL,
@@ -31,9 +32,10 @@ changes, so a reviewer cannot be the clinician whose access is being reviewed.""
 OUTSIDERS: Final = bytes(OWNER_BYTES)
 """The placeholder reviewer id for emergencies and disputes that need an outside reviewer."""
 
-ALLOWED_WHILE_SUSPENDED: Final = (ErasureAttest, HandoverOffer)
-"""The actions that a suspended organization can still send: confirming an erasure and handing its
-keys to a successor. Both are duties to its patients."""
+ALLOWED_WHILE_SUSPENDED: Final = (ErasureAttest, StorageDeclare, HandoverOffer)
+"""The actions that a suspended organization can still send: confirming an erasure, declaring the
+object store that this depends on, and handing its keys to a successor. All are duties to
+patients."""
 
 
 def organization_of(state: EntryReader, member: str) -> OrganizationEntry:

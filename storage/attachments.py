@@ -640,9 +640,12 @@ class AttachmentStore:
         with self.lock:
             self._pending.release(owner, reserved)
 
-    def _unlist(self, hashes: Sequence[bytes], marker: bytes | None) -> list[Location]:
+    def _unlist(
+        self, hashes: Sequence[bytes], marker: bytes | None, *, is_lost: bool = False
+    ) -> list[Location]:
         """Removes attachments from the index and returns the locations to pass to `_overwrite`.
-        These are durably marked for wiping, so that a crash cannot leave ciphertext behind."""
+        These are durably marked for wiping, so that a crash cannot leave ciphertext behind. With
+        `is_lost`, the attachments become awaited in the same write."""
         if not hashes:
             return []
         self.sync()
@@ -660,9 +663,11 @@ class AttachmentStore:
             may_be_object = location is None or location.pack in {OWN_FILE, OWN_OBJECT}
             if marker == _ERASED and may_be_object and self.read_object is not None:
                 changes.append((keyspace.ERASED_OBJECT + digest, b""))
-            self._missing -= self.is_awaited(digest)
+            self._missing += is_lost - self.is_awaited(digest)
             changes.append((keyspace.ATTACHMENT + digest, marker))
-            changes.append((keyspace.AWAITED + digest, None))
+            changes.append((keyspace.AWAITED + digest, b"" if is_lost else None))
+            if is_lost and self.has_remote:
+                changes.append((keyspace.REMOTE + digest, None))
         changes += self._pending.departures(self._pending.remove(hashes))
         self._index.write_batch(changes)
         return locations
@@ -706,10 +711,8 @@ class AttachmentStore:
                     return AttachmentMissing(digest.hex())
             except (AttachmentMissing, AttachmentErased) as gone:
                 return gone
-            committed = digest not in self._pending
-            self._overwrite(self._unlist([digest], marker=None))
-            if committed:
-                self.mark_committed([digest])
+            is_committed = digest not in self._pending
+            self._overwrite(self._unlist([digest], marker=None, is_lost=is_committed))
             return AttachmentDamaged(digest.hex())
 
     def _grown_pack(self) -> tuple[bytes, bytes]:

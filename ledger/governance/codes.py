@@ -101,7 +101,7 @@ GOVERNANCE_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "organization.suspended": Explanation(
             (
                 "The transaction is signed or co-signed for a suspended organization, which can "
-                "only attest erasures and hand over its keys."
+                "only attest erasures, declare its object store and hand over its keys."
             ),
             "Wait until the members vote to lift the suspension.",
         ),

@@ -18,7 +18,7 @@ from ledger.actions import decode_action
 from ledger.ids import owner_of
 from ledger.queries import organization_of_owner, principal
 from ledger.rules import attachments_of
-from ledger.schema.care import TOMBSTONE
+from ledger.schema.care import ERASURE, TOMBSTONE
 from ledger.schema.record import RecordAmend, RecordPut, RecordReseal
 from ledger.state import decoded
 from node.operator.errors import AttachmentsOfOtherHistory, store_error
@@ -58,9 +58,12 @@ def tombstones(keys: Iterable[bytes]) -> list[bytes]:
 
 
 def erased_by(store: Store, erasure: bytes) -> list[bytes]:
-    """Returns the hashes of the attachments that `erasure` has erased. Reads every tombstone."""
+    """Returns the hashes of the attachments that `erasure` may cover. Reads every tombstone."""
+    entry = ERASURE.get(decoded(store.state), erasure)
+    # A tombstone names only its first erasure, which a wider one for the same patient includes.
+    start = erasure if entry and entry.record else owner_of(erasure)
     pairs = store.state.scan(TOMBSTONE.prefix)
-    return tombstones(key for key, raw in pairs if TOMBSTONE.decode(raw).erasure == erasure)
+    return tombstones(key for key, raw in pairs if TOMBSTONE.decode(raw).erasure.startswith(start))
 
 
 def follow_block(

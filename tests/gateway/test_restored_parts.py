@@ -182,10 +182,10 @@ class Pair:
         self.patients.append(Patient(wallet, key, records, contents))
         return self.patients[-1]
 
-    async def erase(self, patient: Patient) -> None:
+    async def erase(self, patient: Patient, record: bytes | None = None) -> None:
         erasure = patient.erasure = new_case_id(patient.wallet.principal, self.hospitals.random(16))
         for sender, action in (
-            (patient.wallet, ErasureRequest(erasure, None, None)),
+            (patient.wallet, ErasureRequest(erasure, None, record)),
             (self.hospitals.staff[A]["administrator"], ErasureApprove(erasure)),
         ):
             builder = TransactionBuilder(self.network, sender, self.hospitals.random)
@@ -397,6 +397,25 @@ async def test_nothing_is_attested_while_the_node_has_content_of_lost_blocks(
     shutil.rmtree(day_1 / A / "attachments")
     async with pair.running(day_1) as gateway, background(gateway.run()):
         await pair.settle(gateway)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("quick")
+async def test_attestation_covers_restored_objects_that_an_earlier_erasure_had_deleted(
+    tmp_path: Path,
+) -> None:
+    bucket = Bucket("https://s3.example/documents")
+    pair = Pair("sqlite", bucket=bucket)
+    async with pair.running(tmp_path) as gateway, background(gateway.run()):
+        patient = await pair.register(gateway)
+        await async_until(lambda: patient.contents.items() <= bucket.objects.items())
+        await pair.erase(patient, patient.records[1])
+        await pair.settle(gateway)
+        assert len(patient.contents.keys() - bucket.objects.keys()) == 1
+        bucket.objects.update(patient.contents)
+        await pair.erase(patient)
+        await pair.settle(gateway)
+        assert patient.contents.keys().isdisjoint(bucket.objects)
 
 
 async def test_attachments_continue_from_their_position_unless_it_is_reset(

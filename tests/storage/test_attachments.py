@@ -1,6 +1,7 @@
 """The attachment store: durability, quotas, erasure and the detection of damage."""
 
 import shutil
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from hashlib import sha256
@@ -399,6 +400,20 @@ def test_damage_is_detected_and_the_attachment_is_awaited_again(harness: Harness
         assert harness.store.awaited() == [digest]
         harness.put(content)
         assert harness.store.read(digest) == content
+
+
+def test_damaged_attachment_is_awaited_after_a_crash_while_it_is_overwritten(
+    harness: Harness,
+) -> None:
+    """Otherwise nothing would fetch it, and its object would hold back every attestation."""
+    digest = harness.committed(LARGE)
+    (harness.directory / "large" / digest.hex()).write_bytes(LARGE[::-1])
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(packs.PackFiles, "overwrite", lambda *_: sys.exit())
+        with pytest.raises(SystemExit):
+            harness.store.read(digest)
+    harness.crash()
+    assert (harness.store.awaited(), harness.store.missing) == ([digest], 1)
 
 
 def test_damaged_stream_ends_short(harness: Harness) -> None:

@@ -13,7 +13,7 @@ from ledger.governance import queries as governance_queries
 from ledger.governance.voting import count
 from ledger.ids import organization_owner
 from ledger.schema.care import ErasureApprove, ErasureAttest
-from ledger.schema.consortium import OrganizationSuspend, ProposalEntry
+from ledger.schema.consortium import OrganizationSuspend, ProposalEntry, StorageDeclare
 from ledger.schema.fields import Side
 from ledger.schema.identity import SUSPENSION, KeyRotate, PrincipalEnroll, SuspensionEntry
 from ledger.schema.policies import DAY_MS, VOTING_RULES, VotingRules
@@ -326,6 +326,8 @@ def test_suspended_organization_can_only_attest_erasures(harness: Harness) -> No
     assert harness.submit("gateway-b", *both) == SUSPENDED
     assert harness.submit("gateway-b", ErasureAttest(case)) == OK
     assert dict(attestations(harness.state, case))["hospital-b"] is not None
+    # Its node withholds attestations while the declared object store is not the one in use.
+    assert harness.submit("admin-b", StorageDeclare(None)) == OK
 
 
 def test_suspension_does_not_affect_patients_and_proxies(harness: Harness) -> None:
