@@ -20,9 +20,10 @@ from ledger.access.decision import (
     is_restricted,
     target_of,
 )
+from ledger.identity.persons import same_person
 from ledger.ids import organization_owner, restricted_category
 from ledger.records.scopes import is_record_erased
-from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT
+from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
 from ledger.schema.fields import BasisKind, Cited, Purpose
 from ledger.schema.record import RECORD, RecordEntry
 from ledger.state import StateReader, decoded
@@ -117,11 +118,12 @@ class Permissions:
 
     def covers_whole_record(self, patient: bytes) -> bool:
         """Returns whether consents let the requester read what any author writes about `patient`.
-        Restricted records are ignored, so that the answer does not reveal them."""
-        categories = {_ANY, *(group.category for group in self.groups(patient))}
+        The answer does not depend on which records exist, and ignores restricted ones."""
+        ids = same_person(self._state, patient)
+        named = {it for each in ids for entry in self._consents(each) for it in entry.categories}
         decisions = (
             self._decide(Target(patient, category, _ANY, None, None))
-            for category in categories - {restricted_category(patient)}
+            for category in {_ANY, *named} - set(map(restricted_category, ids))
         )
         return all(each.permit or each.why == "scope.erased" for each in decisions)
 
@@ -172,14 +174,17 @@ class Permissions:
     def _has_data_period(self, target: Target) -> bool:
         """Returns whether an active consent with a data period may permit some records of this
         category and author."""
+        consents = self._consents(target.patient)
+        return any(each.effect == "permit" and each.data_period is not None for each in consents)
+
+    def _consents(self, patient: bytes) -> Iterator[ConsentEntry]:
+        """Yields the active consents of `patient` that name the requester or their organization."""
         for grantee in (self._actor.principal, organization_owner(self._member)):
-            listed = ACTIVE_CONSENTS.get(self._state, target.patient, grantee)
+            listed = ACTIVE_CONSENTS.get(self._state, patient, grantee)
             for consent in listed.consents if listed is not None else ():
                 entry = CONSENT.get(self._state, consent)
                 assert entry is not None, "an indexed consent is missing from the state"
-                if entry.effect == "permit" and entry.data_period is not None:
-                    return True
-        return False
+                yield entry
 
     def hides(self, record: bytes) -> bool:
         """Returns whether `record` is restricted and the requester must get no sign of it."""

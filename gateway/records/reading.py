@@ -18,7 +18,7 @@ from collections.abc import (
     Sequence,
 )
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple, TypeVar
 
 from chain.errors import InvalidMessage, Rejected
@@ -155,6 +155,21 @@ class AuditedReader:
         """Reads `records` like `open`, but returns a `ReadError` in place of each failed read."""
         return await self.versions(requester, [(record, None) for record in records])
 
+    async def continue_groups(
+        self, requester: Requester, records: Sequence[bytes]
+    ) -> tuple[_Outcome, ...]:
+        """Reads a page of what `open_groups` logged. It is authorized like any read, but is not
+        counted again while a recent access covers the whole category and author."""
+        owners = set(map(owner_of, records))
+        logged = await self._log(
+            requester,
+            owners,
+            lambda it: self._apply_size_limit([_plan_or_error(it, each, None) for each in records]),
+            may_repeat=await self._may_repeat(requester, owners),
+            is_continued=True,
+        )
+        return await self._open(logged, tuple)
+
     async def versions(
         self,
         requester: Requester,
@@ -194,9 +209,11 @@ class AuditedReader:
             lambda outcomes: use(*_all_opened(outcomes)),
         )
 
-    async def open_groups(self, requester: Requester, owner: bytes) -> dict[bytes, _Outcome]:
+    async def open_groups(
+        self, requester: Requester, owner: bytes, only: Collection[bytes] | None = None
+    ) -> dict[bytes, _Outcome]:
         """Reads every record of `owner` that `requester` may see, except retracted and erased ones,
-        logging one access per category and author.
+        logging one access per category and author. With `only`, it decrypts only those records.
 
         Maps each record to its current version or its `ReadError`. Raises `Unknown`, `Erased`, or
         `Denied` if there are records but none is permitted.
@@ -208,8 +225,11 @@ class AuditedReader:
             records.extend(each.record for each in plans)
             return self._apply_size_limit(plans)
 
-        outcomes = await self._execute(requester, [owner], plan, list)
-        return dict(zip(records, outcomes, strict=True))
+        is_current = await self._may_repeat(requester, [owner])
+        logged = await self._log(requester, [owner], plan, may_repeat=is_current)
+        pairs = zip(records, logged, strict=True)
+        wanted = {record: each for record, each in pairs if only is None or record in only}
+        return dict(zip(wanted, await self._open(list(wanted.values()), list), strict=True))
 
     async def log_search(
         self, requester: Requester, patients: Collection[bytes]
@@ -221,7 +241,6 @@ class AuditedReader:
         """
         groups: set[GroupKey] = set()
         due: list[ReadPlan] = []
-        since_ms = self._submitter.clock.wall_ms() - REPEAT_MS
         is_current = await self._may_repeat(requester, patients)
 
         def plan(permissions: Permissions) -> list[ReadPlan]:
@@ -231,8 +250,7 @@ class AuditedReader:
                     plans += permissions.plans_of(patient)
             for claim, covered in _claims(requester, [each for each in plans if each.basis]):
                 groups.update(map(_group_of, covered))
-                recent = self._recent.get(claim.actor, _digest(claim))
-                if not is_current or recent is None or recent.logged_ms <= since_ms:
+                if not is_current or not self._is_recent(claim):
                     due.extend(covered)
             return due
 
@@ -296,6 +314,15 @@ class AuditedReader:
         stored."""
         is_current = may_repeat and await self._may_repeat(requester, owners)
         logged = await self._log(requester, owners, planner, may_repeat=is_current)
+        return await self._open(logged, use, is_limited=may_repeat)
+
+    async def _open(
+        self,
+        logged: Sequence[_Permitted | ReadError],
+        use: Callable[[Sequence[_Outcome]], T],
+        *,
+        is_limited: bool = True,
+    ) -> T:
         hashes = ciphertexts(each.plan.entry for each in logged if isinstance(each, _Permitted))
         await self._backend.obtain(hashes, required=False)
         wanted = [_wanted(it) for it in logged if isinstance(it, _Permitted) and it.key is None]
@@ -303,7 +330,7 @@ class AuditedReader:
         def finish(keys: Mapping[CategoryName, CategoryKey | ReadError]) -> T:
             plans = [it.plan if isinstance(it, _Permitted) else it for it in logged]
             # The plan did not know the true size of content that this node did not have yet.
-            limited = self._apply_size_limit(plans) if may_repeat else plans
+            limited = self._apply_size_limit(plans) if is_limited else plans
             pairs = zip(logged, limited, strict=True)
             fitting = [plan if isinstance(plan, TooLarge) else it for it, plan in pairs]
             return use(
@@ -354,7 +381,13 @@ class AuditedReader:
     # Access logging, which always precedes decryption.
 
     async def _log(
-        self, requester: Requester, owners: Iterable[bytes], planner: _Planner, *, may_repeat: bool
+        self,
+        requester: Requester,
+        owners: Iterable[bytes],
+        planner: _Planner,
+        *,
+        may_repeat: bool,
+        is_continued: bool = False,
     ) -> list[_Permitted | ReadError]:
         """Plans and logs reads of the records of `owners`, and returns each with its log entry, or
         else an error."""
@@ -364,7 +397,9 @@ class AuditedReader:
             valid = [each for each in plans if isinstance(each, ReadPlan)]
             settled = {each: _Permitted(each, None) for each in valid if each.basis is None}
             if may_repeat:
-                settled |= self._repeat(requester, [each for each in valid if each.basis])
+                settled |= self._repeat(
+                    requester, [each for each in valid if each.basis], is_continued=is_continued
+                )
             return [settled.get(it, it) if isinstance(it, ReadPlan) else it for it in plans]
 
         outcomes = await self._evaluate(requester, decide)
@@ -407,7 +442,7 @@ class AuditedReader:
             self._recent.put(reader, (group, requester.purpose), _Recent(now_ms, logged))
 
     def _repeat(
-        self, requester: Requester, plans: Sequence[ReadPlan]
+        self, requester: Requester, plans: Sequence[ReadPlan], *, is_continued: bool
     ) -> dict[ReadPlan, _Permitted]:
         """Logs locally, and returns, the reads that can rely on a recent access. A read whose key
         is missing cannot, because keys are granted only for accesses on the chain. Blocking."""
@@ -426,10 +461,25 @@ class AuditedReader:
             covered = [it for it in group if AccessedContent(it.category, it.author) in contents]
             keys = self._awaited_keys.at_hand(map(_key_name, covered))
             ready = [each for each in covered if _key_name(each) in keys]
-            claims = [claim for claim, _ in _claims(requester, ready)]
-            if ready and self._write_lines(claims, at_ms, first.access) is None:
+            due = self._not_covered(requester, ready) if is_continued else ready
+            claims = [claim for claim, _ in _claims(requester, due)]
+            if not claims or self._write_lines(claims, at_ms, first.access) is None:
                 repeated |= {it: _Permitted(it, first, keys[_key_name(it)]) for it in ready}
         return repeated
+
+    def _not_covered(self, requester: Requester, plans: Sequence[ReadPlan]) -> list[ReadPlan]:
+        """Returns the reads whose category and author were not just logged as a whole."""
+        whole = [replace(each, whole_group=True) for each in plans]
+        covered = {
+            _group_of(part[0])
+            for claim, part in _claims(requester, whole)
+            if self._is_recent(claim)
+        }
+        return [each for each in plans if _group_of(each) not in covered]
+
+    def _is_recent(self, claim: AccessClaim) -> bool:
+        recent = self._recent.get(claim.actor, _digest(claim))
+        return recent is not None and recent.logged_ms > self._submitter.clock.wall_ms() - REPEAT_MS
 
     async def _log_once(
         self, requester: Requester, plans: Sequence[ReadPlan]

@@ -4,10 +4,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Page, Route, expect
 
 from client.wallets.wallet import card_code
 from tests.support.randomness import random_bytes
+from tests.support.waiting import until
 from tests.web.checks import check
 from tests.web.harness import SAMPLES, Consortium, Devices
 from tests.web.patients import Patient, go, press, shows
@@ -103,6 +104,36 @@ def test_unreadable_entry_does_not_hide_allergies(
     go(page, "Mixed-up records")
     shows(page, "like that of Odalys")
     assert f"Patient {patient.id[:6].upper()}" not in page.inner_text("main"), "their name opens"
+
+
+def test_long_record_shows_its_summary_from_the_first_page(
+    devices: Devices, consortium: Consortium, doctor: str
+) -> None:
+    patient, page = consortium.new_patient(), devices.new()
+    held: list[Route] = []
+
+    def shorten(route: Route) -> None:
+        if "_page=" in route.request.url:
+            held.append(route)
+        else:
+            route.continue_(url=route.request.url.replace("_count=1000", "_count=4"))
+
+    def next_page() -> Route:
+        until(lambda: page.title() and held)  # Calling the page lets Playwright run the route.
+        return held.pop()
+
+    page.route(lambda url: "$everything" in url, shorten)
+    page.goto(devices.url(doctor, f"clinician/read?patient={patient}"))
+    shows(page, "Vantongeren", "amoxicillin", "arfarin", "4 of 7 entries", "not complete yet")
+    expect(page.get_by_role("progressbar")).to_be_visible()
+    next_page().abort()
+    expect(page.get_by_role("alert")).to_be_visible()
+    shows(page, "amoxicillin", "not complete yet")
+    press(page, "Try again")
+    next_page().continue_()
+    shows(page, "Blood clotting test (INR): 2.4")
+    expect(page.get_by_role("progressbar")).to_have_count(0)
+    expect(page.get_by_role("main")).not_to_contain_text("could not be opened")
 
 
 def test_revises_a_plan_after_the_patient_asks_a_question(

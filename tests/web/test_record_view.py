@@ -137,6 +137,7 @@ CASES: list[tuple[Json, str]] = [
     (measured(20, limits(5, 9, age=limits(44, None, "a"))), "20 mg"),
     (measured(20, limits(5, 9, age=limits(18, 43, "a"))), "20 mg | High"),
     (measured(20, limits(5, 9), limits(10, 30)), "20 mg"),
+    (measured(7, limits(9, 5)), "7 mg"),
     (measured(20, limits(5, 9, type=coded("luteal"))), "20 mg"),
     (measured(20) | {"interpretation": [coded("LL")]}, "20 mg | Critical"),
     (measured(20) | {"status": "preliminary"}, "20 mg | Preliminary"),
@@ -198,7 +199,11 @@ def test_synthea_patients_have_no_raw_code_unit_or_number(page: Page, fhir: Path
     for file in sorted(fhir.glob("*.json")):
         document = json.loads(file.read_bytes())
         entries = document.get("entry", []) if isinstance(document, dict) else []
-        resources = [each["resource"] for each in entries]
+        # A hospital's own resources are not part of a patient's record.
+        shared = ("Organization", "Practitioner")
+        resources = [
+            it["resource"] for it in entries if it["resource"]["resourceType"] not in shared
+        ]
         if not any(each["resourceType"] == "Patient" for each in resources):
             continue
         patients += 1
@@ -228,6 +233,7 @@ def test_chart_has_only_true_points_and_one_unit(page: Page) -> None:
         result("2020-01-01", measured(1, limits(0, 5))),
         result("2021-01-01T00:30:00+14:00", measured(7, limits(0, 9)), by="B"),
         result("2020-12-31T12:00:00Z", measured(6, limits(0, 5))),
+        result("2019-06-01", measured(5)),
         result("2019-01-01", measured(2, limits(0, 5, "g"), unit="g")),
         result("2018-01-01", measured(3, code="ug")),
         result("2017-01-01", measured(4, comparator="<")),
@@ -238,18 +244,73 @@ def test_chart_has_only_true_points_and_one_unit(page: Page) -> None:
         result("2023-01-01", measured(666), status="cancelled"),
     )
     assert page.locator(".record summary:has(.value)").evaluate_all(ROWS) == ["6 mg | High"]
-    assert chart_lines(page) == [[1, 7, 6], [2], [3]]
-    assert page.locator(".legend .band").all_inner_texts() == ["0 to 5 g"]
+    assert chart_lines(page) == [[5, 1, 7, 6], [2], [3]]
+    whose = "Total cholesterol, A, 31 December 2020; other results are marked by their own range"
+    assert page.locator(".legend .band").all_inner_texts() == [f"0 to 5 mg ({whose})", "0 to 5 g"]
     page.locator(".chart summary").first.click()
     expect(page.locator(".chart td")).to_have_text(
         [
             *("31 December 2020, 12:00 UTC", "6 mg", "A · High · Reference range: 0 to 5 mg"),
             *("1 January 2021, 00:30 UTC+14:00", "7 mg", "B · Reference range: 0 to 9 mg"),
             *("1 January 2020", "1 mg", "A · Reference range: 0 to 5 mg"),
+            *("1 June 2019", "5 mg", "A"),
         ]
     )
     shows(page, "4 results have no exact day or number", "Entered by mistake", "Canceled")
     assert "666" not in page.locator(".record").inner_text()
+
+
+def test_different_tests_never_share_a_row(page: Page) -> None:
+    unknown = coded("UNK", "http://terminology.hl7.org/CodeSystem/v3-NullFlavor")
+    local = {"coding": [{"code": "1"}]}
+    show(
+        page,
+        result("2024-01-04", measured(1), code=unknown | {"text": "Lithium"}),
+        result("2024-01-03", measured(2), code=unknown | {"text": "Digoxin"}),
+        result("2024-01-02", measured(3), code=local | {"text": "Urea"}),
+        result("2024-01-01", measured(4), code=local | {"text": "Iron"}, by="B"),
+        result("2020-01-01", measured(9)),
+        result(None, measured(5), issued="2023-01-01T08:00:00Z"),
+    )
+    expect(page.locator(".record .value")).to_have_text([f"{n} mg" for n in range(1, 6)])
+
+
+def test_never_shows_a_wrong_medicine_or_dose(page: Page) -> None:
+    def drug(name: str, named: str) -> Json:
+        return {"resourceType": "Medication", "id": named, "code": {"text": name}}
+
+    def order(reference: str, **more: Any) -> Json:
+        named = {"medicationReference": {"reference": reference}}
+        return {"resourceType": "MedicationRequest", "status": "active"} | named | more
+
+    def daily(**more: Any) -> Json:
+        return {"timing": {"repeat": {"period": 1, "periodUnit": "d"} | more}}
+
+    dose = {"doseAndRate": [{"doseQuantity": quantity(15)}]}
+    special = "on a schedule that this page cannot show"
+    dosages = [
+        (dose | daily(frequency=2, boundsPeriod={"start": "2020"}), "15 mg, 2 times a day"),
+        (dose | daily(dayOfWeek=["mon"]), f"15 mg, {special}"),
+        (dose | daily(frequency=1, frequencyMax=4), f"15 mg, {special}"),
+        (dose | daily(when=["MORN", "EVE"]), f"15 mg, {special}"),
+        (dose | {"patientInstruction": "with food"}, "15 mg, with food"),
+        ({"doseAndRate": [{"doseRange": limits(1, 2)}]} | daily(), "1 to 2 mg, once a day"),
+        ({"doseAndRate": [{"rateQuantity": quantity(2, "mg/h")}]}, "2 mg/h"),
+    ]
+    show(
+        page,
+        *(drug("Heparin", "1"), result("2020", id="1"), drug("Insulin", "2"), drug("Iron", "2")),
+        order("Medication/2"),
+        order("Medication/1"),
+        order(
+            "#b",
+            contained=[drug("Saline", "a"), drug("Morphine", "b")],
+            dosageInstruction=[dosage for dosage, _ in dosages],
+        ),
+    )
+    medicines = section(page, "Medicines")
+    expect(medicines.locator("h3")).to_have_text(["Morphine", "Heparin", "Prescription"])
+    expect(medicines.locator("dd")).to_have_text([text for _, text in dosages])
 
 
 def test_summary_has_only_what_is_current_and_claims_only_what_it_knows(page: Page) -> None:
@@ -271,8 +332,11 @@ def test_summary_has_only_what_is_current_and_claims_only_what_it_knows(page: Pa
     expect(record.locator("h3")).to_have_text(["Latex", "on-hold drug"])
     expect(record).to_contain_text("4 past or other entries")
     expect(show(page, *past, isWhole=True)).to_contain_text("No current allergies are recorded")
-    for more, props in (((), {}), ((), {"total": 7}), (({},), {"isWhole": True})):
-        assert "are recorded" not in show(page, *past, *more, **props).inner_text()
+    for props in ({}, {"total": 7, "isWhole": True}):
+        assert "are recorded" not in show(page, *past, **props).inner_text()
+    for kind in (None, "Bundle", "DocumentReference"):
+        other = {"resourceType": kind}
+        assert "are recorded" not in show(page, *past, other, isWhole=True).inner_text()
 
 
 def damaged(value: Any) -> Iterator[Any]:

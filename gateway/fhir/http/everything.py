@@ -1,7 +1,7 @@
 """`Patient/{id}/$everything`, which returns all of a patient's records that the caller may see.
 
 The first request logs one access per category and author before decrypting anything. Filters and
-later pages are served from the record index, like a search.
+later pages are served from the record index, like a search, and count as the same read.
 """
 
 from collections.abc import Iterator, Mapping
@@ -30,6 +30,8 @@ from gateway.records.record_index_view import View
 from ledger.identity.persons import same_person
 
 _PARAMETERS: Final = ("start", "end", "_since", "_type", "_count", PAGE)
+_FIRST_TYPES: Final = ("Patient", "AllergyIntolerance", "MedicationRequest", "MedicationStatement")
+"""These come first, so that a client can show a summary from the first page."""
 _CARE_DATES: Final = (
     "period",
     "date",
@@ -80,7 +82,7 @@ async def everything(context: RequestContext) -> Resource:
         owner,
         inputs.instant("_since"),
         tuple(map(known_type, values["_type"].split(","))) if "_type" in values else (),
-        inputs.count(COUNT_MAX) or 0,
+        inputs.count(EVERYTHING_RECORDS_MAX) or 0,
         ",".join(prefix + values[name] for name, prefix in ends if inputs.date(name)),
     )
     page = await _page(context, parameters, inputs.position())
@@ -91,11 +93,13 @@ async def _page(
     context: RequestContext, parameters: _Parameters, position: Position | None
 ) -> _Page:
     for _ in range(ATTEMPTS_MAX):
-        opened = await _opened(context, parameters.owner) if position is None else {}
+        opened = await _opened(context, parameters) if position is None else {}
         logged = await context.logged([parameters.owner])
         records, is_whole = await context.in_search_thread(partial(_records, logged, parameters))
         page, following = _paginate(records, parameters.count, position)
-        read = await read_page(context, page, opened)
+        if len(page) > EVERYTHING_RECORDS_MAX:
+            raise TooLarge
+        read = await read_page(context, page, opened, is_continued=True)
         if read is not None:
             page = tuple(each for each in page if each in read)
             if not page:
@@ -104,15 +108,23 @@ async def _page(
     raise Unavailable("access.unsettled", "the patient's consents changed during the read")
 
 
-async def _opened(context: RequestContext, owner: bytes) -> dict[bytes, Opened]:
+async def _opened(context: RequestContext, parameters: _Parameters) -> dict[bytes, Opened]:
     """Decrypts and indexes every record of the patient that the caller may see, including those
-    under merged pseudonyms. Logs one access per category and author."""
-    persons = await pseudonyms(context, [owner])
+    under merged pseudonyms. Logs one access per category and author. If the records need several
+    pages, it decrypts only those that are not indexed yet."""
+
+    def needed(owner: bytes) -> frozenset[bytes] | None:
+        with context.gateway.record_index.view(context.requester) as view:
+            is_long = len(view.permissions.plans_of(owner)) > parameters.count
+            return frozenset(view.missing(owner)) if is_long else None
+
+    persons = await pseudonyms(context, [parameters.owner])
     opened: list[Opened] = []
     denied: list[Denied] = []
     for each in persons:
         try:
-            outcomes = await context.gateway.reader.open_groups(context.requester, each)
+            only = await context.in_thread(partial(needed, each)) if parameters.count else None
+            outcomes = await context.gateway.reader.open_groups(context.requester, each, only)
             opened += context.omitted.keep_opened(outcomes.items()).values()
         except Unknown:
             raise unknown() from None
@@ -133,12 +145,13 @@ def _records(context: RequestContext, parameters: _Parameters) -> tuple[tuple[by
             for owner in owners
             for record in view.everything(owner, parameters.since_ms, parameters.types)
         ]
-        seen = tuple(each for each in found if _may_read(context, view.visible_type(each)))
+        types = {each: view.visible_type(each) for each in found}
+        ranks: dict[str | None, int] = {name: rank for rank, name in enumerate(_FIRST_TYPES)}
+        found.sort(key=lambda each: ranks.get(types[each], len(ranks)))
+        seen = tuple(each for each in found if _may_read(context, types[each]))
         if parameters.outside:
             outside = set(_outside(context, view, parameters))
             seen = tuple(each for each in seen if each not in outside)
-    if len(seen) > EVERYTHING_RECORDS_MAX:
-        raise TooLarge
     return seen, is_whole
 
 

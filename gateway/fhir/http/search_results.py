@@ -213,18 +213,25 @@ def _found(context: RequestContext, query: Query, position: Position | None) -> 
 
 
 async def read_page(
-    context: RequestContext, records: Sequence[bytes], opened: Mapping[bytes, Opened]
+    context: RequestContext,
+    records: Sequence[bytes],
+    opened: Mapping[bytes, Opened],
+    *,
+    is_continued: bool = False,
 ) -> dict[bytes, Opened] | None:
     """Logs and decrypts a page of search results. Returns None if a record changed meanwhile.
 
     Records in `opened` are already decrypted. Records in `context.omitted` are skipped.
+    `is_continued` means that the page is part of a read of whole categories, which omits the
+    records that are too large instead of failing.
     """
-    omitted = context.omitted
+    omitted, reader = context.omitted, context.gateway.reader
+    read = reader.continue_groups if is_continued else reader.outcomes
     wanted = [each for each in records if each not in opened and each not in omitted]
-    outcomes = await context.gateway.reader.outcomes(context.requester, wanted) if wanted else ()
+    outcomes = await read(context.requester, wanted) if wanted else ()
     if any(isinstance(each, Denied | Erased | Retracted | Unknown) for each in outcomes):
         return None
-    if any(isinstance(each, TooLarge) for each in outcomes):
+    if not is_continued and any(isinstance(each, TooLarge) for each in outcomes):
         raise TooLarge  # the client can request a smaller page
     fresh = omitted.keep_opened(zip(wanted, outcomes, strict=True))
     if await index_opened(context, tuple(fresh.values())):

@@ -6,13 +6,19 @@ import { Problem } from "../lib/problems.js";
 import { Samples } from "../lib/samples.js";
 import { Field, Form, Page, href, html } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
+import { all } from "../record/values.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
 /** @typedef {PageProps & {patient: string}} PatientProps */
+/**
+ * @typedef {{resources: any[], total: number, isIncomplete: boolean, isPartial: boolean}} Found
+ *   `total` is the number of resources on all pages, or 0 after the last page.
+ */
 
 /** The limit is low because every match appears in that patient's access log. */
 const FOUND_MAX = 10;
+const PAGE_SIZE = 1000;
 
 /**
  * Wraps a page that requires `patient` in its URL.
@@ -38,21 +44,43 @@ const resourcesOf = ({ entry = [] }) =>
   entry.filter(({ search }) => search.mode === "match").map(({ resource }) => resource);
 
 /**
- * Returns all of a patient's resources that the clinician may read.
- * @param {Session} session @param {string} patient
+ * Returns all of a patient's resources that the clinician may read, with allergies and medicines
+ * first. `show` gets the resources so far after each page but the last, and returns false to stop.
+ * @param {Session} session @param {string} patient @param {(found: Found) => boolean} show
+ * @returns {Promise<Found>}
  */
-export async function everything(session, patient, purpose = "TREAT") {
+export async function everything(session, patient, purpose = "TREAT", show = () => true) {
   const headers = { "Purpose-Of-Use": purpose };
-  const bundle = await session.get(`/fhir/R4/Patient/${patient}/$everything`, { headers });
-  const last = bundle.entry?.at(-1);
-  // The page has its own wording for the warning that every emergency result carries.
-  const isIncomplete =
-    last?.search.mode === "outcome" &&
-    last.resource.issue.some(
-      (/** @type {any} */ each) => each.details.coding[0].code !== "search.emergency",
-    );
-  const isPartial = bundle.meta?.tag[0].code === "partial";
-  return { resources: resourcesOf(bundle), isIncomplete, isPartial };
+  const byId = new Map();
+  let [query, isIncomplete, isPartial] = [`?_count=${PAGE_SIZE}`, false, false];
+  for (let firstTotal; ;) {
+    const bundle = await session.get(`/fhir/R4/Patient/${patient}/$everything${query}`, {
+      headers,
+    });
+    for (const resource of resourcesOf(bundle)) byId.set(resource.id, resource);
+    const next = bundle.link.find((/** @type {any} */ each) => each.relation === "next");
+    const total = Number(bundle.total);
+    firstTotal ??= total;
+    // The page has its own wording for the warning that every emergency result carries.
+    const warnings = all(bundle, "entry")
+      .filter(({ search }) => search.mode === "outcome")
+      .flatMap((each) => all(each, "resource.issue.details.coding.code"));
+    // An entry that is written between two pages may belong on a page that was already read.
+    isIncomplete ||=
+      warnings.some((code) => code !== "search.emergency") ||
+      total !== firstTotal ||
+      (!next && byId.size !== total);
+    isPartial ||= all(bundle, "meta.tag.code").includes("partial");
+    const resources = [...byId.values()];
+    const found = {
+      resources,
+      total: next ? Math.max(total, byId.size + 1) : 0,
+      isIncomplete,
+      isPartial,
+    };
+    if (!next || !show(found)) return found;
+    query = new URL(next.url, location.href).search;
+  }
 }
 
 /**

@@ -1,10 +1,11 @@
 /** Shows a patient's record to a clinician, with allergies and medications first. */
 
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { randomId } from "../lib/bytes.js";
 import { NoteField, submitWithNote, useSuccess } from "../lib/cases.js";
 import { Resource, groupOf } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
-import { Button, Details, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
+import { Button, Details, Failure, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { itemOf } from "../record/summary.js";
 import { text } from "../record/values.js";
@@ -12,7 +13,7 @@ import { RecordView } from "../record/view.js";
 import { aboutPatient, everything, personOf } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {Item} from "../record/summary.js" */
-/** @import {PatientProps} from "./patients.js" */
+/** @import {Found, PatientProps} from "./patients.js" */
 
 const ASKED_DAYS = [30, 7, 365];
 
@@ -21,8 +22,9 @@ export default aboutPatient(Read);
 /** @param {PatientProps} props */
 function Read({ session, patient, query }) {
   const isEmergency = query.purpose === "ETREAT";
-  const load = useLoad(() => readRecord(session, patient, isEmergency ? "ETREAT" : "TREAT"));
+  const { whole, load } = useRecord(session, patient, isEmergency ? "ETREAT" : "TREAT");
   const resources = load.data && load.data.resources;
+  const items = useMemo(() => resources?.map((each) => itemFor(session, each)), [resources]);
   const { allergies, medicines } = Object.groupBy(resources ?? [], (each) =>
     groupOf(each.resourceType),
   );
@@ -66,28 +68,43 @@ function Read({ session, patient, query }) {
         ${ask}
       </section>`
     }
-    ${load.data && html`<${RecordView} items=${load.data.items} Entry=${Entry} />`}
+    ${items && whole.error && html`<${Failure} error=${whole.error} retry=${whole.reload} />`}
+    ${items && html`<${RecordView} items=${items} total=${load.data?.total} Entry=${Entry} />`}
     ${resources && html`<${Details} summary=${t("clinician.ask.more")}>${ask}<//>`}
   `;
 }
 
 /**
- * Returns the patient's resources, or null if access is denied.
+ * Reads a record. `load` has the pages so far, even if a later one fails, or null if access is
+ * denied. `whole` is the outcome of reading all pages.
  * @param {Session} session @param {string} patient @param {string} purpose
  */
-async function readRecord(session, patient, purpose) {
-  try {
-    const found = await everything(session, patient, purpose);
-    const items = found.resources.map((resource) => {
-      const [, member] = text(resource, "meta.source").split("urn:medlock:organization:");
-      const author = member ? session.nameOf(member) : t("fhir.the_patient");
-      return itemOf(resource.id, author, Date.parse(resource.meta.lastUpdated), resource);
-    });
-    return { ...found, items };
-  } catch (error) {
-    if (error instanceof Problem && error.code.startsWith("access.denied")) return null;
-    throw error;
+function useRecord(session, patient, purpose) {
+  const [soFar, setSoFar] = useState(/** @type {Found | undefined} */ (undefined));
+  const isShown = useRef(true);
+  useEffect(() => () => void (isShown.current = false), []);
+  /** @param {Found} found */
+  function show(found) {
+    setSoFar(found);
+    return isShown.current;
   }
+  const whole = useLoad(() =>
+    everything(session, patient, purpose, show).catch((error) => {
+      if (error instanceof Problem && error.code.startsWith("access.denied")) return null;
+      throw error;
+    }),
+  );
+  return {
+    whole,
+    load: soFar && !("data" in whole) ? { data: soFar, reload: whole.reload } : whole,
+  };
+}
+
+/** @param {Session} session @param {any} resource */
+function itemFor(session, resource) {
+  const [, member] = text(resource, "meta.source").split("urn:medlock:organization:");
+  const author = member ? session.nameOf(member) : t("fhir.the_patient");
+  return itemOf(resource.id, author, Date.parse(resource.meta.lastUpdated), resource);
 }
 
 /** @param {{item: Item}} props */

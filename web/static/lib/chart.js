@@ -38,7 +38,7 @@ const short = (value) =>
 /**
  * All series share one axis, so they must have the same `unit`. `range` is drawn as a band.
  * @param {{label: string, unit?: string, series: {label: string, points: Point[]}[],
- *   range?: Range}} props
+ *   range?: Range & {note?: string}}} props
  */
 export function Chart({ label, unit = "", series, range }) {
   const [pointed, point] = useState(/** @type {number | null | undefined} */ (null));
@@ -70,7 +70,7 @@ export function Chart({ label, unit = "", series, range }) {
     }
     <ul class="legend">
       ${series.length > 1 && series.map((each, line) => html`<li class="series-${line % COLORS}">${each.label}</li>`)}
-      ${bounds.some(Boolean) && html`<li class="band">${band || t("app.chart.range", { low: bounds[0], high: bounds[1] })} ${unit}</li>`}
+      ${bounds.some(Boolean) && html`<li class="band">${band || t("app.chart.range", { low: bounds[0], high: bounds[1] })} ${unit}${range?.note && ` (${range.note})`}</li>`}
       ${all.some((row) => row.marked) && html`<li class="marked">${t("app.chart.marked")}</li>`}
     </ul>
     ${current && html`<p class="readout" aria-hidden="true">${cells(current).filter(Boolean).join(" · ")}</p>`}

@@ -7,6 +7,7 @@ import { useContext } from "preact/hooks";
 import {
   all,
   amount,
+  between,
   dayOf,
   flagsOf,
   joined,
@@ -27,6 +28,7 @@ import { t } from "./i18n.js";
  * @typedef {object} RecordContext What the rest of the record says about a resource.
  * @property {import("../record/values.js").Person} person
  * @property {(resource: any, path: string) => any} follow Returns the target of a reference.
+ * @property {Map<any, string>} [authors] The author of each resource.
  */
 
 /** @type {RecordContext} */
@@ -71,7 +73,10 @@ const DATES = [
   "period.start",
   "date",
   "created",
+  "issued",
 ];
+/** The elements of a schedule that `howOften` can state or omit without changing its meaning. */
+const SIMPLE_SCHEDULE = /^(frequency|period|periodUnit|bounds.*|id)$/;
 /** Any other status changes a resource's meaning, so it is shown even without a translation. */
 const USUAL_STATUSES = [
   "active",
@@ -100,6 +105,8 @@ export function marksOf(resource, { person } = ALONE) {
 /** Formats a Timing, for example as "twice a day". @param {any} timing */
 function howOften(timing) {
   const { frequency = 1, period } = timing?.repeat ?? {};
+  if (!Object.keys(timing?.repeat ?? {}).every((name) => SIMPLE_SCHEDULE.test(name)))
+    return joined(", ", nameOf(timing.code), t("fhir.special_schedule"));
   if (typeof frequency !== "number" || typeof period !== "number") return nameOf(timing?.code);
   const every = plain("every", text(timing, "repeat.periodUnit"), { count: period });
   return every && `${t("fhir.times", { count: frequency })} ${every}`;
@@ -107,13 +114,15 @@ function howOften(timing) {
 
 /** @param {any} dosage */
 const dosageOf = (dosage) =>
-  text(dosage, "text", "patientInstruction") ||
+  text(dosage, "text") ||
   joined(
     ", ",
-    ...all(dosage, "doseAndRate.doseQuantity").map((dose) => amount(dose)),
-    amount(dosage?.dose),
+    ...["dose", "doseAndRate.doseQuantity", "doseAndRate.doseRange", "doseAndRate.rateQuantity"]
+      .flatMap((path) => all(dosage, path))
+      .map((dose) => amount(dose) || between(dose)),
     howOften(dosage?.timing),
     dosage?.asNeededBoolean || dosage?.asNeededCodeableConcept ? t("fhir.as_needed") : "",
+    text(dosage, "patientInstruction"),
   );
 
 /**
@@ -168,14 +177,34 @@ export function subjectOf(resource, { follow } = ALONE) {
   const [name] = all(resource, "name");
   // A bill's type is only an insurer's code, such as "institutional".
   const [concept] = BILLS.includes(kind) ? [] : CONCEPTS.flatMap((path) => all(resource, path));
+  const medicine =
+    all(resource, "contained").find(
+      (each) => `#${text(each, "id")}` === text(resource, "medicationReference.reference"),
+    ) ?? follow(resource, "medicationReference");
   const title =
     text(resource, "title", "name", "name.text", "medicationReference.display") ||
     joined(" ", ...texts(name, "given"), text(name, "family")) ||
     nameOf(concept) ||
-    nameOf(all(resource, "contained").find((each) => each?.resourceType === "Medication")?.code) ||
-    nameOf(follow(resource, "medicationReference")?.code) ||
+    (medicine?.resourceType === "Medication" && nameOf(medicine.code)) ||
     (kind === "CarePlan" ? medicalName(all(resource, "category")[0]) : "");
   return titleOf({ kind, code: "", title });
+}
+
+/**
+ * Names the provider of a visit or a bill. A hospital's own resources are not in a patient's
+ * record, so a bill falls back to its visit's provider, and then to its author.
+ * @param {any} resource @param {RecordContext} around
+ */
+function providerOf(resource, { follow, authors }) {
+  /** @param {any} from @param {string} path */
+  const named = (from, path) =>
+    text(from, `${path}.display`) || (follow(from, path) ? subjectOf(follow(from, path)) : "");
+  if (!BILLS.includes(resource?.resourceType)) return named(resource, "serviceProvider");
+  return (
+    named(resource, "provider") ||
+    named(follow(resource, "item.encounter"), "serviceProvider") ||
+    (authors?.get(resource) ?? "")
+  );
 }
 
 /** Summarizes a resource. `facts` and `details` are lists by name. @param {any} resource */
@@ -201,10 +230,7 @@ export function describe(resource, around = ALONE) {
       ),
     assessment: at("interpretation").map(medicalName),
     absent: at("dataAbsentReason").map(nameOf),
-    provider: ["provider", "serviceProvider"].map((path) => {
-      const provider = around.follow(resource, path);
-      return text(resource, `${path}.display`) || (provider ? subjectOf(provider) : "");
-    }),
+    provider: [providerOf(resource, around)],
     paid: at("payment.amount").map(money),
     reaction: at("reaction.manifestation").map(nameOf),
     dosage: ["dosageInstruction", "dosage"].flatMap(at).map(dosageOf),

@@ -7,6 +7,7 @@ import { html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import {
   all,
+  dayOf,
   flagsOf,
   joined,
   limitsOf,
@@ -32,7 +33,7 @@ export function Charts({ name, items }) {
 /**
  * Returns a chart for each unit, with a line for each component. `leftOut` counts the results that
  * no point could show truthfully: those without a day or a number, or with a comparator.
- * @param {Item[]} items @param {Person} person
+ * @param {Item[]} items Newest first. @param {Person} person
  */
 function chartsOf(items, person) {
   const points = items.flatMap((item) =>
@@ -55,11 +56,19 @@ function chartsOf(items, person) {
       marked: flags.length > 0,
     };
   }
+  /** Returns the latest range, and whose it is unless all share it. @param {typeof points} same */
+  function band(same) {
+    const latest = same.find(({ limits }) => (limits.low ?? limits.high) !== undefined);
+    if (!latest || new Set(same.map(({ limits }) => JSON.stringify(limits))).size === 1)
+      return latest?.limits;
+    const { item, part, limits } = latest;
+    const result = joined(", ", nameOf(part.code), item.author, dayOf(item.date));
+    return { ...limits, note: t("record.range_of", { result }) };
+  }
   const byUnit = Map.groupBy(points, ({ part }) => unitKey(quantityOf(part)));
   const charts = [...byUnit.values()].map((same) => ({
     unit: unitOf(quantityOf(same[0].part)),
-    // Hospitals and components can have different ranges. Then only each point's note has one.
-    range: new Set(same.map(({ limits }) => JSON.stringify(limits))).size > 1 ? {} : same[0].limits,
+    range: band(same),
     series: [...Map.groupBy(same, ({ part }) => testOf(part)).values()].map((line) => ({
       label: nameOf(line[0].part.code),
       points: line.map(drawn),

@@ -20,6 +20,8 @@ import { dayOf, text, texts } from "./values.js";
  */
 
 const SHOWN_MORE = 50;
+/** The page does not look inside these types, which may also name an allergy. */
+const OPAQUE = ["", "Binary", "Bundle", "Composition", "DocumentReference"];
 const ENDED_ALLERGY = ["inactive", "resolved", "refuted", "entered-in-error"];
 const ENDED_MEDICINE = /^(completed|stopped|cancelled|declined|entered-in-error|not-.+|draft)$/;
 
@@ -59,16 +61,20 @@ function contextOf(items) {
   }
   // A gateway refers to records by their ID. The command line keeps an author's own IDs.
   const authors = new Map(items.map(({ resource, author }) => [resource, author]));
-  const named = new Map(
-    items.map((it) => [`${it.author}/${text(it.resource, "id")}`, it.resource]),
-  );
-  for (const { id, resource } of items) named.set(id, resource);
+  const byId = new Map(items.map(({ id, resource }) => [id, resource]));
+  const byOwnId = Map.groupBy(items, (it) => `${it.author}/${text(it.resource, "id")}`);
   return {
+    authors,
     person: { gender: agreed("gender"), birthDate: agreed("birthDate") },
     follow(resource, path) {
       const reference = text(resource, `${path}.reference`).replace(/\/_history\/.*/, "");
-      const id = reference.split(/[/:]/).at(-1);
-      return id ? (named.get(id) ?? named.get(`${authors.get(resource)}/${id}`)) : undefined;
+      const [id, type] = reference.split(/[/:]/).reverse();
+      if (!type) return undefined;
+      const [found, other] = (byOwnId.get(`${authors.get(resource)}/${id}`) ?? []).filter(
+        ({ kind }) => type === kind || type === "uuid",
+      );
+      // An author may have used an ID twice, and a guess could name the wrong medicine.
+      return other ? undefined : (found?.resource ?? byId.get(id));
     },
   };
 }
@@ -121,8 +127,7 @@ export function Summary({ items, Entry, total = 0, isWhole, isNamed, children })
   const around = useMemo(() => contextOf(items), [items]);
   const isLoading = items.length < total;
   const failed = items.filter(({ error }) => error).length;
-  // An entry that is not FHIR, such as a letter, may also name an allergy.
-  const isKnown = isWhole && !isLoading && !failed && items.every(({ kind }) => kind);
+  const isKnown = isWhole && !failed && !items.some(({ kind }) => OPAQUE.includes(kind));
   const names = items.flatMap(({ kind, resource }) =>
     kind === "Patient" && resource?.name ? subjectOf(resource) : [],
   );

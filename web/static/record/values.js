@@ -77,8 +77,10 @@ export function nameOf(concept) {
   return known || (code && t("fhir.unnamed", { code }));
 }
 
-/** Identifies a test. Its name is used only if it has no code. @param {any} part */
-export const testOf = (part) => codeOf(part?.code) || medicalName(part?.code);
+/** Identifies a test. A local code, or "unknown", may stand for several. @param {any} part */
+export const testOf = (part) =>
+  codeOf(part?.code).match(/^(loinc|sct)-\d[\d-]+$/)?.[0] ??
+  joined("|", codeOf(part?.code), medicalName(part?.code));
 
 /** Writes a power of ten with a superscript. @param {string} exponent */
 const power = (exponent) =>
@@ -164,7 +166,7 @@ export function money(price) {
 }
 
 /** Formats a Range. @param {any} range */
-function between(range) {
+export function between(range) {
   const [low, high] = [amount(range?.low), amount(range?.high)];
   if (!low || !high) return (low && `≥ ${low}`) || (high && `≤ ${high}`);
   const isShort = unitOf(range.low) === unitOf(range.high) && !range.low.comparator;
@@ -303,7 +305,8 @@ export function limitsOf(part, person, written) {
       ? limit.code === quantity.code
       : [unitOf(quantity), ""].includes(unitOf(limit)));
   if (!quantity || other || ![range?.low, range?.high].filter(Boolean).every(fits)) return {};
-  return { low: range?.low?.value, high: range?.high?.value };
+  const [low, high] = [range?.low?.value, range?.high?.value];
+  return low > high ? {} : { low, high };
 }
 
 /**

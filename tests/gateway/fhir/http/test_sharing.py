@@ -1,7 +1,13 @@
 """Another hospital reads through its own gateway, which checks and logs access before
 decrypting."""
 
-from ledger.ids import emergency_summary
+from unittest.mock import create_autospec
+
+import pytest
+
+from gateway.fhir.http import everything
+from gateway.records.contents import Contents
+from ledger.ids import emergency_summary, restricted_category
 from ledger.schema.fields import Period
 from tests.gateway.fhir.http.subjects import about, to
 from tests.gateway.http.harness import Harness, observation, transaction
@@ -53,10 +59,46 @@ async def test_everything_says_if_the_access_covers_only_part(harness: Harness) 
     assert await tags() == ["partial"]
     await harness.grant(wallet)
     assert await tags() == []
+    await harness.grant(wallet, effect="deny", categories=(restricted_category(pseudonym),))
+    assert await tags() == []
+    await harness.grant(wallet, effect="deny", categories=(emergency_summary(pseudonym),))
+    assert await tags() == ["partial"], "the tag must not depend on whether anything is hidden"
     allergy = about("AllergyIntolerance", to(f"Patient/{pseudonym.hex()}"))
     assert (await harness.a.post("/AllergyIntolerance", allergy)).status == 201
-    await harness.grant(wallet, effect="deny", categories=(emergency_summary(pseudonym),))
     assert await tags() == ["partial"]
+
+
+async def test_pages_of_everything_start_with_the_summary_and_are_one_read(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pseudonym, wallet = await harness.liz()
+    subject = f"Patient/{pseudonym.hex()}"
+    added = (about("AllergyIntolerance", to(subject)), *[observation(subject)] * 6)
+    assert (await harness.a.post("", transaction(*added))).status == 200
+    consent = await harness.grant(wallet)
+    monkeypatch.setattr(everything, "EVERYTHING_RECORDS_MAX", 4)
+    decrypt = create_autospec(Contents.open, side_effect=Contents.open)
+    monkeypatch.setattr(Contents, "open", decrypt)
+
+    for readings in (1, 2):
+        decrypt.reset_mock()
+        page = await harness.b.get(f"/{subject}/$everything?_count=2")
+        found = page.resources
+        assert [each["resourceType"] for each in found] == ["Patient", "AllergyIntolerance"]
+        # Only the first reading has to index the records.
+        assert decrypt.call_count == (9 if readings == 1 else 2)
+        following = page.link("next")
+        assert following is not None
+        while (url := page.link("next")) is not None:
+            page = await harness.b.get(url)
+            found += page.resources
+        assert len({each["id"] for each in found}) == len(found) == 9
+        log = [each for each in harness.accesses(pseudonym) if each.organization == "hospital-b"]
+        assert sum(each.reads for each in log) == 2 * readings, "one for each category"
+        assert all(each.records == () for each in log)
+    assert (await harness.b.get(f"/{subject}/$everything")).reason == "read.too_large"
+    await harness.revoke(wallet, consent)
+    assert (await harness.b.get(following)).resources == []
 
 
 async def test_search_that_names_the_patient_finds_new_records(harness: Harness) -> None:
