@@ -155,6 +155,7 @@ def held_and_then_erased(people: People) -> None:
     hold.get_by_label("card code or pseudonym").fill(people.pseudonym)
     hold.get_by_label("Why must it be kept?").fill("A claim is open.")
     press(hold, "Place a legal hold")
+    press(patient, "More")
     go(patient, "Erase")
     shows(patient, "Not at the moment", "A claim is open.")
     press(case(officer, "Legal hold", people.pseudonym), "Lift the hold")
