@@ -346,13 +346,6 @@ class AttachmentStore:
                 self._index.write_batch(changes, sync=block is None)
             return self.awaited_among(named)
 
-    def reset_position(self) -> None:
-        """Durably moves `position` before the first block, so that the node goes through all blocks
-        at its next start and fetches the attachments that it lacks."""
-        with self.lock:
-            self._index.write_batch([(keyspace.POSITION, None)])
-            self.position = Position()
-
     def claim(self, hashes: Iterable[bytes]) -> None:
         """Exempts a proposal's attachments from expiry and the quota until `release_claims`,
         because the node cannot vote without them."""

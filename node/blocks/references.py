@@ -102,8 +102,9 @@ def catch_up_attachments(
     if (reached := store.header(position.height)) is not None:
         _check_history(position, reached)
     if skipped is None and attachments.has_remote:
-        attachments.reset_position()  # The node now keeps everything.
-        position = attachments.position
+        # The node now keeps everything, so it goes through all blocks again. The stored position
+        # must stay, because it reveals content of blocks that the chain lacks.
+        position = Position()
     if position.block_hash == tip.hash:
         return
     # Blocks do not list their tombstones, so these come from the state.

@@ -43,6 +43,7 @@ from node.operator.directory import Directory
 from node.operator.errors import AttachmentsOfOtherHistory
 from node.peer_events import PeerEvents
 from node.workers import ThreadWorkers
+from storage.protocols import Position
 from storage.votes import VoteStore
 from tests.gateway.following import on_disk, running, settled
 from tests.gateway.harness import Harness, Hospitals
@@ -418,7 +419,7 @@ async def test_attestation_covers_restored_objects_that_an_earlier_erasure_had_d
         assert patient.contents.keys().isdisjoint(bucket.objects)
 
 
-async def test_attachments_continue_from_their_position_unless_it_is_reset(
+async def test_attachments_continue_from_their_position_unless_the_node_now_keeps_everything(
     harness: Harness,
 ) -> None:
     (record,) = await harness.register(PERSON)
@@ -428,9 +429,11 @@ async def test_attachments_continue_from_their_position_unless_it_is_reset(
     attachments._unlist([entry.content.ciphertext], marker=None)
     catch_up_attachments(store, attachments, tip, None)
     assert (attachments.position, attachments.awaited()) == ((1, tip.hash), [])
-    attachments.reset_position()
+    # The position is the only sign that the store has content of a block that the chain lacks.
+    lost = Position(2, bytes(32))
+    attachments.mark_committed([bytes(32)], lost, remote={bytes(32): 1})
     catch_up_attachments(store, attachments, tip, None)
-    assert attachments.awaited() == [entry.content.ciphertext]
+    assert (attachments.position, attachments.awaited()) == (lost, [entry.content.ciphertext])
 
 
 async def test_parts_of_another_history_are_refused(
