@@ -37,7 +37,6 @@ PEOPLE: Final = (
     Person("Priya", "Nair", "female", "1972-04-25", "hospital-b"),
     Person("Omar", "Haddad", "male", "1966-09-05", "hospital-b"),
     Person("Lucia", "Ferraro", "female", "1995-02-18", "hospital-b"),
-    Person("Daniel", "Osei", "male", "1953-07-11", "hospital-b"),
 )
 """The first person is the demo patient, who has a history of five years at both hospitals."""
 
@@ -64,9 +63,9 @@ _PRESSURES: Final = (
     _Measure("8480-6", "Systolic blood pressure", "mm[Hg]", 156, 126, {"low": 90, "high": 139}),
     _Measure("8462-4", "Diastolic blood pressure", "mm[Hg]", 96, 80, {"low": 60, "high": 89}),
 )
-_VISITS: Final = 11
-_AT_HOSPITAL_B: Final = (3, 6, 9)
-_DAYS_BETWEEN_VISITS: Final = 183
+_VISITS: Final = 6
+_AT_HOSPITAL_B: Final = (2, 4)
+_DAYS_BETWEEN_VISITS: Final = 365
 
 
 def bundle(resources: list[Resource]) -> bytes:
@@ -95,7 +94,7 @@ def records_of(person: Person, now: dt.datetime) -> list[Resource]:
     if person == PEOPLE[0]:
         return [patient, *_summary(subject, now), *history_at(person.hospital, subject, now)]
     when = now - dt.timedelta(days=7 * number)
-    return [patient, *_visit(subject, person.hospital, when, number, ())]
+    return [patient, *_visit(subject, person.hospital, when, number % _VISITS, ())]
 
 
 def history_at(hospital: str, subject: Resource, now: dt.datetime) -> Iterator[Resource]:

@@ -5,7 +5,7 @@ Steps that do not depend on each other run concurrently, so that they share bloc
 
 import asyncio
 import datetime as dt
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from typing import Any
 
 from cli.dev.sample_users import HOSPITAL, OTHER, Users
@@ -15,15 +15,13 @@ from client.builder import Provision, ProxyScope
 from client.wallets.wallet import card
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.care import EmergencyClose
-from ledger.schema.consortium import ParametersChange, ParameterValue
-from testnet.creation import ADMINISTRATOR
 from testnet.network import READY_S
 from testnet.patients import PEOPLE, Person, bundle, history_at, records_of
 
 
-async def load_care(users: Users) -> tuple[bytes, bytes]:
+async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, bytes]:
     """Commits the sample patients and their cases. Returns the pseudonyms of the demo patient and
-    of a patient who is registered twice."""
+    of a patient who is registered twice. `enrolled` finishes when the staff are enrolled."""
     has_other = any(node.name == OTHER for node in users.network.nodes)
     # Patients without keys are there for the front desk to connect a phone.
     keyless = [each for each in PEOPLE[2:] if each.hospital == HOSPITAL]
@@ -32,8 +30,7 @@ async def load_care(users: Users) -> tuple[bytes, bytes]:
         _register(users, PEOPLE[:2], with_keys=True),
         _register(users, keyless),
         _register(users, at_other),
-        _enroll(users, HOSPITAL),
-        _enroll(users, OTHER),
+        enrolled,
     )
     first = {each["type"]: bytes.fromhex(each["id"]) for each in reversed(records)}
     patient = owner_of(first["Patient"])
@@ -60,17 +57,6 @@ async def _register(
     session = await users.session(hospital, hospital)
     raw = bundle([each for person in people for each in records_of(person, now)])
     return list((await put_bundle(session.api, raw, Destination(demo_wallet=with_keys)))["records"])
-
-
-async def _enroll(users: Users, hospital: str) -> None:
-    """Enrolls a hospital's staff. Hospital B also opens a proposal, and votes for it."""
-    administrator = await users.session(hospital + ADMINISTRATOR)
-    builder = administrator.builder()
-    users.enroll_staff(builder, hospital)
-    if hospital == OTHER:
-        change = ParametersChange((ParameterValue("idle_timeout_ms", 10_000),))
-        builder.vote(builder.open_proposal(change), "for")
-    await administrator.commit(builder)
 
 
 async def _share(users: Users, patient: bytes, first: dict[str, bytes], *, has_other: bool) -> None:

@@ -1,13 +1,17 @@
-"""Loads the sample data of a new test network, and describes it for the web app's start page."""
+"""Loads the sample data of a new test network, and describes it for the web app's start page.
+
+Every node works on every transaction and block, so each user sends as few as possible.
+"""
 
 import asyncio
 import datetime as dt
 import json
 import os
 import uuid
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from itertools import count
 from typing import Final
 
 from cli.dev.sample_care import load_care
@@ -19,6 +23,7 @@ from client.files import write_atomically
 from client.wallets.wallet import card, card_code, new_wallet
 from ledger.actions import Action
 from ledger.ids import RANDOM_BYTES, device_of
+from ledger.schema.consortium import ParametersChange, ParameterValue
 from ledger.schema.goods import PartyRegister, ProductRegister
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.policies import DAY_MS, HOUR_MS
@@ -36,7 +41,7 @@ PRODUCT: Final = names.gtin(10_200)
 """The GTIN of the sample packs. It differs from those in the demos and docs, to avoid conflicts."""
 PATIENT: Final = "bed 7"
 """Hospital A's own identifier for the patient who received a pack of the recalled lot."""
-_PARTIES: Final = {names.gln(each): each for each in names.PARTIES if each != "regulator"}
+_PARTIES: Final = {names.gln(each): each for each in (MANUFACTURER, WHOLESALER, HOSPITAL, OTHER)}
 _CHILLED: Final = names.gtin(10_201)
 _CASE: Final = names.sscc(999_999_001)
 _LOGGER: Final = names.asset(999_999_001)
@@ -74,7 +79,7 @@ PACKS: Final = {
     "warm": SamplePack("2001", "C05", product=_CHILLED),
 }
 """The packs that hospital A has received, by their condition."""
-_ELSEWHERE: Final = tuple(SamplePack(str(serial), "K17") for serial in range(1101, 1113))
+_ELSEWHERE: Final = tuple(SamplePack(str(serial), "K17") for serial in range(1101, 1108))
 """The rest of the recalled lot, which goes to the wholesaler."""
 
 
@@ -82,7 +87,10 @@ async def load_samples(network: Testnet) -> None:
     """Commits the sample data through the API, and gives each node the start page's data."""
     async with AsyncExitStack() as stack:
         users = Users(network, stack)
-        (patient, duplicate), recall = await asyncio.gather(load_care(users), _load_goods(users))
+        enrolled = asyncio.gather(*(_enroll(users, each) for each in (HOSPITAL, OTHER, WHOLESALER)))
+        (patient, duplicate), recall = await asyncio.gather(
+            load_care(users, enrolled), _load_goods(users, enrolled)
+        )
     people = {
         "patient": (f"patient-{patient.hex()}", f"{PEOPLE[0].given} {PEOPLE[0].family}"),
         "clinician": ("demo-doctor", STAFF[HOSPITAL]["demo-doctor"][1]),
@@ -110,32 +118,45 @@ async def load_samples(network: Testnet) -> None:
         write_atomically(network.directory(node.name).demo_path, json.dumps(demo).encode())
 
 
-async def _load_goods(users: Users) -> bytes:
-    """Makes, ships and recalls the sample packs. Returns the recall's ID."""
+async def _enroll(users: Users, member: str) -> None:
+    """Registers a member's GLN, and enrolls its staff or its temperature logger. Hospital B also
+    opens a proposal, and votes for it."""
+    administrator = await users.session(member + ADMINISTRATOR)
+    builder = administrator.builder()
+    builder.add(PartyRegister(names.gln(member)))
+    if member == WHOLESALER:
+        keys = card(new_wallet("device", member, os.urandom))
+        builder.add(
+            PrincipalEnroll(device_of(_LOGGER), "device", keys.signing_key, keys.encryption_key)
+        )
+    else:
+        users.enroll_staff(builder, member)
+    if member == OTHER:
+        change = ParametersChange((ParameterValue("idle_timeout_ms", 10_000),))
+        builder.vote(builder.open_proposal(change), "for")
+    await administrator.commit(builder)
+
+
+async def _load_goods(users: Users, enrolled: Awaitable[object]) -> bytes:
+    """Makes, ships and recalls the sample packs after `enrolled`. Returns the recall's ID."""
     made, sent, arrived, forwarded, received, given = (
         now_ms() - days * DAY_MS for days in (9, 7, 6, 5, 4, 1)
     )
     expired, warm = [PACKS["expired"].name], [PACKS["warm"].name]
     direct = [each.name for each in PACKS.values() if each.name not in expired + warm]
     rest = [each.name for each in _ELSEWHERE]
-    logger = card(new_wallet("device", WHOLESALER, os.urandom))
-    enroll = PrincipalEnroll(
-        device_of(_LOGGER), "device", logger.signing_key, logger.encryption_key
-    )
     lots: dict[tuple[str, dt.date], list[str]] = {}
     for pack in (*PACKS.values(), *_ELSEWHERE):
         lots.setdefault((pack.lot, pack.expiry), []).append(pack.name)
 
-    await asyncio.gather(
-        _submit(users, WHOLESALER + ADMINISTRATOR, [enroll]),
-        *(_submit(users, each, [PartyRegister(names.gln(each))]) for each in _PARTIES.values()),
-    )
+    await enrolled
     await _submit(
         users,
         MANUFACTURER,
         [
-            ProductRegister(gtin, limits, HOUR_MS, None, True, None, None)
-            for gtin, limits in ((PRODUCT, None), (_CHILLED, (2_000, 8_000)))
+            PartyRegister(names.gln(MANUFACTURER)),
+            ProductRegister(PRODUCT, None, HOUR_MS, None, True, None, None),
+            ProductRegister(_CHILLED, (2_000, 8_000), HOUR_MS, None, True, None, None),
         ],
         *(
             events.commissioning(MANUFACTURER, packs, lot, expiry.isoformat(), made)
@@ -154,20 +175,16 @@ async def _load_goods(users: Users) -> bytes:
         events.receiving(WHOLESALER, [_CASE, *rest], arrived),
         events.attaching(WHOLESALER, _CASE, _LOGGER, forwarded - HOUR_MS),
         events.shipping(WHOLESALER, [_CASE], HOSPITAL, forwarded),
-        events.shipping(WHOLESALER, rest[:5], OTHER, forwarded),
-        events.shipping(WHOLESALER, rest[5:7], "pharmacy", given),
-        *(_reading(forwarded + hour * HOUR_MS, each) for hour, each in enumerate(_CELSIUS)),
+        events.shipping(WHOLESALER, rest[:4], OTHER, forwarded),
+        _readings(forwarded),
     )
-    await asyncio.gather(
-        _submit(
-            users,
-            HOSPITAL,
-            [],
-            *(events.receiving(HOSPITAL, each, received) for each in (direct, expired, [_CASE])),
-            events.unpacking(HOSPITAL, _CASE, received + HOUR_MS),
-            events.dispensing(HOSPITAL, [PACKS["dispensed"].name], given),
-        ),
-        _submit(users, OTHER, [], events.receiving(OTHER, rest[:5], received)),
+    await _submit(
+        users,
+        HOSPITAL,
+        [],
+        events.receiving(HOSPITAL, [*direct, *expired, _CASE], received),
+        events.unpacking(HOSPITAL, _CASE, received + HOUR_MS),
+        events.dispensing(HOSPITAL, [PACKS["dispensed"].name], given),
     )
     recall, lot = os.urandom(RANDOM_BYTES), names.lot(PRODUCT, PACKS["recalled"].lot)
     reports: list[Action] = [
@@ -175,15 +192,23 @@ async def _load_goods(users: Users) -> bytes:
         SuspectReport(os.urandom(RANDOM_BYTES), PACKS["stolen"].name, "stolen", None),
     ]
     await _submit(users, MANUFACTURER + ADMINISTRATOR, reports)
-    returned = events.shipping(OTHER, rest[:2], MANUFACTURER, now_ms())
-    answer = RecallAcknowledge(recall, (Amount(3, 0, ""),), (), 0, 0)
-    await _submit(users, OTHER, [answer], returned | {"disposition": "returned"})
+    await _submit(
+        users,
+        OTHER,
+        [RecallAcknowledge(recall, (Amount(2, 0, ""),), (), 0, 0)],
+        events.receiving(OTHER, rest[:4], received),
+        events.shipping(OTHER, rest[:2], MANUFACTURER, now_ms()) | {"disposition": "returned"},
+    )
     return recall
 
 
-def _reading(start_ms: int, celsius: float) -> events.Event:
-    span_ms = (start_ms, start_ms + HOUR_MS)
-    return events.measuring(WHOLESALER, _CASE, _LOGGER, (str(celsius), str(celsius)), span_ms)
+def _readings(start_ms: int) -> events.Event:
+    """Returns one event with all readings of the logger, because every node indexes each event."""
+    hourly = [
+        events.measuring(WHOLESALER, _CASE, _LOGGER, (str(value), str(value)), (ms, ms + HOUR_MS))
+        for value, ms in zip(_CELSIUS, count(start_ms, HOUR_MS))
+    ]
+    return hourly[-1] | {"sensorElementList": [each["sensorElementList"][0] for each in hourly]}
 
 
 async def _submit(

@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, expect
 
+from tests.web.charts import plotted
 from tests.web.checks import PHONE, check, loaded
 from tests.web.every_page import every_page
-from tests.web.harness import ROOT, Consortium, Devices
+from tests.web.harness import ROOT, Consortium, Devices, wait
 from tests.web.patients import go, press, shows
 from web.libraries import STATIC
 
@@ -96,9 +97,10 @@ def test_navigates_with_the_keyboard_alone(devices: Devices, consortium: Consort
     expect(last).to_be_hidden()
 
 
-def test_follows_the_start_page_and_takes_the_readme_pictures(
+def test_does_a_newcomers_tasks_and_takes_the_readme_pictures(
     devices: Devices, consortium: Consortium, pytestconfig: pytest.Config, tmp_path: Path
 ) -> None:
+    """A newcomer's four tasks each take at most two clicks from the start page."""
     folder = pytestconfig.getoption("--pictures") or tmp_path
     devices.origins += [consortium.base(each) for each in ("hospital-a", "wholesaler")]
     page = devices.new(device_scale_factor=1.5, locale="en-US")
@@ -107,6 +109,7 @@ def test_follows_the_start_page_and_takes_the_readme_pictures(
         page.set_viewport_size({"width": width, "height": 760})
         shows(page, *texts)
         loaded(page)
+        page.mouse.move(0, 0)
         page.screenshot(path=folder / f"{name}.png")
 
     def follow(suggestion: str) -> None:
@@ -121,10 +124,26 @@ def test_follows_the_start_page_and_takes_the_readme_pictures(
     take("home", 375, "Pharmacy")
 
     go(page, "Switch user")
+    follow("See how your cholesterol has changed")
+    latest = page.locator("summary", has_text="Total cholesterol")
+    latest.click()
+    chart = page.get_by_role("figure")
+    trend = [value for _, value in plotted(chart)[0]]
+    assert trend == [261, 250, 224, 212, 197, 185]
+    expect(latest).to_contain_text(f"{trend[-1]} mg/dL")
+    page.set_viewport_size({"width": 900, "height": 760})
+    latest.evaluate("(row) => scrollBy(0, row.getBoundingClientRect().top - 240)")
+    take("results", 900)
+
+    go(page, "Switch user")
     follow("See who read your record")
     take("who-looked", 900, "Dr Bo Lind", "Dr Alex Moreau")
+    press(page.locator(".access", has_text="Dr Bo Lind"), "Stop their access")
+    shows(page, "cannot be taken back")
+    go(page, "Permissions")
+    expect(page.locator(".answer")).to_have_text("Hospital A has your permission.")
 
-    page.go_back()
+    go(page, "Switch user")
     follow("Continue as the clinician")
     press(page, "Marsh")
     shows(page, "Elena Marsh (born", "Peter Marsh (born")
@@ -132,13 +151,23 @@ def test_follows_the_start_page_and_takes_the_readme_pictures(
     shows(page, "Allergy to penicillin")
 
     go(page, "Switch user")
-    follow("Continue as the pharmacist")
+    follow("Check whether a pack may be dispensed")
+    shows(page, "No, do not", "It has been recalled")
     for sample, verdict in (("Good pack", "Yes, you may"), ("Too warm", "No, do not")):
         press(page, sample)
         shows(page, verdict)
     press(page, "Recalled")
     page.emulate_media(color_scheme="dark")
     take("scan", 375, "It has been recalled")
+
+    go(page, "Switch user")
+    wait(consortium.isolate("wholesaler"))
+    try:
+        follow("See whether every node is up")
+        take("network", 900, "Yes, but Wholesaler cannot be reached.")
+    finally:
+        consortium.testnet("heal")
+        wait(consortium.wait_for_readiness("wholesaler"))
 
     named = re.findall(r"docs/pictures/([\w.-]+)", (ROOT / "README.md").read_text("utf-8"))
     assert sorted(named) == sorted(path.name for path in folder.glob("*.png"))

@@ -88,5 +88,6 @@ async def test_demo_keys_are_served_only_to_a_test_networks_own_page_on_this_mac
     assert await statuses(*STRANGERS) == {404}
     assert await statuses(*own, public_url="https://node.example") == {404}
     assert await statuses(*own, trusted_proxies=["127.0.0.1"]) == {404}
-    monkeypatch.setattr(web.BaseRequest, "remote", "192.0.2.1")
-    assert await statuses(*own) == {404}
+    for address in ("192.0.2.1", "::1:80"):
+        monkeypatch.setattr(web.BaseRequest, "remote", address)
+        assert await statuses(*own) == {404}
