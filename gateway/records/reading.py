@@ -461,21 +461,28 @@ class AuditedReader:
             covered = [it for it in group if AccessedContent(it.category, it.author) in contents]
             keys = self._awaited_keys.at_hand(map(_key_name, covered))
             ready = [each for each in covered if _key_name(each) in keys]
-            due = self._not_covered(requester, ready) if is_continued else ready
+            due = self._not_covered(requester, ready, first) if is_continued else ready
             claims = [claim for claim, _ in _claims(requester, due)]
             if not claims or self._write_lines(claims, at_ms, first.access) is None:
                 repeated |= {it: _Permitted(it, first, keys[_key_name(it)]) for it in ready}
         return repeated
 
-    def _not_covered(self, requester: Requester, plans: Sequence[ReadPlan]) -> list[ReadPlan]:
-        """Returns the reads whose category and author were not just logged as a whole."""
+    def _not_covered(
+        self, requester: Requester, plans: Sequence[ReadPlan], first: Logged
+    ) -> list[ReadPlan]:
+        """Returns the reads whose category and author were not just logged as a whole, and those of
+        versions that are newer than the access `first`, which a patient would not see as read."""
+        header = self._backend.store.header(first.height)
+        since_ms = header.timestamp_ms if header else 0
         whole = [replace(each, whole_group=True) for each in plans]
         covered = {
             _group_of(part[0])
             for claim, part in _claims(requester, whole)
             if self._is_recent(claim)
         }
-        return [each for each in plans if _group_of(each) not in covered]
+        return [
+            it for it in plans if _group_of(it) not in covered or it.entry.timestamp_ms >= since_ms
+        ]
 
     def _is_recent(self, claim: AccessClaim) -> bool:
         recent = self._recent.get(claim.actor, _digest(claim))

@@ -101,6 +101,23 @@ async def test_pages_of_everything_start_with_the_summary_and_are_one_read(
     assert (await harness.b.get(following)).resources == []
 
 
+async def test_later_page_logs_a_record_that_is_newer_than_the_first_page(harness: Harness) -> None:
+    pseudonym, wallet = await harness.liz()
+    subject = f"Patient/{pseudonym.hex()}"
+    await harness.grant(wallet)
+    page = await harness.b.get(f"/{subject}/$everything?_count=1")
+    (old,) = (await harness.a.get(f"/Observation?patient={subject}")).resources
+    changed = await harness.a.put(f"/Observation/{old['id']}", old | {"status": "amended"})
+    assert changed.status == 200, changed.body
+    # Another caller's read puts the new version into the index.
+    assert (await harness.b.get(f"/{subject}/$everything", who="service")).status == 200
+    while (url := page.link("next")) is not None:
+        page = await harness.b.get(url)
+    assert [each["status"] for each in page.resources] == ["amended"]
+    log = [each for each in harness.accesses(pseudonym) if each.organization == "hospital-b"]
+    assert [len(each.records) for each in log if each.records] == [1]
+
+
 async def test_search_that_names_the_patient_finds_new_records(harness: Harness) -> None:
     pseudonym, wallet = await harness.liz()
     await harness.grant(wallet)
