@@ -14,6 +14,7 @@ import {
 import { EmergencyNotice, emergenciesOf } from "./emergency-notice.js";
 import { entriesOf, partsOf } from "./entries.js";
 import { Note, Reveal, patientPage, shortNumber } from "./frame.js";
+import { hasEnded } from "./patient.js";
 /** @import {BodyProps, View} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */
 
@@ -139,10 +140,24 @@ function Line({ reads, data, view }) {
     await patient.session.submit(revocations(theirs));
     await done(t("patient.permissions.permit.ended"));
   }
-  const stopButton =
+  async function block() {
+    await patient.session.submit([patient.grant("deny", access.actor)]);
+    await done(t("patient.permissions.blocked"));
+  }
+  const isBlocked = data.consents.some(
+    ({ consent, grantee }) =>
+      consent.effect === "deny" &&
+      grantee.clinician === access.actor &&
+      !hasEnded(consent, patient.session.nowMs()),
+  );
+  const buttons = [
     access.basis === "consent" &&
-    theirs.length > 0 &&
-    html`<${Button} action=${stop}>${t("patient.accesses.stop")}<//>`;
+      theirs.length > 0 &&
+      html`<${Button} action=${stop}>${t("patient.accesses.stop")}<//>`,
+    reader.kind === "clinician" &&
+      !isBlocked &&
+      html`<${Button} kind="secondary" action=${block}>${t("patient.accesses.block")}<//>`,
+  ];
   const right = isMoved ? "moved" : cited ? "dated_consent" : access.basis;
   return html`<li class="access">
     <h3>${readerInWords(reader, data.names[reader.name])}</h3>
@@ -162,9 +177,9 @@ function Line({ reads, data, view }) {
         ? html`<${Reveal}
             label=${t("patient.dispute.open")}
             form=${(/** @type {() => void} */ close) => html`<${DisputeForm} reads=${undisputed} ...${{ view, close }} />`}
-            >${stopButton}<//
+            >${buttons}<//
           >`
-        : stopButton)
+        : html`<div class="actions">${buttons}</div>`)
     }
   </li>`;
 }
