@@ -1,6 +1,7 @@
 """The client's retries, sign-in, error reporting, pagination and response validation."""
 
 import asyncio
+import socket
 import traceback
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
@@ -234,21 +235,10 @@ async def test_distinguishes_unreachable_from_unresponsive_node(unused_port: int
     async with connect(f"http://127.0.0.1:{unused_port}", None, ONCE) as api:
         assert (await failure_of(api.members())).code == "api.unreachable"
 
-    silences: list[asyncio.Task[None] | None] = []
-
-    async def silence(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        silences.append(asyncio.current_task())
-        await reader.read(-1)
-        writer.close()
-        await writer.wait_closed()
-
-    server = await asyncio.start_server(silence, "127.0.0.1", 0)
-    port = server.sockets[0].getsockname()[1]
-    async with connect(f"http://127.0.0.1:{port}", None, replace(ONCE, attempt_s=0.1)) as api:
-        assert (await failure_of(api.members())).code == "api.timeout"
-    await asyncio.gather(*(each for each in silences if each is not None))
-    server.close()
-    await server.wait_closed()
+    with socket.create_server(("127.0.0.1", 0)) as silent:  # The kernel accepts connections.
+        base = f"http://127.0.0.1:{silent.getsockname()[1]}"
+        async with connect(base, None, replace(ONCE, attempt_s=0.1)) as api:
+            assert (await failure_of(api.members())).code == "api.timeout"
 
 
 @pytest.fixture

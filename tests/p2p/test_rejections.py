@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import socket
 import ssl
 from contextlib import suppress
 from dataclasses import replace
@@ -213,20 +214,14 @@ class TestSlowLoris:
             writer.close()
 
     async def test_dial_to_a_silent_host_times_out(self, harness, identity):
-        async def silent(reader, writer):
-            await reader.read()
-            writer.close()
-
-        server = await asyncio.start_server(silent, "127.0.0.1", 0)
-        port = server.sockets[0].getsockname()[1]
         node = await harness.node("hospital", limits={"handshake_s": 0.1})
-        node.network.set_members(
-            [PeerAddress("bob", identity("bob").certificate_der, (f"127.0.0.1:{port}",))]
-        )
-        await async_until(lambda: "timed out" in (node.view("bob").last_error or ""))
-        await node.stop()
-        server.close()
-        await server.wait_closed()
+        with socket.create_server(("127.0.0.1", 0)) as silent:  # The kernel accepts connections.
+            address = f"127.0.0.1:{silent.getsockname()[1]}"
+            node.network.set_members(
+                [PeerAddress("bob", identity("bob").certificate_der, (address,))]
+            )
+            await async_until(lambda: "timed out" in (node.view("bob").last_error or ""))
+            await node.stop()
 
     @pytest.mark.long
     async def test_stopping_during_a_connection_flood_leaks_no_socket(self, harness):
