@@ -37,7 +37,7 @@ class View:
         only: Collection[GroupKey] | None = None,
     ) -> None:
         self.author: bytes | None = None
-        self._with_public = False
+        self.with_public = False
         self.permissions = permissions
         self.state = state
         self.row_filter = row_filter
@@ -50,7 +50,7 @@ class View:
         """Returns a view whose searches find only the records of `author`, if one is given.
         `with_public` adds the records that organizations own."""
         view = copy(self)
-        view.author, view._with_public = author, with_public
+        view.author, view.with_public = author, with_public
         return view
 
     def find(self, query: Query, position: Position | None = None) -> SearchResult:
@@ -109,7 +109,7 @@ class View:
 
     def _search(self) -> Search:
         persons = partial(same_person, self.state)
-        visible = ReaderFilter(self._condition, persons, self.author, self._with_public)
+        visible = ReaderFilter(self._condition, persons, self.author, self.with_public)
         return Search(self._index, self._rows, visible)
 
     def _condition(self, table: str) -> str:
