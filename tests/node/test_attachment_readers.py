@@ -20,7 +20,7 @@ OBTAINED_BY = {
     "gateway/records/contents.py:_read": "the callers of Contents are listed here",
     "gateway/records/contents.py:chunks": "the callers of Contents are listed here",
     "gateway/records/reading.py:_chunks": ("stream",),
-    "gateway/records/reading.py:_decrypt": ("_execute",),
+    "gateway/records/reading.py:_decrypt": ("_open",),
     "gateway/records/record_index.py:_open_and_add": ("index",),
     "node/api/routes/attachments.py:_open": ("get_attachment",),
     "node/api/routes/records.py:_sealed_content": ("_with_content",),

@@ -175,6 +175,10 @@ class Devices:
         ]
 
     def close(self) -> None:
+        # Pages poll, so a route's handler may be fetching while its device is closed. Playwright
+        # would raise that error in whichever test calls it next.
+        for page in (page for context in self._contexts for page in context.pages):
+            page.unroute_all(behavior="ignoreErrors")
         for each in (*self._contexts, *self._proxies.values()):
             each.close()
 

@@ -168,7 +168,7 @@ def test_does_a_newcomers_tasks_and_takes_the_readme_pictures(
     wait(consortium.isolate("wholesaler"))
     try:
         follow("See whether every node is up")
-        take("network", 900, "Yes, but Wholesaler cannot be reached.")
+        take("network", 900, "Yes, but Wholesaler cannot be reached.", "Links down: 3")
     finally:
         consortium.testnet("heal")
         wait(consortium.wait_for_readiness("wholesaler"))

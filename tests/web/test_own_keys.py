@@ -114,6 +114,12 @@ def reads(phone: Page, *texts: str) -> None:
     expect(phone.get_by_role("alert")).to_have_count(0)
 
 
+def reads_both_results(phone: Page) -> None:
+    reads(phone, "3.1 INR")
+    phone.locator("summary", has_text="Blood clotting test").click()
+    shows(phone, "(INR): 2.4", "(INR): 3.1")
+
+
 def is_shut_out(phone: Page) -> None:
     phone.reload()
     shows(phone, "This key is not accepted here")
@@ -376,7 +382,7 @@ def test_sheet_restores_the_key_and_the_stolen_key_opens_no_new_records(
         wait(open_with_a_copy_of_the_chain(old))
     phone.reload()
     unlock(phone)
-    reads(phone, "2.4", "3.1")
+    reads_both_results(phone)
 
 
 def test_a_proxy_agrees_on_their_own_phone_replaces_their_key_and_is_appointed_again(
@@ -398,7 +404,7 @@ def test_a_proxy_agrees_on_their_own_phone_replaces_their_key_and_is_appointed_a
     press(phone, "Replace my key")
     read_sheet(devices, phone)
     patient.run_about("hospital-a", "record", "put", SAMPLES / "follow-up.json")
-    reads(phone, "2.4", "3.1")
+    reads_both_results(phone)
     go(own, "Back to my permissions")
     go(own, "Appoint a trusted person")
     own.get_by_label("answer care plans").check()

@@ -457,6 +457,7 @@ def test_long_record_shows_its_summary_first(consortium: Consortium, devices: De
     first = builder.put(json.dumps(result("1999-01-01", measured(0))).encode(), key)
     patient.commit(builder)
     page, waiting, withheld = devices.new(), [], []
+    added: list[Json] = []
 
     def listed(template: Json, value: int) -> Json:
         record = first[:16] + random_bytes(16)
@@ -480,7 +481,8 @@ def test_long_record_shows_its_summary_first(consortium: Consortium, devices: De
     def lengthen(route: Route) -> None:
         items = route.fetch().json()["items"]
         (template,) = [each for each in items if each["id"] == first.hex()]
-        added = [listed(template, n) for n in range(count - len(items))]
+        if not added:  # The page may reload the list, and must then get the same entries.
+            added.extend(listed(template, n) for n in range(count - len(items)))
         route.fulfill(json={"items": added + items, "next": None})
 
     page.route("**/records?*", lengthen)
@@ -490,7 +492,9 @@ def test_long_record_shows_its_summary_first(consortium: Consortium, devices: De
     expect(page.get_by_role("progressbar")).to_be_visible()
     expect(section(page, "Test results")).to_have_count(0)
     until(lambda: page.title() and waiting)  # Calling the page lets Playwright run the route.
-    waiting[0].fulfill(body=withheld[0])
+    page.route(waiting[0].request.url, lambda route: route.fulfill(body=withheld[0]))
+    for route in waiting:
+        route.fulfill(body=withheld[0])
     shows(page, f"{count - 7:,} results")
     page.get_by_label("Search the record").fill("clotting")
     shows(page, "One entry matches")
