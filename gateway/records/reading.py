@@ -470,8 +470,8 @@ class AuditedReader:
     def _not_covered(
         self, requester: Requester, plans: Sequence[ReadPlan], first: Logged
     ) -> list[ReadPlan]:
-        """Returns the reads whose category and author were not just logged as a whole, and those of
-        versions that are newer than the access `first`, which a patient would not see as read."""
+        """Returns the reads that need a log entry of their own. A recent entry for a whole category
+        and author covers only the versions that existed before the access `first`."""
         header = self._backend.store.header(first.height)
         since_ms = header.timestamp_ms if header else 0
         whole = [replace(each, whole_group=True) for each in plans]

@@ -78,12 +78,7 @@ async function logOf(patient) {
 }
 
 /** @param {any[]} items @param {(item: any) => string} keyOf */
-function groupedBy(items, keyOf) {
-  /** @type {Map<string, any[]>} */
-  const groups = new Map(items.map((item) => [keyOf(item), []]));
-  for (const item of items) groups.get(keyOf(item))?.push(item);
-  return [...groups];
-}
+const groupedBy = (items, keyOf) => [...Map.groupBy(items, keyOf)];
 
 /** @param {BodyProps<typeof load>} props */
 function Body({ data, view }) {
