@@ -37,7 +37,7 @@ nav:
   - Guides:
       - Operators: [operating.md, membership.md, gateway.md, regions.md]
       - Administrators: [keys.md, sign-in.md]
-      - Integrators: [fhir.md, epcis.md, patient-api.md, testing-on-medlock.md]
+      - Integrators: [fhir.md, hl7v2.md, epcis.md, patient-api.md, testing-on-medlock.md]
       - Patients and staff: [web-app.md]
   - Concepts:
       - privacy.md

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import click
+import msgspec
 
 from cli.arguments import path_option
 from cli.output import json_option, print_document, table
@@ -12,6 +13,7 @@ from node.api.auth.registered_keys import RegisteredKeys
 from node.operator.config import SETTINGS, Loaded, load, load_file, variable
 from node.operator.database_url import DatabaseUrl
 from node.operator.directory import Directory
+from node.operator.hl7_senders import Sender
 
 _DIR = path_option("--dir", "directory", envvar="MEDLOCK_DIR", help="The node's directory.")
 _FILE = path_option("--file", help="A node.toml outside a node's directory.")
@@ -75,7 +77,7 @@ def _load(directory: Path | None, file: Path | None) -> Loaded:
 
 def _shown(loaded: Loaded, name: str, *, origin: bool) -> object:
     value = getattr(loaded.config, name)
-    value = str(value) if isinstance(value, DatabaseUrl | Path) else value
+    value = str(value) if isinstance(value, DatabaseUrl | Path) else msgspec.to_builtins(value)
     if not origin:
         return value
     return {
@@ -92,8 +94,10 @@ def _plain(value: object) -> str:
             return "-"
         case bool():
             return str(value).lower()
+        case Sender():
+            return value.certificate or str(value.application)
         case dict():
-            return ", ".join(f"{name}={each}" for name, each in value.items()) or "-"
+            return ", ".join(f"{name}={_plain(each)}" for name, each in value.items()) or "-"
         case tuple():
             return ", ".join(value) or "-"
         case _:

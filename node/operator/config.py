@@ -27,6 +27,7 @@ from node.operator.errors import (
     UnknownSetting,
     UnreadableConfig,
 )
+from node.operator.hl7_senders import Sender, check_senders, parse_senders
 
 CONFIG_BYTES_MAX: Final = 1 << 20
 ENVIRONMENT_PREFIX: Final = "MEDLOCK_"
@@ -495,6 +496,13 @@ class NodeConfig:
         tuple[str, ...],
         Setting("gateway.epcis_hosts", _hosts, "the hosts to which subscriptions may send events"),
     ] = ()
+    hl7v2_listen: Annotated[
+        str | None, Setting("hl7v2.listen", _address, "address for HL7 v2 messages over MLLP")
+    ] = None
+    hl7v2_senders: Annotated[
+        dict[str, Sender],
+        Setting("hl7v2.senders", parse_senders, "a table for each system that sends HL7 v2"),
+    ] = field(default_factory=dict)
     oidc_issuer: Annotated[
         str | None, Setting("oidc.issuer", _issuer, "OpenID Connect provider for staff")
     ] = None
@@ -692,6 +700,19 @@ def _check_together(config: NodeConfig, origins: Mapping[str, str]) -> None:
             f"metrics.listen is {metrics}, but TLS and a token are not both configured",
             why="anyone on the network could read the node's metrics",
             fix="use 127.0.0.1, or set metrics.token_file, api.tls_certificate and api.tls_key",
+        )
+    _check_hl7v2(config)
+
+
+def _check_hl7v2(config: NodeConfig) -> None:
+    tls = any(each.certificate for each in config.hl7v2_senders.values())
+    check_senders(config.hl7v2_senders, config.gateway_patient_systems, tls=tls)
+    listen = config.hl7v2_listen
+    if listen and not (config.api_tls_key if tls else _is_loopback(split_address(listen)[0])):
+        raise TlsRequired(
+            f"hl7v2.listen is {listen}, but TLS is not fully configured",
+            why="anyone on the network could read messages and write to patients' records",
+            fix="set api.tls_certificate, api.tls_key and a certificate for each sender",
         )
 
 

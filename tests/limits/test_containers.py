@@ -233,7 +233,8 @@ GROWING = {
         "EvidencePool._early": "early evidence",
         "EvidencePool._known": "kept evidence",
     },
-    "node/operator/config.py": {"NodeConfig.peers": SETTINGS},
+    "node/operator/config.py": {"NodeConfig.peers": SETTINGS, "NodeConfig.hl7v2_senders": SETTINGS},
+    "node/operator/hl7_senders.py": {"Sender.numbers": SETTINGS, "Sender.code_systems": SETTINGS},
     "gateway/failures.py": {
         "Failures._waiting": "gateway failures",
         "Failures._counts": OWN,

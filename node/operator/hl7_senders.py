@@ -1,0 +1,82 @@
+"""The settings of the systems that send HL7 v2 messages to a node."""
+
+import difflib
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field, fields
+from typing import Any, Final
+
+import msgspec
+
+from node.operator.errors import InvalidSetting, UnknownSetting
+
+NEVER_IGNORED: Final = frozenset(f"ADT^A{each}" for each in (29, 37, 41, 42, 43, 44, 45))
+"""The events that move, unlink or delete data. Ignoring one would leave wrong records."""
+
+
+@dataclass(frozen=True, slots=True)
+class Sender:
+    """A system that sends HL7 v2 messages, as configured under `[hl7v2.senders.NAME]`."""
+
+    name: str
+    certificate: str | None = None
+    """The PEM file with the sender's TLS certificate, relative to the node's directory."""
+    application: str | None = None
+    """The sender's MSH-3.1. Without TLS, nothing else identifies the sender."""
+    master: bool = False
+    """Whether the sender may change and merge patients."""
+    numbers: Mapping[str, str] = field(default_factory=dict)
+    """The identifier system for each assigning authority of record numbers (PID-3.4)."""
+    code_systems: Mapping[str, str] = field(default_factory=dict)
+    """The URI for each of the sender's local coding systems."""
+    charset: str = "UNICODE UTF-8"
+    """The character set of messages whose MSH-18 is empty, as named in HL7 table 0211."""
+    placeholder_names: tuple[str, ...] = ()
+    """The family names that the sender gives to unidentified patients."""
+    ignore: tuple[str, ...] = ()
+    """The message types, such as "SIU" or "ADT^A20", that are acknowledged but not stored."""
+
+
+def parse_senders(value: Any) -> dict[str, Sender]:
+    """Returns the senders in a TOML table by name. Raises `ValueError` or `OperatorError`."""
+    if not isinstance(value, dict) or not all(isinstance(each, dict) for each in value.values()):
+        raise ValueError("a table for each sender, such as [hl7v2.senders.laboratory]")
+    return {name: _sender(name, table) for name, table in value.items()}
+
+
+def _sender(name: str, table: dict[str, Any]) -> Sender:
+    where = f"hl7v2.senders.{name}"
+    if not re.fullmatch(r"[a-z0-9][a-z0-9_-]{0,63}", name):
+        raise ValueError("sender names of up to 64 lowercase letters, digits, - and _")
+    known = [each.name for each in fields(Sender)[1:]]
+    for key in sorted(table.keys() - known):
+        close = difflib.get_close_matches(key, known, n=1, cutoff=0)
+        raise UnknownSetting(f"unknown key {key!r} in {where}", fix=f"did you mean {close[0]}?")
+    try:
+        sender = msgspec.convert(table | {"name": name}, Sender)
+    except msgspec.ValidationError as error:
+        raise InvalidSetting(f"invalid {where}: {error}") from None
+    for entry in sender.ignore:
+        if entry in NEVER_IGNORED or not re.fullmatch(r"[A-Z0-9]{3}(\^[A-Z0-9]{3})?", entry):
+            raise InvalidSetting(
+                f"{where}.ignore cannot contain {entry!r}",
+                fix='list types such as "SIU" or "ADT^A20", but none that moves or deletes data',
+            )
+    return sender
+
+
+def check_senders(senders: Mapping[str, Sender], systems: tuple[str, ...], *, tls: bool) -> None:
+    """Checks that each sender can be recognized, and that its record numbers belong to the patient
+    identifier `systems`. Raises `OperatorError` (E004)."""
+    for name, sender in senders.items():
+        where = f"hl7v2.senders.{name}"
+        if not (sender.certificate if tls else sender.application):
+            raise InvalidSetting(
+                f"{where} has no {'certificate' if tls else 'application'}",
+                fix="give every sender a certificate or, on loopback, its MSH-3 as its application",
+            )
+        if not sender.numbers or not set(sender.numbers.values()) <= set(systems):
+            raise InvalidSetting(
+                f"{where}.numbers is empty or names a system that gateway.patient_systems lacks",
+                fix='map PID-3.4 to one of those systems, as in numbers = { HOSP = "urn:a:mrn" }',
+            )
