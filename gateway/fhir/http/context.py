@@ -3,12 +3,12 @@
 import gzip
 import hmac
 from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from email.utils import formatdate
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from aiohttp import web
 
@@ -108,6 +108,30 @@ class OmittedRecords:
             )
 
 
+class Caller(Protocol):
+    """Whoever `TransactionWriter` writes for: a `RequestContext`, or the HL7 v2 intake."""
+
+    @property
+    def gateway(self) -> Gateway: ...
+    @property
+    def requester(self) -> Requester: ...
+    @property
+    def base(self) -> str: ...
+    @property
+    def headers(self) -> Mapping[str, str]: ...
+    @property
+    def prefer(self) -> Prefer: ...
+    @property
+    def is_service(self) -> bool: ...
+    def may(self, permissions: str, resource_type: str) -> bool: ...
+    def permissions(self, state: StateReader) -> Permissions: ...
+    def random_for(self, entry: Entry, owner: bytes = b"") -> Random: ...
+    async def in_thread(self, work: Callable[[], T]) -> T: ...
+    async def read(
+        self, versions: Sequence[tuple[bytes, int | None]]
+    ) -> Sequence[Opened | ReadError]: ...
+
+
 @dataclass(frozen=True, slots=True)
 class RequestContext:
     """A FHIR request with validated headers. `requester` is the caller and their purpose of use. If
@@ -134,6 +158,14 @@ class RequestContext:
     @property
     def base(self) -> str:
         return base_of(self.call)
+
+    @property
+    def headers(self) -> Mapping[str, str]:
+        return self.request.headers
+
+    @property
+    def is_service(self) -> bool:
+        return self.call.authenticated.kind == "service"
 
     @property
     def source(self) -> str:
@@ -183,6 +215,12 @@ class RequestContext:
         if self.is_urgent:
             return await executor.run(b"conditions " + caller, work, share=1)
         return await executor.run(caller, work)
+
+    async def read(
+        self, versions: Sequence[tuple[bytes, int | None]]
+    ) -> Sequence[Opened | ReadError]:
+        """Authorizes, logs and decrypts each (record, version), with None for the latest."""
+        return await self.gateway.reader.versions(self.requester, versions)
 
     async def logged(self, patients: Collection[bytes]) -> "RequestContext":
         """Logs an access to the records of `patients`, and returns a context that can search them.

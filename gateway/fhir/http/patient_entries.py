@@ -8,7 +8,7 @@ from collections.abc import Collection, Hashable, Mapping, Sequence
 from typing import Final
 
 from chain.transaction import APPROVALS_MAX
-from gateway.fhir.http.context import RequestContext
+from gateway.fhir.http.context import Caller
 from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.categories import tagged_category
 from gateway.fhir.model.demographics import (
@@ -51,12 +51,12 @@ class PatientEntries:
     """Matches the Patients in one transaction to known patients, and assigns their pseudonyms.
     Implements `ownership.People`. `new` lists the patients that must be registered."""
 
-    def __init__(self, context: RequestContext, entries: Sequence[Entry]) -> None:
+    def __init__(self, context: Caller, entries: Sequence[Entry]) -> None:
         self.new: list[NewPatient] = []
         self._demo_wallets = context.prefer.demo_wallet
         self._random_for = context.random_for
         self._may_update = context.may("u", "Patient")
-        self._is_service = context.call.authenticated.kind == "service"
+        self._is_service = context.is_service
         self._gateway = gateway = context.gateway
         self._state = decoded(gateway.submitter.backend.store.state)
         self._at_ms = gateway.submitter.next_block_ms()

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from gateway.errors import Erased
 from gateway.fhir.http import client_ids
-from gateway.fhir.http.context import RequestContext
+from gateway.fhir.http.context import Caller
 from gateway.fhir.http.resources import still_cited
 from gateway.fhir.model.categories import parts_of
 from gateway.fhir.model.identity import record_id
@@ -89,11 +89,11 @@ class Moves:
     `written` maps each record that is written to its destination and content.
     """
 
-    def __init__(
-        self, context: RequestContext, written: Mapping[bytes, tuple[Destination, bytes]]
-    ) -> None:
+    def __init__(self, context: Caller, written: Mapping[bytes, tuple[Destination, bytes]]) -> None:
         self._context, self._written = context, written
-        self._stored = StoredRecords(context.gateway, decoded(context.call.backend.store.state))
+        self._stored = StoredRecords(
+            context.gateway, decoded(context.gateway.submitter.backend.store.state)
+        )
         self.moving: list[tuple[Destination, Opened]] = []
 
     async def prepare(self) -> None:
@@ -144,9 +144,7 @@ class Moves:
     ) -> None:
         context = self._context
         wanted = await context.in_thread(lambda: list(dict.fromkeys(versions)))
-        for each in (
-            await context.gateway.reader.versions(context.requester, wanted) if wanted else ()
-        ):
+        for each in await context.read(wanted) if wanted else ():
             if isinstance(each, Opened):
                 owner = owner_of(each.record)
                 self.moving.append((Destination(owner, category(owner)), each))

@@ -16,7 +16,7 @@ from client.fhir_json import canonical
 from client.wire import IDEMPOTENCY_HEADER, PATIENT_HEADER
 from gateway.errors import Denied, Erased
 from gateway.fhir.http import client_ids, ledger_resources
-from gateway.fhir.http.context import RequestContext, Resource
+from gateway.fhir.http.context import Caller, RequestContext, Resource
 from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.http.patient_entries import PatientEntries
@@ -83,19 +83,25 @@ _Composed = tuple[tuple[Step, ...], list[_Change], list[tuple[Step, AccessReques
 class TransactionWriter:
     """Builds and commits one ledger transaction from a list of bundle entries."""
 
-    def __init__(self, context: RequestContext, entries: Sequence[Entry]) -> None:
+    def __init__(self, context: Caller, entries: Sequence[Entry]) -> None:
         self._exchange = context
         self._gateway = context.gateway
         self._entries = tuple(map(_without_ledger_data, entries))
         self._patients = PatientEntries(context, self._entries)
-        self._is_repeatable = IDEMPOTENCY_HEADER in context.request.headers
+        self._is_repeatable = IDEMPOTENCY_HEADER in context.headers
         self._revealed: list[bytes] = []
         """The records whose type a rejection would reveal."""
+
+    @property
+    def _request(self) -> RequestContext:
+        """The caller, for what only FHIR requests contain: conditions and requests for consent."""
+        assert isinstance(self._exchange, RequestContext), "this entry must come from a request"
+        return self._exchange
 
     async def destination(self) -> Destination:
         """Returns the owner and category in which a single new resource would be stored, without
         writing it. Raises `FhirProblem` if the write would be rejected."""
-        found = await match_conditions(self._exchange, lookups(self._entries))
+        found = await match_conditions(self._request, lookups(self._entries))
         async with self._logging_rejections():
             _, (change,), _ = await self._exchange.in_thread(lambda: self._compose(found))
         assert change.destination is not None, "a created resource must have a destination"
@@ -117,7 +123,7 @@ class TransactionWriter:
             )
             if conditions or names or self._patients.people:
                 await self._gateway.index_status.wait_until_resumed()
-            found = await match_conditions(self._exchange, conditions)
+            found = await match_conditions(self._request, conditions) if conditions else {}
             await held.enter_async_context(self._logging_rejections())
             steps, changes, drafts = await self._exchange.in_thread(lambda: self._compose(found))
             changes = [await self._with_citation(each) for each in changes]
@@ -135,7 +141,7 @@ class TransactionWriter:
         if (change.step.type, change.step.action) != ("CarePlan", "update"):
             return change
         gateway, context = self._gateway, self._exchange
-        state = context.call.backend.store.state
+        state = context.gateway.submitter.backend.store.state
         if not await context.in_thread(lambda: CARE_PLAN.page(state, owner_of(change.record), 1)):
             return change
         (stored,) = await gateway.reader.open(context.requester, [change.record])
@@ -162,15 +168,16 @@ class TransactionWriter:
         try:
             yield
         except (FhirProblem, Rejected, Denied, Erased):
-            await self._exchange.logged({owner_of(each) for each in self._revealed})
-            self._exchange.omitted.raise_if_unavailable()
+            if isinstance(self._exchange, RequestContext):  # Only a response reveals anything.
+                await self._exchange.logged({owner_of(each) for each in self._revealed})
+                self._exchange.omitted.raise_if_unavailable()
             raise
 
     def _has_other_type(self, record: bytes, resource_type: str) -> bool:
         """Returns whether `record` is known not to be a `resource_type`. That is content, so it is
         hidden from a caller who may not read the record, and otherwise logged."""
         known = self._gateway.record_index.type_of(record)
-        if known in {None, resource_type} or not self._exchange.may_read(record):
+        if known in {None, resource_type} or not self._request.may_read(record):
             return False
         self._revealed.append(record)
         return True
@@ -179,7 +186,7 @@ class TransactionWriter:
         for each in self._entries:
             self._patients.check_references(each, found)
         planned = plan(self._entries, found, self._assign, self._patients, self._exchange.base)
-        with self._exchange.call.backend.store.snapshot() as snapshot:
+        with self._gateway.submitter.backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
             self._check_external_references(state, planned)
             return self._changes(state, planned.steps)
@@ -189,7 +196,7 @@ class TransactionWriter:
         id. If an earlier request with the same idempotency key has stored it, returns that id."""
         chosen = self._owner(entry, owner)
         if self._is_repeatable:
-            state = decoded(self._exchange.call.backend.store.state)
+            state = decoded(self._gateway.submitter.backend.store.state)
             for each in same_person(state, chosen):  # The patient may have been merged since.
                 if queries.record(state, record := self._new_record(entry, each)) is not None:
                     return record_id(record)
@@ -257,7 +264,7 @@ class TransactionWriter:
         for step in steps:
             self._check_put_creates(step)
             if step.type in LEDGER_TYPES and step.action != "read":
-                drafts.append((step, ledger_resources.to_access_request(self._exchange, step)))
+                drafts.append((step, ledger_resources.to_access_request(self._request, step)))
             elif step.action == "create":
                 created = self._creation(step, chosen)
                 if not self._is_repeatable or queries.record(state, created.record) is None:
@@ -273,7 +280,7 @@ class TransactionWriter:
 
     def _check_expected_patient(self, changes: Sequence[_Change]) -> None:
         """Rejects a write for anyone but the patient whom the request's header names, if any."""
-        named = self._exchange.call.request.headers.get(PATIENT_HEADER)
+        named = self._exchange.headers.get(PATIENT_HEADER)
         if named is None:
             return
         patient = to_pseudonym(named)
@@ -433,7 +440,7 @@ class TransactionWriter:
 
     async def _request_result(self, step: Step, request: AccessRequest) -> StepResult:
         stored = await self._exchange.in_thread(
-            lambda: ledger_resources.requested_consent(self._exchange, request)
+            lambda: ledger_resources.requested_consent(self._request, request)
         )
         fhir_id = str(stored.resource["id"])
         return StepResult(step, 201, fhir_id, stored.version, stored.updated_ms, stored.resource)
@@ -454,7 +461,7 @@ class TransactionWriter:
 
     def _index_items(self, changes: Sequence[_Change], updated_ms: int) -> list[IndexItem]:
         written = [each for each in changes if each.step.action != "delete"]
-        with self._exchange.call.backend.store.snapshot() as state:
+        with self._gateway.submitter.backend.store.snapshot() as state:
             targets = {each.record: target_of(DecodedState(state), each.record) for each in written}
         item: list[IndexItem] = []
         for each in written:
@@ -492,8 +499,8 @@ def _add(draft: Draft, change: _Change) -> None:
             draft.retract(change.record, change.version)
 
 
-def _time_of(context: RequestContext, height: int) -> int:
-    block = context.call.backend.store.block(height)
+def _time_of(context: Caller, height: int) -> int:
+    block = context.gateway.submitter.backend.store.block(height)
     assert block is not None, "a committed block is missing from the store"
     return block.header.timestamp_ms
 
@@ -512,14 +519,14 @@ def _unwritten_result(step: Step) -> StepResult:
 
 
 async def unchanged_records(
-    context: RequestContext, updates: Mapping[bytes, tuple[str, bytes]]
+    context: Caller, updates: Mapping[bytes, tuple[str, bytes]]
 ) -> dict[bytes, RecordEntry]:
     """Finds the updates that change nothing, and returns their records' current ledger entries.
 
     `updates` maps record ids to (type, content). The comparison reveals the stored content, so it
     is authorized and logged as a read. Records that the caller may not read count as changed.
     """
-    backend = context.call.backend
+    backend = context.gateway.submitter.backend
     contents = Contents(backend.attachments, context.gateway.submitter.network.chain_id)
 
     def of_equal_size() -> list[bytes]:
@@ -537,6 +544,6 @@ async def unchanged_records(
         return {}
     return {
         each.record: each.entry
-        for each in await context.gateway.reader.outcomes(context.requester, candidates)
+        for each in await context.read([(record, None) for record in candidates])
         if isinstance(each, Opened) and each.content == updates[each.record][1]
     }
