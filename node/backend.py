@@ -137,7 +137,7 @@ class Backend(Protocol):
     async def finish_erasures(self, erasure: bytes | None = None) -> None:
         """Returns once this node has no copy of an erased attachment, on disk or in its object
         store. Raises `Busy` if the object store cannot confirm that. With `erasure`, the object
-        store is asked again for each attachment of that erasure, and content that no erasure
+        store is listed and asked for each attachment of that erasure, and content that no erasure
         reaches causes `CopiesRemainError`."""
 
     def status(self) -> NodeStatus:

@@ -12,6 +12,8 @@ from chain.readiness import SignedReadiness
 from client.models.node import ActivitySample, DiskStatus, NodeStatus, PeerStatus
 from consensus.evidence import VerifiedEvidence
 from ledger.execute import defect_error
+from ledger.schema.care import ERASURE
+from ledger.state import decoded
 from limits.usage import Tables
 from node.backend import Busy, Committed, CopiesRemainError, FreshBlock
 from node.blocks.admission import Offered, OnChain, Outcome, is_light
@@ -205,9 +207,14 @@ class NodeBackend:
     async def finish_erasures(self, erasure: bytes | None = None) -> None:
         await self.in_thread(self.attachments.finish_erasures)
         if (objects := self._node.parts.objects) is not None:
-            erased = (
-                await self.in_thread(partial(erased_by, self.store, erasure)) if erasure else ()
-            )
+            erased: Sequence[bytes] = ()
+            if erasure is not None:
+                erased = await self.in_thread(partial(erased_by, self.store, erasure))
+                entry = await self.in_thread(
+                    partial(ERASURE.get, decoded(self.store.state), erasure)
+                )
+                tip_ms = self._node.engine.tip.header.timestamp_ms
+                objects.request_comparison((entry and entry.ended_ms) or tip_ms, tip_ms)
             await objects.finish_erasures(erased)
         if erasure and any(self._node.unreached()):
             if self.health.is_behind():

@@ -53,6 +53,8 @@ ERASURE_ROUNDS: Final = 40
 """For how many rounds an attestation waits before it fails and is retried."""
 RECONCILE_ROUNDS: Final = 172_800
 """An idle node compares all objects with its index once a day, in case the bucket was restored."""
+FRESH_ROUNDS: Final = 600
+"""For how many rounds, about five minutes, attestations may rely on a comparison."""
 GUEST_S: Final = 0.2
 """How long a thread of another pool waits for its turn to read from the object store."""
 LOCAL: Final = "local"
@@ -78,8 +80,10 @@ class ObjectMover:
         self.backlog = 0
         """How many attachments are waiting on the local disk to be moved."""
         self._problem: ObjectStoreProblem | None = None
-        self._is_reconciled = self._is_closed = self._may_move = False
-        self._rounds = 0
+        self._is_reconciled = self._is_requested = self._is_closed = self._may_move = False
+        self._rounds = self._reconciled_round = 0
+        self._requested_ms = 0
+        """The block time at which an attestation last requested a comparison."""
         self._retried_up_to = b""
 
     def readers_for(self, hashes: Iterable[bytes]) -> Workers | None:
@@ -119,8 +123,9 @@ class ObjectMover:
         self.backlog, self._may_move = len(waiting), may_move
         self._rounds += 1
         is_periodic = self._rounds % CHECK_ROUNDS == 0
-        if self._rounds % RECONCILE_ROUNDS == 0:
-            self._is_reconciled = False
+        if self._rounds % RECONCILE_ROUNDS == 0 or self._is_requested:
+            self._is_reconciled = False  # Comes first, because `_is_clean` runs in another thread.
+            self._is_requested = False
         is_due = self._problem or not self._objects.is_usable or is_periodic
         try:
             if waiting or is_due or not self._is_reconciled:
@@ -143,6 +148,14 @@ class ObjectMover:
         else:
             self._problem = None
 
+    def request_comparison(self, erased_ms: int, tip_ms: int) -> None:
+        """Makes `finish_erasures` wait for a recent comparison of all objects that began after an
+        erasure ended, in case the bucket was restored. Both times are block times. Listing a
+        large bucket takes minutes, so the erasures up to `tip_ms` share that comparison."""
+        is_old = self._is_reconciled and self._rounds > self._reconciled_round + FRESH_ROUNDS
+        if is_old or erased_ms > self._requested_ms:
+            self._requested_ms, self._is_requested = max(erased_ms, tip_ms), True
+
     async def finish_erasures(self, erased: Collection[bytes]) -> None:
         """Returns once the object store has no erased attachment and keeps no deleted objects.
         It is asked again for those in `erased`, in case it was restored since their deletion.
@@ -162,7 +175,7 @@ class ObjectMover:
         if self._attachments.erased_objects():
             return False
         probes = (self._objects.read(each, 0, 1) for each in self._until_closed(erased))
-        if not self._is_reconciled:
+        if self._is_requested or not self._is_reconciled:
             return False
         if is_restored := any(probes):
             self._is_reconciled = False
@@ -224,7 +237,7 @@ class ObjectMover:
                 attachments.mark_moved(digest, size)
             elif not (unnamed or attachments.is_moved(digest) or attachments.committed([digest])):
                 unnamed = digest
-        self.unnamed, self._is_reconciled = unnamed, True
+        self.unnamed, self._reconciled_round, self._is_reconciled = unnamed, self._rounds, True
 
     def _retry_awaited(self) -> None:
         """Takes over objects that were wrong or missing only for a while. The peers may use the

@@ -419,6 +419,22 @@ async def test_attestation_covers_restored_objects_that_an_earlier_erasure_had_d
         assert patient.contents.keys().isdisjoint(bucket.objects)
 
 
+@pytest.mark.long
+@pytest.mark.usefixtures("quick")
+async def test_objects_that_appear_under_a_running_node_hold_back_its_next_attestation(
+    tmp_path: Path,
+) -> None:
+    bucket = Bucket("https://s3.example/documents")
+    pair = Pair("sqlite", bucket=bucket)
+    async with pair.running(tmp_path) as gateway, background(gateway.run()):
+        patient = await pair.register(gateway)
+        await async_until(lambda: patient.contents.items() <= bucket.objects.items())
+        bucket.objects[bytes(32)] = b"a document of a block that was lost"
+        await pair.withholds(gateway, patient, "unnamed_objects")
+        bucket.delete(bytes(32))
+        await pair.settle(gateway)
+
+
 async def test_attachments_continue_from_their_position_unless_the_node_now_keeps_everything(
     harness: Harness,
 ) -> None:

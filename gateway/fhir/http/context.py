@@ -47,8 +47,6 @@ from node.api.server.calls import Call
 
 T = TypeVar("T")
 BASE: Final = "/fhir/R4"
-CONFIRM_TRIES_MAX: Final = 5
-"""How often an unlogged search asks the validators, for a second each, before it omits records."""
 Resource = dict[str, Value]
 
 
@@ -239,12 +237,8 @@ class RequestContext:
         """Prepares a search that is not logged, and so is not decided by the ledger. Unless the
         node confirms that it has every revocation, `view` omits the records that need a consent."""
         # Break-glass access must work without a quorum.
-        if self.requester.purpose == EMERGENCY_PURPOSE or self.omitted.unconfirmed:
-            return
-        for _ in range(CONFIRM_TRIES_MAX):
-            if await self.call.backend.confirm_current():
-                return
-        self.omitted.unconfirmed = True
+        if self.requester.purpose != EMERGENCY_PURPOSE and not self.omitted.unconfirmed:
+            self.omitted.unconfirmed = not await self.call.is_current()
 
     @contextmanager
     def view(self, *, logged_only: bool = True) -> Iterator[View]:

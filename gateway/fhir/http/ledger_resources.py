@@ -16,7 +16,7 @@ from typing import Final
 
 from msgspec.structs import replace as replace_fields
 
-from gateway.errors import Denied, Erased, ReadError
+from gateway.errors import NO_QUORUM, Denied, Erased, ReadError, Unavailable
 from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.limits import LEDGER_SCAN_MAX
@@ -194,6 +194,7 @@ async def read(context: RequestContext, resource_type: str, fhir_id: str) -> Led
         await context.logged([] if named is None else [owner_of(named[0])])
         context.omitted.raise_if_unavailable()
         return await _read_provenance(context, fhir_id)
+    await _confirm_consents(context, resource_type)
 
     def fetch() -> Resource | None:
         with context.view(logged_only=False) as view:
@@ -206,6 +207,16 @@ async def read(context: RequestContext, resource_type: str, fhir_id: str) -> Led
     if found is None:
         raise unknown()
     return _ledger_resource(found)
+
+
+async def _confirm_consents(context: RequestContext, resource_type: str) -> None:
+    """Raises `Unavailable` if this node may have missed a revocation. A privacy officer's view of
+    the access log rests on no consent, so it stays available."""
+    if resource_type == "AuditEvent" and context.call.may(Scope.LEDGER_AUDIT):
+        return
+    await context.confirm_consents()
+    if context.omitted.unconfirmed:
+        raise Unavailable(NO_QUORUM, "too few validators are connected to confirm the consents")
 
 
 def _ids(query: Query) -> list[str]:
@@ -307,6 +318,7 @@ async def find(context: RequestContext, query: Query, position: Position | None)
     _check_audit(context, query)
     if query.type == "Provenance":
         return await _find_provenance(context, query, position)
+    await _confirm_consents(context, query.type)
 
     def fetch() -> LedgerFound:
         with context.view(logged_only=False) as view:

@@ -22,6 +22,7 @@ from node.api.auth.access import Scope
 from node.api.server.calls import Call
 from node.api.server.paging import read_state
 from node.api.server.problems import Problem, not_found
+from node.backend import Busy
 from storage.protocols import StateSnapshot
 
 _COMMON: Final = (
@@ -58,6 +59,7 @@ async def may_see(
                 state, caller, owner, call.next_block_ms(state), as_author=own
             ),
         )
+    await _confirm_appointments(call)
     return await read_state(
         call,
         lambda state: acts_for(state, caller, owner, call.next_block_ms(state), power, category),
@@ -91,7 +93,17 @@ async def is_or_acts_for(call: Call, patient: bytes) -> bool:
         entry = APPOINTMENT.get(decoded(state), patient, caller)
         return entry is not None and is_active(entry, call.next_block_ms(state))
 
-    return caller == patient or await read_state(call, is_appointed)
+    if caller == patient:
+        return True
+    await _confirm_appointments(call)
+    return await read_state(call, is_appointed)
+
+
+async def _confirm_appointments(call: Call) -> None:
+    """Raises `Busy` if this node may have missed the end of a proxy's appointment."""
+    if not await call.is_current():
+        cause = "this node cannot reach enough validators to confirm the proxy's appointment"
+        raise Busy("quorum.out_of_reach", cause)
 
 
 async def check_owner(

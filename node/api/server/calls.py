@@ -44,6 +44,8 @@ MSGPACK: Final = CONTENT_TYPE
 JSON: Final = "application/json"
 CHAIN_BYTES: Final = 16
 """How many bytes of the genesis hash appear in the path of the token endpoint."""
+CONFIRM_TRIES_MAX: Final = 5
+"""How often a request asks the validators, for a second each, whether this node is current."""
 
 
 class Slots:
@@ -226,6 +228,14 @@ class Call:
 
     def may(self, scope: Scope) -> bool:
         return self.caller is not None and self.caller.may(scope)
+
+    async def is_current(self) -> bool:
+        """Returns whether a quorum confirms that this node has every committed block, and so every
+        revocation. Waits for up to `CONFIRM_TRIES_MAX` seconds."""
+        for _ in range(CONFIRM_TRIES_MAX):
+            if await self.backend.confirm_current():
+                return True
+        return False
 
     @property
     def wants_msgpack(self) -> bool:

@@ -109,7 +109,9 @@ export class RecordReader {
   }
 
   /** @param {Listed} listed */
-  async #attachment({ attachment, record: { content } }) {
+  async #attachment({ id, attachment, record: { content } }) {
+    // A download names no patient, so ask whether the proxy's appointment is still in force.
+    if (!attachment && !this.isSelf) await this.session.get(`/v1/records/${id}`);
     if (!attachment) return this.session.attachment(content.ciphertext, this.options);
     const raw = fromBase64url(attachment);
     if (hex(await sha256(raw)) !== content.ciphertext) throw new Problem("content.tampered");

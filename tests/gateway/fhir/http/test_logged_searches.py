@@ -339,6 +339,7 @@ async def test_unlogged_search_is_not_answered_from_before_a_revocation(
     await harness.b.post("/Observation", observation(f"Patient/{liz.hex()}"))
     await harness.b.post("/Practitioner", {"resourceType": "Practitioner"})
     await harness.a.post("/Practitioner", {"resourceType": "Practitioner"})
+    await harness.settled()
     searches = [
         ("service", "/Observation?"),
         ("service", "/Observation?patient.name=Liz&"),
@@ -364,3 +365,19 @@ async def test_unlogged_search_is_not_answered_from_before_a_revocation(
     history = await harness.b.get("/Observation/_history", who="service")
     assert history.body.count(b'"resourceType":"Observation"') == 1
     assert (b"search.incomplete" in history.body) == is_cut_off
+
+
+async def test_a_cut_off_node_does_not_report_a_consent_as_active(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    liz, wallet = await harness.liz()
+    await harness.grant(wallet)
+    await harness.b.get(f"/Patient/{liz.hex()}")
+    paths = [f"/{each}?patient={liz.hex()}" for each in ("Consent", "AuditEvent")]
+    for search in list(paths):
+        found = (await harness.b.get(search)).document["entry"][0]["resource"]
+        paths.append(f"/{found['resourceType']}/{found['id']}")
+
+    monkeypatch.setattr(harness.b.solo, "confirm_current", AsyncMock(return_value=False))
+    assert [(await harness.b.get(each)).status for each in paths] == [503] * 4
+    assert (await harness.b.get(paths[1], who="auditor")).status == 200

@@ -284,3 +284,28 @@ async def test_a_proxy_whose_appointment_ended_or_is_for_another_sees_nothing(
         owner = node.cast.other_patient.principal.hex()
     assert (await node.get(f"/v1/records/{record.hex()}", node.cast.proxy)).status == 404
     assert await seen_by(node, node.cast.proxy, owner) == set()
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+async def test_a_proxy_is_not_answered_from_before_a_revocation(
+    node: Node, monkeypatch: pytest.MonkeyPatch, *, is_cut_off: bool
+) -> None:
+    owner, record = await with_a_record(node)
+    proxy = node.cast.proxy
+    paths = [f"/v1/patients/{owner}/{what}" for what in LISTINGS]
+    paths += [f"/v1/records/{record.hex()}", f"/v1/principals/{owner}"]
+
+    async def confirm() -> bool:
+        """Stands for a node that learns of the revocation only by asking the validators."""
+        if not is_cut_off:
+            monkeypatch.undo()
+            builder = patients(node)
+            builder.add(ProxyRevoke(node.cast.patient.principal, proxy.principal))
+            await committed(node, builder)
+        return not is_cut_off
+
+    for path in paths:
+        monkeypatch.setattr(node.solo, "confirm_current", confirm)
+        await appointed(node, ProxyScope(("read",)), proxy, new=path == paths[0])
+        assert (await node.get(path, node.cast.patient)).status == 200
+        assert (await node.get(path, proxy)).status == (503 if is_cut_off else 404), path
