@@ -65,7 +65,7 @@ class Separate(Record, frozen=True):
 
 
 class ProposedMerge(Record, frozen=True):
-    """The identity change for a merge. An admission feed's is in effect but `unconfirmed`."""
+    """The identity change for a merge. An `unconfirmed` one is already in effect."""
 
     change: CaseId
     status: ChangeStatus

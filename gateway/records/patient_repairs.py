@@ -100,6 +100,14 @@ class PatientRepairs:
         for link in links_of(state, patient) if actor is None else ():
             if (link.kind, link.other) == ("replaced-by", survivor(state, into)):
                 return link.change
+        if actor is None and not are_separated(state, patient, into):
+            proposed = await self._backend.in_thread(
+                lambda: identity_changes(self._backend.store.state, patient, CHANGES_MAX)
+            )
+            for _, change, entry in proposed:
+                is_feeds = entry.proposer.principal == self._submitter.wallet.principal
+                if is_feeds and (entry.kind, *entry.patients[:2]) == ("merge", patient, into):
+                    return change
         change = self._submitter.builder().new_case(patient)
         await self._submitter.commit_actions(PatientMerge(change, actor, into))
         return change

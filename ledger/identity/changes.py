@@ -72,11 +72,9 @@ def propose_merge(request: Request, action: PatientMerge) -> None:
     """Proposes a merge. An admission feed's merge of patients without keys takes effect at once."""
     entry = _new(request, action.change, "merge", action.actor, action.into)
     _check_grounds(request, entry)
-    if action.actor is None:
-        if _holders(request.state, entry) or persons.are_separated(
-            request.state, *entry.patients[:2]
-        ):
-            raise Rejected("identity.needs_person", "actor")
+    if action.actor is None and persons.are_separated(request.state, *entry.patients[:2]):
+        raise Rejected("identity.needs_person", "actor")
+    if action.actor is None and not _holders(request.state, entry):
         persons.merge(request, action.change, entry)
         entry = replace(entry, status="unconfirmed", due_ms=MILLISECONDS_MAX)
     _write(request, action.change, entry)

@@ -22,7 +22,7 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Verify the patient's identity again, and propose a new change.",
         ),
         "identity.needs_person": Explanation(
-            "An admission feed cannot merge patients who have keys or have been separated.",
+            "An admission feed cannot merge patients who have been separated.",
             "Ask a clinician or an administrator to propose the merge.",
         ),
         "identity.needs_regulator": Explanation(

@@ -18,7 +18,7 @@ class PatientMerge(Record, frozen=True, tag="patient.merge"):
     """Proposes that the patient and `into` are the same person. `into` is the id to use afterward.
 
     `actor` is None if a service sends the merge for the hospital's admission feed. Such a merge
-    takes effect at once, and is possible only if none of the ids has keys.
+    takes effect at once if none of the ids has keys. Otherwise it is proposed like any other.
 
     Sender: an administrator, clinician or gateway of the hospital that registered both.
     """

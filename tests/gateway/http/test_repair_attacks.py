@@ -160,8 +160,10 @@ async def test_only_a_configured_feed_merges_at_once_and_only_without_keys(
     harness.a.gateway.identity_feeds = tuple(each.principal for each in harness.a.staff.values())
     assert (await repair(harness, "merge", pair)).document["status"] == "proposed"
     keyed = pseudonym(await harness.a.post("/Patient", person("Ames", "9")))
-    refused = await repair(harness, "merge", {"patient": one, "into": keyed}, who="service")
-    assert (refused.status, refused.document["code"]) == (422, "identity.needs_person")
+    with_keys = {"patient": one, "into": keyed}
+    first, again = [await repair(harness, "merge", with_keys, who="service") for _ in range(2)]
+    assert (first.document["status"], again.document) == ("proposed", first.document)
+    assert not are_merged(harness, one, keyed)
     foreign = pseudonym(await harness.b.post("/Patient", person("Ames", None), headers=NO_KEYS))
     refused = await repair(harness, "merge", {"patient": foreign, "into": one}, who="service")
     assert (refused.status, refused.document["code"]) == (422, "identity.not_hospital")

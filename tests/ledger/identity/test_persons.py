@@ -192,7 +192,6 @@ def test_admission_feed_merges_only_ids_without_keys_and_an_officer_confirms_eac
         return harness.give_keys("doctor-a", first_keys("eve"), "eve").code
 
     assert harness.submit("gateway-a", *map(registration, ("carl", "dora", "eve"))).ok
-    assert harness.submit("gateway-a", merger("carl", "anna", None)).code == "identity.needs_person"
     merges = (merger("carl", "dora", None), merger("dora", "eve", None))
     assert harness.submit("doctor-a", merges[0]).code == "identity.not_proposer"
     assert harness.submit("gateway-a", *merges).ok
@@ -209,6 +208,17 @@ def test_admission_feed_merges_only_ids_without_keys_and_an_officer_confirms_eac
     harness.pass_time(harness.parameters.recovery_wait_ms)
     assert harness.submit("gateway-a", IdentityComplete(first_keys("eve").change)).ok
     assert harness.submit("eve", read).ok
+
+
+def test_admission_feed_only_proposes_to_merge_an_id_with_keys(harness: Harness) -> None:
+    proposal = merger("carl", "anna", None)
+    assert harness.submit("gateway-a", registration("carl"), proposal).ok
+    assert harness.submit("gateway-a", IdentityComplete(proposal.change)).code == "identity.not_due"
+    assert harness.submit("auditor-a", IdentityApprove(proposal.change, person("auditor-a"))).ok
+    assert len(ids(harness, "anna")) == 1
+    harness.pass_time(harness.parameters.recovery_wait_ms)
+    assert harness.submit("gateway-a", IdentityComplete(proposal.change)).ok
+    assert len(ids(harness, "anna")) == 2
 
 
 def test_merge_is_no_shortcut_to_other_authors_records(harness: Harness) -> None:
