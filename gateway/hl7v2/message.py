@@ -1,0 +1,262 @@
+"""Parses HL7 v2 messages in their usual pipe-delimited encoding (HL7 v2.8, chapter 2).
+
+Fields are split only when they are read, so that free text keeps delimiters that its sender did not
+escape. Positions start at 1, as in the standard.
+"""
+
+import codecs
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, Literal
+
+CHARSETS: Final = {
+    "ASCII": "ascii",
+    "UNICODE UTF-8": "utf-8",
+    "UTF-8": "utf-8",
+    **{f"8859/{part}": f"iso8859-{part}" for part in (*range(1, 10), 15)},
+}
+"""The Python codec for each supported character set of HL7 table 0211."""
+SEGMENTS_MAX: Final = 10_000
+DELIMITERS_MAX: Final = 500_000
+REPETITIONS_MAX: Final = 100
+HEADER_BYTES_MAX: Final = 4_096
+NULL: Final = '""'
+"""The value with which a sender deletes what the receiver has stored for a field."""
+
+_HEADER: Final = re.compile(r"MSH([!#-/:-@\[-`{-~])([!#-/:-@\[-`{-~]{4,5}?)\1")
+_SEGMENT_NAME: Final = re.compile(r"[A-Z][A-Z0-9]{2}")
+_CONTROL: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """The reason for a rejection or a warning. It never contains a value from the message.
+
+    `code` is a stable error code, and `text` says what happened and how to fix it. `segment` is a
+    name such as `PID`, and `sequence` counts the segments of that name. Unknown parts are "" or 0.
+    """
+
+    code: str
+    text: str
+    segment: str = ""
+    field: int = 0
+    sequence: int = 0
+
+    def __str__(self) -> str:
+        sequence = f"[{self.sequence}]" if self.sequence > 1 else ""
+        place = f"{self.segment}{sequence}-{self.field}".removesuffix("-0")
+        return f"{place}: {self.text}".removeprefix(": ")
+
+
+class Rejected(Exception):  # noqa: N818 - completes "the message is ..."
+    """Rejects a message for its content (AE), or for its type, version or sender (AR)."""
+
+    def __init__(self, problem: Problem, acknowledgment: Literal["AE", "AR"] = "AE") -> None:
+        super().__init__(problem.code)
+        self.problem = problem
+        self.acknowledgment = acknowledgment
+
+
+class Encoding:
+    """The five delimiters of a message, such as `|^~\\&`, and its escape sequences."""
+
+    def __init__(self, delimiters: str = "|^~\\&", codec: str = "ascii") -> None:
+        self.delimiters = delimiters
+        self.field, self.component, self.repetition, self.escape, self.subcomponent = delimiters
+        self._codec = codec
+        self._meanings = dict(zip("FSRET", delimiters, strict=True))
+        self._meanings |= {".br": "\n", ".sp": "\n", "H": "", "N": ""}
+        escape = re.escape(self.escape)
+        self._sequence = re.compile(rf"{escape}([FSRETHN]|\.br|\.sp|X[0-9A-Fa-f]{{2,64}}){escape}")
+
+    def unescape(self, text: str) -> str:
+        """Resolves the known escape sequences and keeps all others. The text never grows."""
+        return self._sequence.sub(self._meaning, text) if self.escape in text else text
+
+    def _meaning(self, sequence: re.Match[str]) -> str:
+        if sequence[1] in self._meanings:
+            return self._meanings[sequence[1]]
+        with suppress(ValueError):  # Bytes that are not text stay an escape sequence.
+            text = bytes.fromhex(sequence[1][1:]).decode(self._codec)
+            if not _CONTROL.search(text):
+                return text
+        return sequence[0]
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Field:
+    """One repetition of a field."""
+
+    raw: str
+    encoding: Encoding
+
+    def component(self, position: int = 1, subcomponent: int = 0) -> str:
+        """Returns a whole component or one of its subcomponents, unescaped and trimmed. The result
+        is empty if the component is missing or null."""
+        text = _part(self.raw, self.encoding.component, position)
+        if subcomponent:
+            text = _part(text, self.encoding.subcomponent, subcomponent)
+        return "" if text.strip() == NULL else self.encoding.unescape(text).strip()
+
+    def text(self) -> str:
+        """Returns the unescaped text of all components, with the delimiters between them."""
+        return self.encoding.unescape(self.raw)
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Segment:
+    """One line of a message. `sequence` counts the segments of this name; 0 means it is missing."""
+
+    name: str
+    fields: list[str]
+    encoding: Encoding
+    sequence: int = 0
+
+    def raw(self, position: int) -> str:
+        """Returns a field as it was sent, or "" if it is missing."""
+        return self.fields[position] if position < len(self.fields) else ""
+
+    def field(self, position: int) -> Field:
+        """Returns the first repetition of a field."""
+        return Field(_part(self.raw(position), self.encoding.repetition, 1), self.encoding)
+
+    def value(self, position: int, component: int = 1) -> str:
+        """Returns a component of the first repetition of a field."""
+        return self.field(position).component(component)
+
+    def repetitions(self, position: int) -> list[Field]:
+        """Returns the repetitions that are not empty. Raises `Rejected` if there are too many."""
+        parts = self.raw(position).split(self.encoding.repetition, REPETITIONS_MAX)
+        if len(parts) > REPETITIONS_MAX:
+            text = f"the field has over {REPETITIONS_MAX} repetitions; send fewer"
+            raise Rejected(self.problem("hl7v2.too_large", text, position))
+        blank = f' "{self.encoding.delimiters}'
+        return [Field(each, self.encoding) for each in parts if each.strip(blank)]
+
+    def text(self, position: int, *, lines: bool = False) -> str:
+        """Returns a whole field as text. With `lines`, each repetition is a line."""
+        raw = "" if self.is_null(position) else self.raw(position)
+        return self.encoding.unescape(raw.replace(self.encoding.repetition, "\n") if lines else raw)
+
+    def is_null(self, position: int) -> bool:
+        return self.raw(position).strip() == NULL
+
+    def problem(self, code: str, text: str, position: int = 0) -> Problem:
+        return Problem(code, text, self.name, position, self.sequence)
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Message:
+    """The segments of a message or of a part of it, in order."""
+
+    segments: list[Segment]
+
+    @property
+    def header(self) -> Segment:
+        """The first segment, which is the MSH of a whole message."""
+        return self.segments[0]
+
+    def all(self, *names: str) -> list[Segment]:
+        return [each for each in self.segments if each.name in names]
+
+    def first(self, name: str) -> Segment:
+        """Returns the first segment called `name`, or an empty one if there is none."""
+        found = self.all(name)
+        return found[0] if found else Segment(name, [], self.header.encoding)
+
+    def split(self, *names: str) -> list["Message"]:
+        """Splits the segments before each later one that has one of the `names`."""
+        groups = [[self.header]]
+        for segment in self.segments[1:]:
+            if segment.name in names:
+                groups.append([])
+            groups[-1].append(segment)
+        return [Message(each) for each in groups]
+
+    def groups(self, name: str) -> list["Message"]:
+        """Returns each segment called `name` with those that follow it, up to the next one."""
+        return [each for each in self.split(name) if each.header.name == name]
+
+
+def read_header(data: bytes) -> Segment:
+    """Returns the MSH of any frame, to identify its sender and to acknowledge it.
+
+    Each byte is read as one character (Latin-1), so that it can be echoed. If the frame does not
+    start with an MSH, all fields are empty.
+    """
+    start = data[:HEADER_BYTES_MAX].removeprefix(codecs.BOM_UTF8).lstrip().decode("latin-1")
+    if found := _HEADER.match(start):
+        # Some senders double the backslash. A fifth encoding character only marks truncation.
+        delimiters = found[1] + found[2].replace("\\\\", "\\")[:4]
+        if len(set(delimiters)) == len("FSRET"):
+            return next(_segments(re.split("[\r\n]", start, maxsplit=1), Encoding(delimiters)))
+    return Segment("MSH", [], Encoding())
+
+
+def parse(data: bytes, charset: str = "UTF-8") -> Message:
+    """Parses one message. `charset` is a key of `CHARSETS`, and applies if MSH-18 is empty.
+
+    Raises `Rejected` if the message is malformed, too large or not in its character set.
+    """
+    header = read_header(data)
+    if not header.sequence:
+        text = "the message does not start with MSH and five different delimiters, such as |^~\\&"
+        raise Rejected(header.problem("hl7v2.malformed", text), "AR")
+    delimiters = header.encoding.delimiters
+    if sum(map(data.count, delimiters.encode())) > DELIMITERS_MAX:
+        text = f"the message has over {DELIMITERS_MAX} delimiters; send it in several parts"
+        raise Rejected(Problem("hl7v2.too_large", text))
+    codec = CHARSETS.get((header.value(18) or charset).upper(), "")
+    content = _decoded(data, codec)
+    if content is None:
+        text = "the character set is unsupported or does not contain a byte of the message; "
+        text += "correct MSH-18 or the sender's charset setting, and remove control characters"
+        raise Rejected(header.problem("hl7v2.charset", text, 18))
+    message = Message(list(_segments(_lines(content, delimiters[0]), Encoding(delimiters, codec))))
+    if len(message.all("MSH")) > 1 or content.count(f"MSH{delimiters[:3]}") > 1:
+        text = "the frame has several MSH segments; send each message in its own frame"
+        raise Rejected(header.problem("hl7v2.several_messages", text))
+    return message
+
+
+def _decoded(data: bytes, codec: str) -> str | None:
+    with suppress(UnicodeDecodeError, LookupError):
+        # FHIR does not allow the form feeds that separate the pages of a report.
+        text = data.removeprefix(codecs.BOM_UTF8).decode(codec).replace("\f", "\n")
+        if not _CONTROL.search(text):
+            return text.lstrip()
+    return None
+
+
+def _lines(content: str, separator: str) -> list[str]:
+    if re.match(r"[^\r\n]*+\r", content):
+        # A line feed is then part of a text, unless it would hide a patient or a result.
+        ending = rf"\r[\r\n]*|\n(?=(?:MSH|PID|ORC|OBR|OBX){re.escape(separator)})"
+    else:
+        ending = r"[\r\n]+"
+    lines = re.split(ending, content.rstrip("\r\n"), maxsplit=SEGMENTS_MAX)
+    if len(lines) > SEGMENTS_MAX:
+        text = f"the message has over {SEGMENTS_MAX} segments; send it in several parts"
+        raise Rejected(Problem("hl7v2.too_large", text))
+    return [line.lstrip() for line in lines if line.strip()]
+
+
+def _segments(lines: Iterable[str], encoding: Encoding) -> Iterator[Segment]:
+    counts: dict[str, int] = {}
+    for number, line in enumerate(lines, 1):
+        fields = line.split(encoding.field)
+        name = fields[0]
+        if not _SEGMENT_NAME.fullmatch(name):
+            text = f"line {number} is not a segment; send a line break in a text as \\.br\\"
+            raise Rejected(Problem("hl7v2.malformed", text))
+        if name == "MSH":
+            fields.insert(1, encoding.field)
+        counts[name] = counts.get(name, 0) + 1
+        yield Segment(name, fields, encoding, counts[name])
+
+
+def _part(text: str, separator: str, position: int) -> str:
+    parts = text.split(separator, position)
+    return parts[position - 1] if position <= len(parts) else ""

@@ -1,0 +1,220 @@
+"""The result of converting a message, and how it changes the resources that are stored."""
+
+import uuid
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Final, NamedTuple
+
+from client.bundle import objects_at
+from client.fhir_json import Value
+from gateway.fhir.model.invariants import violations
+from gateway.fhir.model.names import EXTENSION, Resource
+from gateway.hl7v2.message import Problem
+
+KEY_SYSTEM: Final = "urn:medlock:hl7v2:"
+"""The identifier system of a sender's keys is this prefix and the sender's name."""
+EVENT_TIME: Final = f"{EXTENSION}event-time"
+MESSAGE_TIME: Final = f"{EXTENSION}message-time"
+RESTRICTED: Final[Resource] = {
+    "system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality",
+    "code": "R",
+}
+_CHOICES: Final = ("value", "deceased", "occurrence")
+_UNFINISHED: Final = ("registered", "partial", "preliminary")
+_ATTACHMENTS: Final = ("content.attachment", "presentedForm")
+
+
+class Moment(NamedTuple):
+    """The first and last instant that a time can mean. They differ for a date without a time, and
+    for a local time in the hour that repeats when the clocks go back."""
+
+    earliest: datetime
+    latest: datetime
+
+
+class PatientNumber(NamedTuple):
+    """A patient number. `system` comes from the sender's `numbers` setting."""
+
+    system: str
+    value: str
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Converted:
+    """What one message says about one resource.
+
+    `key` is the value of the resource's identifier in `key_system`; a Patient has none. If
+    `per_patient` is true, the key is unique only among the records of one person, so that it
+    survives a new patient number. Otherwise, it must never match another person's record.
+
+    `changes` maps elements to their new values, and None deletes one. `period.end` is a child of an
+    element, and `telecom:work` is the part of a list that has this `use`. `defaults` apply only
+    where the stored resource has no value. Other resources refer to this one by `placeholder`.
+    """
+
+    type: str
+    placeholder: str
+    key_system: str
+    key: str
+    per_patient: bool
+    event_time: Moment
+    message_time: Moment
+    changes: Resource
+    defaults: Resource = field(default_factory=dict)
+    is_restricted: bool = False
+    binaries: Mapping[str, Resource] = field(default_factory=dict)
+    """The Binaries that the resource attaches, by placeholder. They have no key of their own."""
+
+    @property
+    def resource(self) -> Resource:
+        """The resource as it is created if none is stored."""
+        return _stamped(self, _merged(self, {}, self.changes))
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Person:
+    """One PID segment. `numbers` come from PID-3, and `prior` from MRG-1 of an A40 or A47."""
+
+    numbers: tuple[PatientNumber, ...]
+    prior: tuple[PatientNumber, ...]
+    patient: Converted
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Conversion:
+    """The content of one message. `event` is its type and trigger, such as `ADT^A01`.
+
+    `persons` has one item, who owns all `resources`. There are two exceptions, both without
+    resources: an A40 can merge several pairs, and an ignored message has no person.
+    """
+
+    event: str
+    persons: tuple[Person, ...] = ()
+    resources: tuple[Converted, ...] = ()
+    warnings: tuple[Problem, ...] = ()
+
+
+def placeholder_of(digest: str) -> str:
+    return uuid.UUID(digest[:32], version=4).urn
+
+
+def apply(
+    converted: Converted, stored: Resource | None, references: Mapping[str, str]
+) -> dict[str, Resource]:
+    """Returns what must be written, by placeholder: the resource, and its Binaries that are new.
+
+    The result is empty if the message changes nothing. `stored` is the current version, if any.
+    `references` maps the placeholder of each stored resource of the message, including the Patient,
+    to the reference that stored resources use for it, such as `Observation/ID`.
+    """
+    before = stored or {}
+    urls = {each.get("id"): each.get("url") for _, each in objects_at(before, _ATTACHMENTS)}
+    known = {name: str(urls[name[-36:]]) for name in converted.binaries if name[-36:] in urls}
+    changes = _resolved(converted.changes, {**references, **known})
+    if is_older(converted, before):
+        # A late report can bring a result that no other had, and the stored report must list it.
+        results = _union(before.get("result"), changes.get("result"))
+        return (
+            {converted.placeholder: {**before, "result": results}}
+            if (results != _list(before.get("result")))
+            else {}
+        )
+    after = _merged(converted, before, changes)
+    if after == before:
+        return {}
+    new = {name: each for name, each in converted.binaries.items() if name not in known}
+    binaries = {name: _resolved(each, references) for name, each in new.items()}
+    return {converted.placeholder: _stamped(converted, after), **binaries}
+
+
+def is_older(converted: Converted, stored: Resource) -> bool:
+    """Returns whether a later event than that of `converted` has already changed `stored`."""
+    times = {each.get("url"): each for _, each in objects_at(stored, ("extension",))}
+    for url, moment in _times(converted).items():
+        text = times.get(url, {}).get("valueInstant")
+        if not isinstance(text, str):
+            return False
+        # A client can write a leap second, which `datetime` cannot represent.
+        instant = datetime.fromisoformat(text.replace(":60", ":59"))
+        if not moment.earliest <= instant <= moment.latest:
+            return moment.latest < instant
+    is_final = stored.get("status") in ("final", "corrected", "amended")
+    return is_final and converted.changes.get("status") in _UNFINISHED
+
+
+def _times(converted: Converted) -> dict[str, Moment]:
+    return {EVENT_TIME: converted.event_time, MESSAGE_TIME: converted.message_time}
+
+
+def _stamped(converted: Converted, resource: Resource) -> Resource:
+    times = _times(converted)
+    extensions = objects_at(resource, ("extension",))
+    kept: list[Value] = [each for _, each in extensions if each.get("url") not in times]
+    kept += [{"url": url, "valueInstant": at.earliest.isoformat()} for url, at in times.items()]
+    return {**resource, "extension": kept}
+
+
+def _merged(converted: Converted, stored: Resource, changes: Resource) -> Resource:
+    merged = {"resourceType": converted.type, **converted.defaults, **stored}
+    values = {name: value for name, value in changes.items() if name.startswith("value")}
+    if any(stored.get(name) != value for name, value in values.items()):
+        merged.pop("interpretation", None)  # The flag of the earlier value would be misleading.
+    for path, value in changes.items():
+        _change(merged, path, value)
+    for name, value in converted.defaults.items():  # A required element cannot be deleted.
+        merged[name] = merged.get(name) or value
+    period = merged.get("period")
+    if isinstance(period, dict) and any(violations("Period", period, "")):
+        _change(merged, "period.start" if "period.end" in changes else "period.end", None)
+    if converted.is_restricted:
+        labels = _union(_object(merged.get("meta")).get("security"), [RESTRICTED])
+        _change(merged, "meta.security", labels)
+    return {name: value for name, value in merged.items() if value not in (None, [], {})}
+
+
+def _change(resource: Resource, path: str, value: Value) -> None:
+    name, _, child = path.replace(":", ".").partition(".")
+    old = resource.get(name)
+    if "." in path:
+        children = {**_object(old), child: value}
+        value = {key: each for key, each in children.items() if each is not None}
+    elif ":" in path:
+        others = [each for each in _list(old) if _object(each).get("use") != child]
+        value = sorted(others + _list(value), key=lambda each: str(_object(each).get("use")))
+    elif name == "result":
+        value = _union(value, old)
+    elif name == "identifier":
+        known = [_number(each) for each in _list(old)]
+        value = _list(old) + [each for each in _list(value) if _number(each) not in known]
+    elif name.startswith(_CHOICES):
+        choice = next(filter(name.startswith, _CHOICES))
+        resource.update({each: None for each in resource if each.startswith(choice)})
+    resource[name] = value
+
+
+def _number(identifier: Value) -> tuple[Value, Value]:
+    return _object(identifier).get("system"), _object(identifier).get("value")
+
+
+def _resolved(value: Resource, references: Mapping[str, str]) -> Resource:
+    def resolve(name: str, each: Value) -> Value:
+        if isinstance(each, list):
+            return [resolve(name, item) for item in each]
+        if isinstance(each, str) and name in {"reference", "url"}:
+            return references.get(each, each)
+        return _resolved(each, references) if isinstance(each, dict) else each
+
+    return {name: resolve(name, each) for name, each in value.items()}
+
+
+def _union(first: Value, second: Value) -> list[Value]:
+    return _list(first) + [each for each in _list(second) if each not in _list(first)]
+
+
+def _list(value: Value) -> list[Value]:
+    return value if isinstance(value, list) else []
+
+
+def _object(value: Value) -> Resource:
+    return value if isinstance(value, dict) else {}
