@@ -71,6 +71,15 @@ class View:
         """Returns up to `limit` owners of the visible records that match `query`."""
         return self._search().owners(query, limit)
 
+    def referrers(self, fhir_id: str, author: bytes, limit: int) -> list[bytes]:
+        """Returns up to `limit` visible records of `author` that refer to the record `fhir_id`."""
+        found = self._rows.all(
+            "SELECT r.record FROM terms t JOIN resource r ON r.id = t.id"  # noqa: S608
+            f" WHERE t.key = ? AND r.author = ? AND {self._condition('t')} LIMIT ?",
+            (self._index.keys.target(fhir_id), author, limit),
+        )
+        return [record for (record,) in found]
+
     def everything(
         self, owner: bytes, since_ms: int | None, types: Sequence[str]
     ) -> tuple[bytes, ...]:

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from gateway.fhir.http import errors, reads
+from gateway.fhir.http.conditions import with_ids
 from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.negotiation import version_in
 from gateway.fhir.http.read_interactions import READ_INTERACTIONS, ReadInteraction
@@ -23,7 +24,9 @@ from gateway.fhir.model.bundles import (
     read_bundle,
     response_bundle,
 )
-from gateway.fhir.model.outcome import FhirProblem, Issue, outcome, problem
+from gateway.fhir.model.outcome import FhirProblem, outcome, problem
+from gateway.fhir.model.planning import EntryNames, Lookup
+from gateway.fhir.model.search.problem import SearchProblem
 from gateway.fhir.model.supported import Interaction
 
 BATCH_CONCURRENCY: Final = 8
@@ -45,31 +48,44 @@ async def bundle(context: RequestContext) -> Resource:
     if parsed.kind == "transaction":
         responses = await _transaction(context, parsed)
     else:
-        responses = await _batch(context, parsed)
+        responses = await _batch(context, parsed.entries)
     return await context.in_thread(lambda: response_bundle(parsed.kind, responses))
 
 
 async def _transaction(context: RequestContext, parsed: BundleRequest) -> list[EntryResponse]:
-    await context.in_thread(lambda: _check_allowed(context, parsed.entries))
-    read_entries = [
-        each for each in parsed.entries if each.request is not None and each.request.is_read
-    ]
-    if read_entries and len(read_entries) < len(parsed.entries):
-        text, fix = "a transaction cannot mix reads and writes", "send the reads in a batch"
-        methods = (each.request_expression("method") for each in read_entries)
-        issues = (Issue("not-supported", "bundle.mixed", text, (each,), fix) for each in methods)
-        raise FhirProblem(400, *issues)
-    if read_entries:
+    """Commits the writes, then runs the reads. A read that fails cannot undo the commit, so it
+    fails the transaction only if there are no writes."""
+    read_entries = [each for each in parsed.entries if each.request and each.request.is_read]
+    writes = [each for each in parsed.entries if each.request and not each.request.is_read]
+    await context.in_thread(lambda: _check_allowed(context, writes or read_entries))
+    if not writes:
         return await _read_all(context, read_entries)
-    if not parsed.entries:
-        return []
     try:
-        done = await execute(context, parsed.entries)
+        done = await execute(context, writes)
     except FhirProblem:
         raise
     except Exception as error:
         raise _for_bundle(errors.to_problem(error)) from error
-    return [_response(context, each) for each in done]
+    responses = {each.step.entry.index: _response(context, each) for each in done}
+    targets = {each.step.entry.index: f"{each.step.type}/{each.fhir_id}" for each in done}
+    names = EntryNames(writes)
+
+    def bound(entry: Entry) -> Entry:
+        def target(name: str) -> str | None:
+            found = names.find(name, entry)
+            return None if found is None else targets[found.index]
+
+        if entry.request is None or entry.request.query is None:
+            return entry
+        try:
+            search = with_ids(Lookup(entry.request.type, entry.request.query), target)
+        except SearchProblem as error:
+            return replace(entry, problem=errors.to_problem(error))
+        return replace(entry, request=replace(entry.request, query=search.query))
+
+    read = await _batch(context, await context.in_thread(lambda: list(map(bound, read_entries))))
+    responses |= {entry.index: each for entry, each in zip(read_entries, read, strict=True)}
+    return [responses[each.index] for each in parsed.entries]
 
 
 def _for_bundle(error: FhirProblem) -> FhirProblem:
@@ -98,14 +114,14 @@ def _check_type(entry: Entry) -> None:
         raise error.inside(entry.request_expression("url")) from None
 
 
-async def _batch(context: RequestContext, parsed: BundleRequest) -> list[EntryResponse]:
+async def _batch(context: RequestContext, entries: Sequence[Entry]) -> list[EntryResponse]:
     slots = asyncio.Semaphore(BATCH_CONCURRENCY)
 
     async def one(entry: Entry) -> EntryResponse:
         async with slots:
             return await _batch_entry(context, entry)
 
-    return list(await asyncio.gather(*(one(each) for each in parsed.entries)))
+    return list(await asyncio.gather(*(one(each) for each in entries)))
 
 
 async def _batch_entry(context: RequestContext, entry: Entry) -> EntryResponse:

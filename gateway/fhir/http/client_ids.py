@@ -126,9 +126,11 @@ def resolve_references(context: RequestContext, entries: Sequence[Entry]) -> lis
 
     def target(text: str, use: Use, _: str) -> Target | None:
         local = relative(text, base) if use == "reference" else None
-        if local is None or local[:2] in inside or f"{base}/{local[0]}/{local[1]}" in urls:
+        if local is None or local[:2] in inside:
             return None
         kind, name, version = local
+        if not urls.isdisjoint((f"{kind}/{name}", f"{base}/{kind}/{name}")):
+            return None
         found = look_up(kind, name)
         history = "" if version is None else f"/_history/{version}"
         return None if found == name else Target(f"{kind}/{found}{history}", kind)
@@ -146,7 +148,8 @@ def resolve_references(context: RequestContext, entries: Sequence[Entry]) -> lis
 
 def _is_from_elsewhere(entry: Entry, base: str) -> bool:
     """Returns whether the entry's `fullUrl` is on another server (FHIR R4 §2.36.4.1)."""
-    return entry.full_url is not None and not entry.full_url.startswith((f"{base}/", "urn:"))
+    url = entry.full_url or ""
+    return "://" in url and not url.startswith(f"{base}/")
 
 
 def parse_search(

@@ -8,6 +8,7 @@ import logging
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 from chain.errors import Rejected
@@ -16,13 +17,13 @@ from client.fhir_json import canonical
 from client.wire import IDEMPOTENCY_HEADER, PATIENT_HEADER
 from gateway.errors import Denied, Erased
 from gateway.fhir.http import client_ids, ledger_resources
+from gateway.fhir.http.conditions import match_entries
 from gateway.fhir.http.context import Caller, RequestContext, Resource
 from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.http.patient_entries import PatientEntries
 from gateway.fhir.http.recategorizing import Moves, StoredRecords
-from gateway.fhir.http.resources import still_cited
-from gateway.fhir.http.search_results import match_conditions
+from gateway.fhir.http.resources import resource_of, still_cited
 from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.careplans import without_ledger_extensions
 from gateway.fhir.model.categories import categories
@@ -31,6 +32,8 @@ from gateway.fhir.model.outcome import FhirProblem, Issue, problem, problem_for
 from gateway.fhir.model.ownership import KnownPatient, NewPatient, Owner, OwnOrganization
 from gateway.fhir.model.patient_links import without_links
 from gateway.fhir.model.planning import ExternalReference, Lookup, Plan, Step, lookups, plan
+from gateway.fhir.model.references import references, relative
+from gateway.fhir.model.search.extract import referenced_records
 from gateway.records.contents import Contents
 from gateway.records.reading import Opened
 from gateway.records.record_index import IndexItem
@@ -91,6 +94,8 @@ class TransactionWriter:
         self._is_repeatable = IDEMPOTENCY_HEADER in context.headers
         self._revealed: list[bytes] = []
         """The records whose type a rejection would reveal."""
+        self._dangling: dict[bytes, list[ExternalReference]] = {}
+        """The references without a target in the update of each record."""
 
     @property
     def _request(self) -> RequestContext:
@@ -101,7 +106,7 @@ class TransactionWriter:
     async def destination(self) -> Destination:
         """Returns the owner and category in which a single new resource would be stored, without
         writing it. Raises `FhirProblem` if the write would be rejected."""
-        found = await match_conditions(self._request, lookups(self._entries))
+        found = await self._match(lookups(self._entries))
         async with self._logging_rejections():
             _, (change,), _ = await self._exchange.in_thread(lambda: self._compose(found))
         assert change.destination is not None, "a created resource must have a destination"
@@ -123,9 +128,10 @@ class TransactionWriter:
             )
             if conditions or names or self._patients.people:
                 await self._gateway.index_status.wait_until_resumed()
-            found = await match_conditions(self._request, conditions) if conditions else {}
+            found = await self._match(conditions)
             await held.enter_async_context(self._logging_rejections())
             steps, changes, drafts = await self._exchange.in_thread(lambda: self._compose(found))
+            await self._check_dangling()
             changes = [await self._with_citation(each) for each in changes]
             done = await self._no_op_results(changes)
             changes = [each for each in changes if each.step.entry.index not in done]
@@ -134,6 +140,21 @@ class TransactionWriter:
             done.get(each.entry.index) or _unwritten_result(each)
             for each in sorted(steps, key=lambda each: each.entry.index)
         ]
+
+    async def _match(self, conditions: Mapping[Lookup, Entry]) -> Mapping[Lookup, Sequence[str]]:
+        if not conditions:
+            return {}
+        return await match_entries(self._request, self._entries, conditions, self._patients)
+
+    async def _check_dangling(self) -> None:
+        """Rejects an update that adds a reference without a target. It may keep one, because
+        another member can delete the target. The comparison is authorized and logged as a read."""
+        for record, wanted in self._dangling.items():
+            (stored,) = await self._exchange.read([(record, None)])
+            if not isinstance(stored, Opened):
+                raise stored
+            kept = await self._exchange.in_thread(partial(_stored_references, stored))
+            _reject_unknown([it for it in wanted if (it.type, it.id, it.version) not in kept])
 
     async def _with_citation(self, change: _Change) -> _Change:
         """Keeps the patient's response with a CarePlan whose update changes only its metadata. The
@@ -189,7 +210,9 @@ class TransactionWriter:
         with self._gateway.submitter.backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
             self._check_external_references(state, planned)
-            return self._changes(state, planned.steps)
+            composed = self._changes(state, planned.steps)
+        self._check_deletions(composed[1])
+        return composed
 
     def _assign(self, entry: Entry, owner: Owner) -> str:
         """Returns the record id for a new resource, which starts with its patient's or owner's
@@ -222,19 +245,34 @@ class TransactionWriter:
                 return self._gateway.submitter.owner
 
     def _check_external_references(self, state: DecodedState, planned: Plan) -> None:
-        issues = [
-            Issue(
-                "not-found",
-                "reference.unknown",
-                "the referenced resource does not exist on this server",
-                (each.expression,),
-            )
-            for each in planned.external
-            if not self._target_exists(state, each)
-        ]
-        error = problem_for(422, issues)
-        if error is not None:
-            raise error
+        updates = {each.entry.index: each for each in planned.steps if each.action == "update"}
+        missing = []
+        for each in planned.external:
+            if self._target_exists(state, each):
+                continue
+            if each.entry in updates and (record := self._record_of(updates[each.entry])):
+                self._dangling.setdefault(record, []).append(each)
+            else:
+                missing.append(each)
+        _reject_unknown(missing)
+
+    def _check_deletions(self, changes: Sequence[_Change]) -> None:
+        """Rejects deleting a record that this organization's records would still refer to. Records
+        that the caller may not read do not count, because the rejection would reveal them."""
+        deletions = [each for each in changes if each.step.action == "delete"]
+        if not deletions:
+            return
+        changed = {each.record for each in changes}
+        used = {one for each in changes for one in referenced_records(each.step.resource)}
+        with self._gateway.record_index.view(self._exchange.requester) as view:
+            for each in deletions:
+                fhir_id = record_id(each.record)
+                stored = view.referrers(fhir_id, self._gateway.submitter.owner, len(changed) + 1)
+                if fhir_id in used or not changed.issuperset(stored):
+                    text = "other resources of this organization refer to the resource"
+                    fix = "update or delete them first, or in the same transaction"
+                    where = each.step.entry.request_expression("url")
+                    raise problem(409, "reference.in_use", text, where, code="conflict", fix=fix)
 
     def _target_exists(self, state: DecodedState, external: ExternalReference) -> bool:
         if external.type in LEDGER_TYPES:
@@ -474,6 +512,17 @@ class TransactionWriter:
                 )
             )
         return item
+
+
+def _stored_references(stored: Opened) -> set[tuple[str, str, str | None] | None]:
+    return {relative(text) for _, text in references(resource_of(stored))}
+
+
+def _reject_unknown(missing: Sequence[ExternalReference]) -> None:
+    text = "the referenced resource does not exist on this server"
+    issues = [Issue("not-found", "reference.unknown", text, (each.expression,)) for each in missing]
+    if (error := problem_for(422, issues)) is not None:
+        raise error
 
 
 def _without_ledger_data(entry: Entry) -> Entry:

@@ -148,6 +148,10 @@ class Keys:
         URI."""
         return self._hash("literal", resource_type, name)
 
+    def target(self, fhir_id: str) -> int:
+        """Returns the index hash that stands for a reference to a record in any element."""
+        return self._hash("target", fhir_id)
+
     def compartment(self, owner: bytes) -> int:
         """Returns the index hash that stands for any reference to the patient `owner`."""
         return self._hash("compartment", owner)
@@ -245,6 +249,7 @@ def terms_of(keys: Keys, entry: Entry) -> set[Values]:
                 terms.add((keys.any_code(entry.type, name, system), 0))
     for name, strings in entry.strings.items():
         terms.update((keys.value(entry.type, name, each), 0) for each in strings)
+    terms.update((keys.target(each), 0) for each in entry.targets)
     return terms
 
 

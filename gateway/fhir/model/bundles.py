@@ -4,7 +4,7 @@ A transaction's issues are all collected before anything is executed. In a batch
 its own issues.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from http import HTTPStatus
 from typing import Final, Literal, get_args
@@ -12,7 +12,6 @@ from typing import Final, Literal, get_args
 from client.fhir_json import Value
 from gateway.fhir.model.identity import ID, etag, instant, to_etag
 from gateway.fhir.model.outcome import FhirProblem, Issue, IssueType, problem, problem_for
-from gateway.fhir.model.references import Form, form_of
 from gateway.fhir.model.validation import validate, validate_envelope
 
 ENTRIES_MAX: Final = 1_000
@@ -180,7 +179,12 @@ def read_bundle(value: Resource) -> BundleRequest:
     envelope_issues = list(validate_envelope(value))
     if envelope_issues or not isinstance(entries, list):
         raise FhirProblem(400, *envelope_issues)
-    read = tuple(_entry(each, index, value.get("meta")) for index, each in enumerate(entries))
+    names = {
+        str(each["fullUrl"]) for each in entries if isinstance(each, dict) and "fullUrl" in each
+    }
+    read = tuple(
+        _entry(each, index, value.get("meta"), names) for index, each in enumerate(entries)
+    )
     if kind == "batch":
         return BundleRequest("batch", _without_repeats(read))
     _check_transaction(read)
@@ -240,7 +244,7 @@ def _repeated_urls(entries: Sequence[Entry]) -> Iterator[Issue]:
         seen.add(each.full_url)
 
 
-def _entry(value: Value, index: int, bundle_meta: Value) -> Entry:
+def _entry(value: Value, index: int, bundle_meta: Value, names: Collection[str]) -> Entry:
     assert isinstance(value, dict), "a validated bundle entry must be an object"
     place = f"Bundle.entry[{index}]"
     full_url = value.get("fullUrl")
@@ -257,7 +261,7 @@ def _entry(value: Value, index: int, bundle_meta: Value) -> Entry:
             issues.append(read)
     status = 400
     if isinstance(resource, dict) and not (request and request.is_read):
-        wrong = validate(resource)
+        wrong = validate(resource, names)
         if wrong is not None:
             status = 422 if not issues else 400
             issues += wrong.inside(f"{place}.resource").issues
@@ -283,15 +287,9 @@ def _envelope_issues(entry: Resource, place: str) -> Iterator[Issue]:
                 f"{place}.{name}",
             )
     full_url = entry.get("fullUrl")
-    if isinstance(full_url, str) and (
-        form_of(full_url) not in {Form.ABSOLUTE, Form.URN} or "/_history/" in full_url
-    ):
-        yield _issue(
-            "value",
-            "bundle.wrong_url",
-            "expected urn:uuid:…, urn:oid:… or an absolute URL without a version",
-            f"{place}.fullUrl",
-        )
+    if isinstance(full_url, str) and "/_history/" in full_url:
+        text = "a fullUrl cannot name a version (bdl-8)"
+        yield _issue("value", "bundle.wrong_url", text, f"{place}.fullUrl")
 
 
 def _request(value: Resource, place: str) -> Request | Issue:

@@ -8,17 +8,20 @@ A bundle may cover several patients: each step names its owner, and the caller f
 batch is planned as one transaction per entry.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
+from client.bundle import objects_at
 from gateway.fhir.model.bundles import Entry, Resource
-from gateway.fhir.model.identity import to_owner, to_pseudonym, to_record
+from gateway.fhir.model.identity import to_owner
 from gateway.fhir.model.meta import without_server_elements
 from gateway.fhir.model.outcome import FhirProblem, Issue, problem
 from gateway.fhir.model.ownership import Owner, Ownership, People, Referent
 from gateway.fhir.model.references import Form, conditional, form_of, references, relative, type_of
 from gateway.fhir.model.rewriting import Target, Use, by_table, rewrite, split_suffix
+from gateway.fhir.model.search.query import Pairs, decode_pairs
 
 LOOKUPS_MAX: Final = 3_000
 """The most distinct searches that one bundle's conditional requests and references may use."""
@@ -40,12 +43,14 @@ class Lookup:
 
 @dataclass(frozen=True, slots=True)
 class ExternalReference:
-    """A reference to a stored resource, which must exist. `expression` is its FHIRPath location."""
+    """A reference to a stored resource, which must exist. `expression` is its FHIRPath location,
+    in the entry with the index `entry`."""
 
     type: str
     id: str
     version: str | None
     expression: str
+    entry: int = field(default=0, compare=False)
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -78,10 +83,10 @@ Assign = Callable[[Entry, Owner], str]
 the ids of a patient's other records start with the pseudonym."""
 
 
-def lookups(entries: Sequence[Entry]) -> tuple[Lookup, ...]:
-    """Returns the searches that conditional entries need. Raises `FhirProblem` (413) if too
-    many."""
-    found = dict.fromkeys(each for entry in entries for each in _conditions(entry))
+def lookups(entries: Sequence[Entry]) -> dict[Lookup, Entry]:
+    """Returns the searches that conditional entries need, each with an entry that needs it. Raises
+    `FhirProblem` (413) if there are too many."""
+    found = {each: entry for entry in entries for each in _conditions(entry)}
     if len(found) > LOOKUPS_MAX:
         raise problem(
             413,
@@ -89,7 +94,29 @@ def lookups(entries: Sequence[Entry]) -> tuple[Lookup, ...]:
             f"a Bundle can have at most {LOOKUPS_MAX} conditions",
             "Bundle.entry",
         )
-    return tuple(found)
+    return found
+
+
+class EntryNames:
+    """The names by which a bundle's resources can be referenced (FHIR R4 §2.36.4.1): each fullUrl,
+    and each `Type/id` that only one of them has."""
+
+    def __init__(self, entries: Sequence[Entry]) -> None:
+        by_id = defaultdict(list)
+        self.entries: dict[str, Entry] = {}
+        for entry in entries:
+            match entry.resource:
+                case {"resourceType": kind, "id": str(own_id)} if to_owner(own_id) is None:
+                    by_id[f"{kind}/{own_id}"].append(entry)
+            if entry.resource is not None and entry.full_url is not None:
+                self.entries[entry.full_url] = entry
+        unique = {name: found[0] for name, found in by_id.items() if len(found) == 1}
+        self.entries = unique | self.entries
+
+    def find(self, reference: str, source: Entry) -> Entry | None:
+        """Returns the entry that `reference` means in the entry `source`, if any."""
+        names = _candidate_names(reference, source)
+        return next((self.entries[each] for each in names if each in self.entries), None)
 
 
 def plan(
@@ -105,12 +132,13 @@ def plan(
     Raises `FhirProblem`: 412 if a condition has several matches or a conditional reference has
     none, and 400 for unresolvable references and for resources without an owner.
     """
-    return _Planning(tuple(entries), found, assign, people, base).run()
+    return _Planning(tuple(entries), EntryNames(entries), found, assign, people, base).run()
 
 
 @dataclass(slots=True)
 class _Planning:
     entries: tuple[Entry, ...]
+    names: EntryNames
     found: Mapping[Lookup, Sequence[str]]
     assign: Assign
     people: People
@@ -120,11 +148,6 @@ class _Planning:
     actions: dict[int, tuple[Action, str | None]] = field(default_factory=dict)
     targets: dict[str, Target] = field(default_factory=dict)
     """The `Type/id` that replaces references to each bundle entry, by the entry's fullUrl."""
-    names: dict[str, int] = field(default_factory=dict)
-    """Maps each name by which a bundle entry can be referenced (fullUrl, `Type/id`) to its
-    index."""
-    shared: set[str] = field(default_factory=set)
-    """Each `Type/id` that several entries use, and that therefore identifies none of them."""
     by_index: dict[int, Entry] = field(default_factory=dict)
     external: dict[ExternalReference, None] = field(default_factory=dict)
 
@@ -132,11 +155,12 @@ class _Planning:
         for entry in self.entries:
             self.actions[entry.index] = self.resolve(entry)
             self.by_index[entry.index] = entry
-            self.name(entry)
         self.check_overlaps()
         self.raise_issues()
         arriving = [each for each in self.created() if _is_patient(each)]
         self.recognize(arriving)
+        self.name_conditions()
+        self.raise_issues()
         owners = self.owners(arriving)
         ids = self.assigned(owners)
         self.publish(ids)
@@ -186,14 +210,7 @@ class _Planning:
         """Returns the id that a conditional search found, or None. Records an error for several."""
         matches = self.found[Lookup(resource_type, query)]
         if len(matches) > 1:
-            self.conflicts.append(
-                Issue(
-                    "multiple-matches",
-                    "condition.several",
-                    "several resources match the condition",
-                    (place,),
-                )
-            )
+            self.conflicts.append(_several(place))
         return matches[0] if matches else None
 
     def check_overlaps(self) -> None:
@@ -216,36 +233,53 @@ class _Planning:
                     self.issues.append(_repeated(f"{entry.expression}.request"))
                 conditions.add(lookup)
 
-    def name(self, entry: Entry) -> None:
-        if entry.resource is None:
-            return
-        if entry.full_url is not None:
-            self.names[entry.full_url] = entry.index
-        own_id = entry.resource.get("id")
-        if isinstance(own_id, str) and to_record(own_id) is None and to_pseudonym(own_id) is None:
-            name = f"{entry.resource['resourceType']}/{own_id}"
-            if name in self.names or name in self.shared:
-                self.shared.add(name)
-                self.names.pop(name, None)
-            else:
-                self.names[name] = entry.index
+    def name_conditions(self) -> None:
+        """Makes each conditional reference that matches nothing stored a name of the entry that
+        will match it, because FHIR resolves conditional references last."""
+        deleted = {fhir_id for action, fhir_id in self.actions.values() if action == "delete"}
+        unmatched = {
+            text: (condition, f"{entry.resource_expression}.{path}")
+            for entry in self.entries
+            for path, text in references(entry.resource)
+            if (condition := conditional(text))
+            and deleted.issuperset(self.found[Lookup(*condition)])
+        }
+        written: defaultdict[tuple[str, Pairs], dict[int, Entry]] = defaultdict(dict)
+        for entry in self.entries if unmatched else ():
+            if entry.request and self.actions[entry.index][0] in {"create", "update"}:
+                for criteria in self.criteria_met(entry):
+                    written[entry.request.type, criteria][entry.index] = entry
+        for text, ((kind, query), place) in unmatched.items():
+            matches = list(written[kind, _criteria(query)].values())
+            if len(matches) > 1:
+                self.conflicts.append(_several(place))
+            elif matches:
+                self.names.entries[text] = matches[0]
+
+    def criteria_met(self, entry: Entry) -> Iterator[Pairs]:
+        """Yields the searches that are known to find what `entry` writes: those for its identifiers
+        and its own condition. Only a patient number identifies a Patient."""
+        assert entry.request is not None, "a validated bundle entry must have a request"
+        for _, each in objects_at(entry.resource or {}, ("identifier",)):
+            system, value = str(each.get("system", "")), str(each.get("value", ""))
+            if not _is_patient(entry):
+                yield (("identifier", value),)
+            elif entry.index not in (self.people.numbered(system, value) or ()):
+                continue
+            yield (("identifier", f"{system}|{value}"),)
+        query = entry.request.if_none_exist or entry.request.query
+        if query is not None and not _is_patient(entry):
+            yield _criteria(query)
 
     def publish(self, ids: Mapping[int, str]) -> None:
         """Records the final `Type/id` of each bundle entry, so that references to it can be
         rewritten."""
-        for name, index in self.names.items():
-            fhir_id = ids.get(index, self.actions[index][1])
-            resource = self.by_index[index].resource
+        for name, entry in self.names.entries.items():
+            fhir_id = ids.get(entry.index, self.actions[entry.index][1])
+            resource = entry.resource
             if resource is not None and fhir_id is not None:
                 kind = str(resource["resourceType"])
                 self.targets[name] = Target(f"{kind}/{fhir_id}", kind)
-
-    def entry_of(self, reference: str, source: Entry) -> int | None:
-        """Returns the index of the bundle entry that `reference` points to (FHIR R4 §2.36.4.1)."""
-        for name in _candidate_names(reference, source):
-            if name in self.names:
-                return self.names[name]
-        return None
 
     def created(self) -> Iterator[Entry]:
         for entry in self.entries:
@@ -280,9 +314,9 @@ class _Planning:
 
     def locate(self, reference: str, source: Entry) -> Referent:
         """Resolves a reference in the entry `source` to a bundle entry or a stored record."""
-        index = self.entry_of(reference, source)
-        if index is not None:
-            return Referent(str((self.by_index[index].resource or {})["resourceType"]), index)
+        entry = self.names.find(reference, source)
+        if entry is not None:
+            return Referent(str((entry.resource or {})["resourceType"]), entry.index)
         if (condition := conditional(reference)) is not None:
             ids = self.found.get(Lookup(*condition), ())
         else:
@@ -316,15 +350,16 @@ class _Planning:
         """Returns what a reference, URI or link must be rewritten to, an issue, or None to keep
         it."""
         if use != "reference":
-            found = by_table(self.targets, text)
-            return found if found is not None and _is_full_url(text) else None
+            name = split_suffix(text)[0]
+            named = self.names.entries.get(name)
+            return by_table(self.targets, text) if named and named.full_url == name else None
         for name in _candidate_names(text, source):
             if name in self.targets:
                 target = self.targets[name]
                 return Target(target.text + _fragment(text), target.type)
-        return self.replace_outward(text, path)
+        return self.replace_outward(text, path, source)
 
-    def replace_outward(self, text: str, path: str) -> Target | Issue | None:
+    def replace_outward(self, text: str, path: str, source: Entry) -> Target | Issue | None:
         condition = conditional(text)
         if condition is not None:
             existing_id = self.one(*condition, path)
@@ -334,10 +369,10 @@ class _Planning:
         local = relative(text, self.base)
         if local is not None:
             kind, fhir_id, version = local
-            self.external[ExternalReference(kind, fhir_id, version, path)] = None
+            self.external[ExternalReference(kind, fhir_id, version, path, source.index)] = None
             suffix = "" if version is None else f"/_history/{version}"
             return Target(f"{kind}/{fhir_id}{suffix}", kind)
-        if form_of(text) is Form.URN and text.startswith(("urn:uuid:", "urn:oid:")):
+        if form_of(text) is Form.WRONG or text.startswith(("urn:uuid:", "urn:oid:")):
             return Issue(
                 "not-found", "bundle.unresolved_reference", "no entry has this fullUrl", (path,)
             )
@@ -363,6 +398,9 @@ def _conditions(entry: Entry) -> Iterator[Lookup]:
 
 def _candidate_names(reference: str, source: Entry) -> Iterator[str]:
     """Yields each fullUrl or `Type/id` that a reference in the entry `source` could mean."""
+    if conditional(reference) is not None:
+        yield reference
+        return
     bare = split_suffix(reference)[0].partition("/_history/")[0]
     if form_of(bare) is not Form.RELATIVE:
         yield bare
@@ -372,13 +410,13 @@ def _candidate_names(reference: str, source: Entry) -> Iterator[str]:
     yield bare
 
 
-def _is_full_url(text: str) -> bool:
-    return form_of(split_suffix(text)[0]) in {Form.ABSOLUTE, Form.URN}
+def _criteria(query: str) -> Pairs:
+    return tuple(sorted(decode_pairs(query)))
 
 
 def _fragment(reference: str) -> str:
     _, mark, fragment = reference.partition("#")
-    return mark + fragment
+    return "" if conditional(reference) else mark + fragment
 
 
 def _is_patient(entry: Entry) -> bool:
@@ -388,6 +426,11 @@ def _is_patient(entry: Entry) -> bool:
 def _method(entry: Entry) -> str:
     assert entry.request is not None
     return entry.request.method
+
+
+def _several(place: str) -> Issue:
+    text = "several resources match the condition"
+    return Issue("multiple-matches", "condition.several", text, (place,))
 
 
 def _repeated(place: str) -> Issue:

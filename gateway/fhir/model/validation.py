@@ -5,7 +5,7 @@ required bindings and invariants. It works directly on the JSON, so decimals are
 typical resource takes 0.2 ms and a large claim 2 ms, so callers run it in a thread.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from types import MappingProxyType
 from typing import Final
@@ -110,12 +110,13 @@ def parse_resource(raw: bytes, expected: str | None = None) -> Resource:
     return value
 
 
-def validate(resource: Resource) -> FhirProblem | None:
-    """Returns an error (422) with up to `ISSUES_MAX` issues, or None if `resource` is valid."""
+def validate(resource: Resource, names: Collection[str] = ()) -> FhirProblem | None:
+    """Returns an error (422) with up to `ISSUES_MAX` issues, or None if `resource` is valid.
+    `names` are the fullUrls of its bundle, which are valid references whatever their form."""
     wrong = wrong_type(resource, None)
     if wrong is not None:
         return FhirProblem(422, wrong)
-    walk = _Walk()
+    walk = _Walk(names)
     name = str(resource["resourceType"])
     definition = resource_definition(name)
     assert definition is not None
@@ -164,8 +165,9 @@ class _LimitReached(Exception):  # noqa: N818 - internal control flow
 class _Walk:
     """Traverses one resource and collects its issues."""
 
-    def __init__(self) -> None:
+    def __init__(self, names: Collection[str] = ()) -> None:
         self.issues: list[Issue] = []
+        self._names = names
         self._elements = 0
         self._contained: frozenset[str] = frozenset()
 
@@ -343,7 +345,7 @@ class _Walk:
             return
         form = form_of(target)
         here = f"{path}.reference"
-        if form is Form.WRONG:
+        if form is Form.WRONG and target not in self._names:
             self._report(
                 "value",
                 "fhir.wrong_reference",

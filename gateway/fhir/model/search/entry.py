@@ -26,7 +26,8 @@ class Entry(Record, frozen=True, gc=False):
 
     `own_id` is the id that its author gave it, if any. `texts` and `identifiers` have the values
     for the `:text` and `:identifier` modifiers. `bare` lists parameters whose element exists but
-    has no searchable value, and `cut` those whose values were truncated.
+    has no searchable value, and `cut` those whose values were truncated. `targets` has the ids of
+    the records that the resource refers to, even in elements without a search parameter.
     """
 
     edition: int
@@ -41,6 +42,7 @@ class Entry(Record, frozen=True, gc=False):
     quantities: dict[str, tuple[Quantity, ...]]
     bare: tuple[str, ...]
     cut: tuple[str, ...]
+    targets: tuple[str, ...] = ()
 
     def present(self) -> set[str]:
         """Returns the search parameters for which the resource has an element

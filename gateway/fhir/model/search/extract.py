@@ -12,7 +12,9 @@ from itertools import islice
 from typing import Final, TypeVar
 
 from client.fhir_json import Number, Value
+from gateway.fhir.model.identity import to_record
 from gateway.fhir.model.r4 import R4, Pair, Path
+from gateway.fhir.model.references import references, relative
 from gateway.fhir.model.search.entry import (
     ENTRY,
     ENTRY_BYTES_MAX,
@@ -107,6 +109,7 @@ class _Extraction:
             dict(sorted(self.quantities.items())),
             tuple(self.bare),
             tuple(self.cut),
+            referenced_records(resource)[: self.values_max],
         )
 
     def _take(self, parameter: Parameter, resource: dict[str, Value]) -> bool:
@@ -394,6 +397,12 @@ def _decimal(value: Value) -> str:
 
 
 # References
+
+
+def referenced_records(resource: Value) -> tuple[str, ...]:
+    """Returns the distinct ids of the records that `resource` refers to in any element."""
+    found = (relative(text) for _, text in references(resource))
+    return tuple(dict.fromkeys(each[1] for each in found if each and to_record(each[1])))
 
 
 def _references(parameter: Parameter, values: tuple[Value, ...]) -> Iterator[Reference]:

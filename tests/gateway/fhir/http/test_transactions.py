@@ -151,12 +151,42 @@ async def test_rejects_an_oversized_transaction_as_a_whole(harness: Harness) -> 
     assert (await harness.a.get("/Observation", who="service")).document["total"] == 0
 
 
-async def test_transaction_cannot_mix_reads_and_writes(harness: Harness) -> None:
-    bundle = transaction(patient("Liz"))
-    bundle["entry"].append({"request": {"method": "GET", "url": "Patient"}})
-    reply = await harness.a.post("", bundle)
-    assert (reply.status, reply.reason) == (400, "bundle.mixed")
-    assert reply.issue["expression"] == ["Bundle.entry[1].request.method"]
+async def test_transaction_commits_and_then_reads(harness: Harness) -> None:
+    bundle = transaction(patient("Liz"), observation())
+    liz = bundle["entry"][0]["fullUrl"]
+    urls = (f"Observation?subject={liz}", f"Patient/{'1' * 64}", "Condition?patient.name=liz")
+    bundle["entry"][1:1] = [{"request": {"method": "GET", "url": each}} for each in urls]
+    reply = await harness.a.post("", bundle, scope="system/Patient.cruds system/Observation.cruds")
+    assert reply.status == 200, reply.body
+    entries = reply.document["entry"]
+    statuses = [each["response"]["status"][:3] for each in entries]
+    assert statuses == ["201", "200", "404", "403", "201"]
+    assert entries[1]["resource"]["total"] == 1
+    assert entries[3]["response"]["outcome"]["resourceType"] == "OperationOutcome"
+
+
+@pytest.mark.parametrize("name", ["urn:uuid:{1}", "{0}/{1}", "{1}"])
+async def test_any_full_url_is_a_name_within_the_bundle(harness: Harness, name: str) -> None:
+    liz, clinic = name.format("Patient", "liz"), name.format("Organization", "o1")
+    stored = {"resourceType": "Organization", "id": "o1", "name": "Old"}
+    await harness.a.put("/Organization/o1", stored)
+    await harness.a.put("/Practitioner/p1", {"resourceType": "Practitioner", "id": "p1"})
+    performers = [{"reference": clinic}, {"reference": "Practitioner/p1"}]
+    resources = (
+        patient("Liz", id="liz"),
+        {"resourceType": "Organization", "name": "New"},
+        observation(liz, performer=performers),
+    )
+    bundle = transaction(*resources)
+    for entry, url in zip(bundle["entry"], (liz, clinic, "result"), strict=True):
+        entry["fullUrl"] = url
+    places = [
+        each.partition("/_history")[0] for each in locations(await harness.a.post("", bundle))
+    ]
+    read = (await harness.a.get(f"/{places[2]}")).document
+    assert [read["subject"], read["performer"][0]] == [{"reference": it} for it in places[:2]]
+    alone = await harness.a.post("", bundle | {"type": "batch", "entry": bundle["entry"][::2]})
+    assert alone.document["entry"][1]["response"]["status"].startswith("4")
 
 
 async def test_every_entry_needs_its_scope(harness: Harness) -> None:

@@ -34,7 +34,7 @@ def test_rewrites_every_sample_reference_and_nothing_else(
 ) -> None:
     for value in sample_bundles.values():
         request = read_bundle(value)
-        assert lookups(request.entries) == ()
+        assert lookups(request.entries) == {}
         made = planned(request)
         assert made.external == ()
         assert [step.entry.index for step in made.steps] == list(range(len(request.entries)))

@@ -47,7 +47,7 @@ from tests.gateway.fhir.model.bundle_harness import (
 def test_resolves_and_rewrites_conditional_references() -> None:
     request = bundle(post(weight("Patient?identifier=a|b")))
     asked = Lookup("Patient", "identifier=a|b")
-    assert lookups(request.entries) == (asked,)
+    assert list(lookups(request.entries)) == [asked]
     [step] = planned(request, {asked: [KNOWN]}).steps
     assert step.resource is not None
     assert step.resource["subject"] == {"reference": f"Patient/{KNOWN}"}
@@ -241,9 +241,7 @@ def test_steps_are_ordered_delete_post_put_get() -> None:
          "bundle.wrong_condition", "Bundle.entry[0].request.ifMatch"),
         (document(request_entry("GET", "Patient", ifNoneExist="a=b")), 400,
          "bundle.wrong_condition", "Bundle.entry[0].request.ifNoneExist"),
-        (document(post(patient(), "Patient/1")), 400, "bundle.wrong_url",
-         "Bundle.entry[0].fullUrl"),
-        (document(post(patient(), "urn:uuid:1")), 400, "bundle.wrong_url",
+        (document(post(patient(), "Patient/1/_history/2")), 400, "bundle.wrong_url",
          "Bundle.entry[0].fullUrl"),
         (document(post(patient(), PATIENT), post(weight(), PATIENT)), 400, "bundle.repeated_url",
          "Bundle.entry[1].fullUrl"),

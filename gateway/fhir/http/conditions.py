@@ -1,0 +1,105 @@
+"""Searches that name other entries of their transaction, as `subject=urn:uuid:…` does."""
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Final
+from urllib.parse import urlencode
+
+from gateway.fhir.http.context import RequestContext
+from gateway.fhir.http.search_results import match_conditions
+from gateway.fhir.model.bundles import Entry
+from gateway.fhir.model.identity import RECORD_BYTES
+from gateway.fhir.model.outcome import problem
+from gateway.fhir.model.ownership import People
+from gateway.fhir.model.planning import EntryNames, Lookup
+from gateway.fhir.model.search.operands import split
+from gateway.fhir.model.search.parameters import TYPES, find_parameter
+from gateway.fhir.model.search.query import decode_pairs
+
+DEPTH_MAX: Final = 8
+"""The longest chain of entries in which each one's condition names the next."""
+_NO_RECORD: Final = "00" * RECORD_BYTES
+"""Stands for a new resource, to which no stored resource can refer."""
+_LINK: Final = re.compile(r"\.|_has:\w+:[\w-]+:")
+_Found = Mapping[Lookup, Sequence[str]]
+
+
+class _Unresolved(Exception):  # noqa: N818 - internal control flow
+    """A condition names an entry whose own condition has not been searched yet."""
+
+
+async def match_entries(
+    context: RequestContext,
+    entries: Sequence[Entry],
+    conditions: Mapping[Lookup, Entry],
+    people: People,
+) -> _Found:
+    """Returns the ids that match each condition, after resolving the entries that it names.
+    `conditions` maps each one to its entry. Raises `FhirProblem` if they form a circle."""
+    names, found = EntryNames(entries), dict[Lookup, Sequence[str]]()
+
+    def target(source: Entry, name: str) -> str | None:
+        entry = names.find(name, source)
+        if entry is not None:
+            return _stored_target(entry, found, people)
+        if name.startswith("urn:uuid:"):
+            text = "the condition names a fullUrl that no entry has"
+            raise problem(400, "bundle.unresolved_reference", text, source.expression)
+        return None
+
+    def ready() -> dict[Lookup, Lookup]:
+        searches = {}
+        for each, source in conditions.items():
+            try:
+                if each not in found:
+                    searches[each] = with_ids(each, partial(target, source))
+            except _Unresolved:
+                continue
+        return searches
+
+    for _ in range(DEPTH_MAX):
+        searches = await context.in_thread(ready)
+        matches = await match_conditions(context, list(searches.values()))
+        found |= {each: matches[search] for each, search in searches.items()}
+        if len(found) == len(conditions):
+            return found
+    text = f"the conditions name each other's entries in a circle, or more than {DEPTH_MAX} deep"
+    where = next(source.expression for each, source in conditions.items() if each not in found)
+    fix = "use an identifier as the condition"
+    raise problem(400, "bundle.circular_condition", text, where, fix=fix)
+
+
+def _stored_target(entry: Entry, found: _Found, people: People) -> str:
+    """Returns the `Type/id` by which stored resources refer to the resource of `entry`."""
+    request = entry.request
+    assert request is not None, "a validated bundle entry must have a request"
+    fhir_id, query = request.id, request.if_none_exist or request.query
+    if query is not None:
+        if Lookup(request.type, query) not in found:
+            raise _Unresolved
+        fhir_id = next(iter(found[Lookup(request.type, query)]), None)
+    if fhir_id is None and request.type == "Patient" and (known := people.duplicate_of(entry)):
+        fhir_id = known[0]
+    return f"{request.type}/{fhir_id or _NO_RECORD}"
+
+
+def with_ids(search: Lookup, target: Callable[[str], str | None]) -> Lookup:
+    """Returns `search` with each value of a reference parameter replaced by its `target`, if it
+    has one. Other values stay, because an identifier is often the same URN as a fullUrl."""
+    pairs = decode_pairs(search.query)
+    replaced = tuple(
+        (name, ",".join(target(each) or each for each in split(value, ",")))
+        if _is_reference(search.type, name)
+        else (name, value)
+        for name, value in pairs
+    )
+    return search if replaced == pairs else Lookup(search.type, urlencode(replaced))
+
+
+def _is_reference(resource_type: str, name: str) -> bool:
+    *chain, last = _LINK.split(name)
+    stem, _, modifier = last.partition(":")
+    types = (resource_type,) if resource_type in TYPES and not chain else TYPES
+    found = (find_parameter(each, stem) for each in types)
+    return modifier != "identifier" and any(each and each.kind == "reference" for each in found)
