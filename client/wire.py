@@ -18,6 +18,8 @@ TOKEN_PATH: Final = "/auth/token"  # noqa: S105 - a path
 IDEMPOTENCY_HEADER: Final = "Idempotency-Key"
 PATIENT_HEADER: Final = "Medlock-Patient"
 """Names the patient to whom every resource of a FHIR write must belong."""
+CORRECTION_HEADER: Final = "Medlock-Correction"
+"""Declares, with the value `true`, that a FHIR write corrects the details of its Patients."""
 DISCOVERY_PATH: Final = "/.well-known/smart-configuration"
 """The path at which a node advertises its token endpoint."""
 

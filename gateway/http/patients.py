@@ -17,6 +17,7 @@ from gateway.http.records import read_problem
 from gateway.records.known_patients import CONTRADICTED, AnotherPerson
 from gateway.records.permissions import Requester
 from gateway.submitter import NoQuorum
+from ledger.ids import owner_of
 from ledger.schema.fields import CaseId
 from ledger.schema.identity_change import IDENTITY_CHANGE, ChangeStatus
 from ledger.state import decoded
@@ -44,8 +45,20 @@ class DuplicateDocument(Record, frozen=True):
     differs: tuple[str, ...]
 
 
+class CorrectionDocument(Record, frozen=True):
+    """A `version` of the Patient `record` that changed several details at once, and so may have
+    replaced one person with another. In `elements`, `name` stands for the family name."""
+
+    patient: PrincipalId
+    record: RecordId
+    version: int
+    time_ms: int
+    elements: tuple[str, ...]
+
+
 class Duplicates(Record, frozen=True):
     duplicates: tuple[DuplicateDocument, ...]
+    corrections: tuple[CorrectionDocument, ...]
 
 
 class Merge(Record, frozen=True):
@@ -101,6 +114,7 @@ def _identity_conflict(other: AnotherPerson) -> Problem:
 async def list_duplicates(call: Call) -> web.Response:
     """Lists possible duplicate patients, matched by identifier or by name, birth date and sex.
 
+    The response also lists corrections of more than one detail, the latest first, to be checked.
     Staff must name a patient, because the full list would amount to a patient directory.
     """
     patient: bytes = call.arguments["patient"]
@@ -121,11 +135,17 @@ async def list_duplicates(call: Call) -> web.Response:
     await gateway_of(call).indexed()
     known = gateway_of(call).known_patients
 
-    def readable() -> tuple[DuplicateDocument, ...]:
+    def readable() -> Duplicates:
         found = known.duplicates(patient or None)
-        return tuple(DuplicateDocument(*it) for it in found if _readable_patients(call, *it[:2]))
+        pairs = (DuplicateDocument(*it) for it in found if _readable_patients(call, *it[:2]))
+        corrections = (
+            CorrectionDocument(owner_of(it.record), it.record, it.version, it.time_ms, it.elements)
+            for it in known.corrections(patient or None)
+            if len(it.elements) > 1 and _readable_patients(call, owner_of(it.record))
+        )
+        return Duplicates(tuple(pairs), tuple(corrections))
 
-    return call.reply(Duplicates(await call.backend.in_thread(readable)))
+    return call.reply(await call.backend.in_thread(readable))
 
 
 @PATIENT_ROUTES.route(

@@ -21,7 +21,7 @@ from gateway.database import Database, Rows, Schema
 from gateway.database.cursors import Cursors
 from gateway.database.engines import open_database
 from gateway.database.keys import SECRET_BYTES
-from gateway.fhir.model.demographics import Demographics
+from gateway.fhir.model.demographics import Demographics, changes
 from gateway.records.local_log import SALVAGE_FILE
 from ledger.ids import EVENT_CATEGORY, derived_categories, owner_of
 from ledger.schema.fields import Version
@@ -48,6 +48,9 @@ SCHEMA: Final = Schema(
 )
 _NUMBER: Final = 0
 _SIMILARITY: Final = 1
+_CORRECTED: Final = 2
+CORRECTIONS_MAX: Final = 1_024
+"""The number of corrections that are remembered for each Patient, counting from the latest."""
 VAULT_KEY: Final = "gateway.key"
 KEY_BYTES: Final = 2 * SECRET_BYTES
 """The vault key's size in bytes. One half encrypts the database, and IDs derive from the other."""
@@ -58,6 +61,16 @@ _FILE_BYTES_MAX: Final = 4_096
 _WALLET_BYTES_MAX: Final = 64 << 20
 
 
+class Correction(Redacted, frozen=True):
+    """A version of a Patient record, written at `time_ms`, that changed or removed the details in
+    `elements`."""
+
+    record: RecordId
+    version: Version
+    time_ms: int
+    elements: tuple[str, ...]
+
+
 class PatientEntry(Redacted, frozen=True):
     """The demographics in a Patient record. `is_ours` is true if this organization wrote it."""
 
@@ -66,6 +79,7 @@ class PatientEntry(Redacted, frozen=True):
     category: CategoryId
     is_ours: bool
     person: Demographics
+    corrections: tuple[Correction, ...]
 
 
 _KEY: Final = Codec[CategoryKey](CategoryKey, name="vault_key", bytes_max=1_024)
@@ -157,9 +171,10 @@ class Vault(Cursors):
         category: bytes,
         author: bytes,
         person: Demographics | None,
+        time_ms: int = 0,
     ) -> None:
         """Stores the demographics in a version of `record`, unless a later version is stored.
-        `person` is None if that version is not a Patient."""
+        `person` is None if that version is not a Patient. `time_ms` is when it was written."""
         if person is None and version == 1:
             return
         owner, tag = owner_of(record), self._tag(record)
@@ -170,13 +185,20 @@ class Vault(Cursors):
                 self.forget(owner, record=record)
             if person is None:
                 return
-            entry = PatientEntry(record, version, category, author == self._author, person)
+            corrections = () if known is None else known.corrections
+            if known is not None and (changed := changes(known.person, person)):
+                latest = Correction(record, version, time_ms, changed)
+                corrections = (*corrections, latest)[-CORRECTIONS_MAX:]
+            is_ours = author == self._author
+            entry = PatientEntry(record, version, category, is_ours, person, corrections)
             sealed = self._keys.seal(_ENTRY.encode(entry), "person", tag)
             row = (tag, self._tag(owner), self._tag(owner, category), sealed)
             rows.run("INSERT INTO person VALUES (?, ?, ?, ?)", row)
             if entry.is_ours:
                 terms = {(_NUMBER, self._term(each), tag) for each in person.numbers}
                 terms |= {(_SIMILARITY, self._term(each), tag) for each in person.similarity_keys()}
+                if corrections:
+                    terms.add((_CORRECTED, self._term(""), tag))
                 rows.many("INSERT INTO person_term VALUES (?, ?, ?)", terms)
 
     def entry(self, record: bytes) -> PatientEntry | None:
@@ -192,18 +214,28 @@ class Vault(Cursors):
     def patients_with_number(self, number: str) -> tuple[tuple[bytes, Demographics], ...]:
         """Returns the ID and demographics of this organization's Patient records with the
         identifier `number`."""
-        found = self._entries(
-            "SELECT tag, sealed FROM person_term JOIN person USING (tag) "
-            "WHERE kind = ? AND term = ?",
-            _NUMBER,
-            self._term(number),
-        )
+        found = self._with_term(_NUMBER, number)
         # Recheck the decrypted entry, because the database server could alter the other columns.
         return tuple(
             (each.record, each.person)
             for each in found
             if each.is_ours and number in each.person.numbers
         )
+
+    def patients_like(self, person: Demographics) -> set[bytes]:
+        """Returns the owners of this organization's Patient records with the family name and birth
+        date of `person`."""
+        found = (self._with_term(_SIMILARITY, each) for each in person.similarity_keys())
+        return {owner_of(each.record) for entries in found for each in entries}
+
+    def corrections(self, owner: bytes | None) -> list[Correction]:
+        """Returns the corrections of this organization's Patient records of `owner`, or of all."""
+        found = self._with_term(_CORRECTED, "") if owner is None else self._own_entries(owner)
+        return [correction for each in found for correction in each.corrections]
+
+    def _with_term(self, kind: int, text: str) -> list[PatientEntry]:
+        sql = "SELECT tag, sealed FROM person_term JOIN person USING (tag) WHERE kind=? AND term=?"
+        return self._entries(sql, kind, self._term(text))
 
     def shared_numbers(self) -> tuple[str, ...]:
         """Returns the identifiers that appear in more than one of this organization's Patient
@@ -215,12 +247,10 @@ class Vault(Cursors):
             if self._term(number) == term
         )
 
-    def similar_patients(self) -> tuple[tuple[bytes, ...], ...]:
-        """Returns groups of this organization's Patient records with the same family name, birth
-        date and sex."""
-        return tuple(
-            tuple(each.record for each in group) for _, group in self._shared_terms(_SIMILARITY)
-        )
+    def similar_patients(self) -> tuple[list[PatientEntry], ...]:
+        """Returns groups of this organization's Patient records with the same family name and birth
+        date."""
+        return tuple(group for _, group in self._shared_terms(_SIMILARITY))
 
     def _shared_terms(self, kind: int) -> Iterator[tuple[bytes, list[PatientEntry]]]:
         with self.database.reading() as rows:

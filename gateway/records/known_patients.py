@@ -12,14 +12,17 @@ from itertools import combinations
 from typing import Final, NamedTuple
 
 from gateway.fhir.model.demographics import (
+    DETAILS,
     Demographics,
+    changes,
     contradictions,
     identity_conflicts,
     issued_by,
+    says_less,
 )
-from gateway.keys.vault import Vault
+from gateway.keys.vault import Correction, Vault
 from gateway.turns import awaiting_turn
-from ledger.identity.persons import are_separated, survivor
+from ledger.identity.persons import are_separated, same_person, survivor
 from ledger.ids import owner_of
 from ledger.state import DecodedState, decoded
 from node.backend import Backend
@@ -93,12 +96,19 @@ class KnownPatients:
         known += [(patient, other) for patient, other in more if numbers & self.numbers(other)]
         if not known:
             return None
-        same = sorted({patient for patient, other in known if not contradictions(person, other)})
+        details = {patient: self._details(state, patient) for patient, _ in known}
+        for patient, other in known:
+            details[patient].append(other)
+        differing = [
+            (patient, contradictions(person, other) or contradictions(person, *details[patient]))
+            for patient, other in known
+        ]
+        same = sorted({patient for patient, elements in differing if not elements})
         if not same:
-            differences = {each for _, other in known for each in contradictions(person, other)}
-            raise AnotherPerson(sorted(differences))
-        if any(are_separated(state, *pair) for pair in combinations(same, 2)):
-            raise AnotherPerson(("identifier",))
+            raise AnotherPerson(sorted({each for _, elements in differing for each in elements}))
+        for one, other in combinations(same, 2):
+            if are_separated(state, one, other) or _differences(details[one], details[other]):
+                raise AnotherPerson(("identifier",))
         # Several matches are duplicates that staff can merge. Always pick the same one.
         return same[0]
 
@@ -124,33 +134,64 @@ class KnownPatients:
 
     def check_mergeable(self, patient: bytes, other: bytes) -> None:
         """Raises `AnotherPerson` if the demographics show that these are two different people."""
-        differing = [
-            contradictions(one, another)
-            for _, one in self._vault.patients_of(patient)
-            for _, another in self._vault.patients_of(other)
-        ]
-        if differing and all(differing):
-            raise AnotherPerson(min(differing, key=len))
+        state = self._state()
+        if differing := _differences(self._details(state, patient), self._details(state, other)):
+            raise AnotherPerson(differing)
 
     def check_matches_record(
-        self, record: bytes, person: Demographics, *, correcting: bool = False
+        self, record: bytes, person: Demographics, changes_max: int | None = None
     ) -> None:
-        """Raises `AnotherPerson` if `person` does not match the Patient in `record`. `correcting`
-        means that the writer has read the resource and is changing it deliberately."""
-        entry = self._vault.entry(record)
-        if entry is None:
-            raise AnotherPerson(())
-        elements = identity_conflicts(entry.person, person, self._systems, correcting=correcting)
-        if elements:
+        """Raises `AnotherPerson` if `person` does not match the Patient in `record`. If `person`
+        replaces that Patient, `changes_max` is the number of details that it may change or lose."""
+        current = self._stored(record)
+        if changes_max is not None:
+            elements = identity_conflicts(current, person, self._systems, changes_max=changes_max)
+        else:
+            before = self.numbers(current)
+            is_other = before and before.isdisjoint((*person.numbers, *person.former))
+            elements = contradictions(person, current)
+            if is_other and self.numbers(person):
+                elements = ("identifier",)
+        # The person's other Patients may know details that this one lacks.
+        differing = contradictions(person, *self._details(self._state(), owner_of(record)))
+        if elements := elements or tuple(it for it in differing if not current.values(it)):
             raise AnotherPerson(elements)
 
-    def has_number(self, record: bytes, system: str, value: str) -> bool:
-        """Returns whether Patient `record` has this patient number. Only configured issuers
-        count."""
+    def check_correction(
+        self, record: bytes, person: Demographics, more: Iterable[Demographics]
+    ) -> None:
+        """Raises `AnotherPerson` unless a declared correction may replace the Patient in `record`
+        with `person`. It must not take the number or the details of another known patient, or of
+        one of `more`, the other people in the current transaction."""
+        self.check_matches_record(record, person, len(DETAILS))
+        current, state = self._stored(record), self._state()
+        changed, numbers = changes(current, person), self.numbers(person)
+        own = survivor(state, owner_of(record))
+        taken = numbers if changed else numbers - self.numbers(current)
+        if any(patient != own for each in taken for patient, _ in self._with_number(state, each)):
+            raise AnotherPerson(("identifier",))
+        alike = {survivor(state, each) for each in self._vault.patients_like(person)} - {own}
+        others = [self._details(state, each) for each in alike]
+        keys = set(person.similarity_keys())
+        others += [[each] for each in more if keys.intersection(each.similarity_keys())]
+        if changed and not all(contradictions(person, *each) for each in others):
+            raise AnotherPerson(changed)
+
+    def corrections(self, patient: bytes | None = None) -> list[Correction]:
+        """Returns the corrections of this organization's Patients, the latest first. If `patient`
+        is given, returns only those of that person, under any of their pseudonyms."""
+        owners = (None,) if patient is None else same_person(self._state(), patient)
+        found = (each for owner in owners for each in self._vault.corrections(owner))
+        return sorted(found, key=lambda each: (each.time_ms, each.version), reverse=True)
+
+    def says_less(self, record: bytes, person: Demographics) -> bool:
+        """Returns whether replacing the Patient in `record` with `person` would lose anything."""
+        return says_less(self._stored(record), person, self._systems)
+
+    def has_number(self, record: bytes, number: str) -> bool:
+        """Returns whether Patient `record` has this patient number of a configured issuer."""
         entry = self._vault.entry(record)
-        if entry is None:
-            return False
-        return f"{system}|{value}" in self.numbers(entry.person)
+        return entry is not None and number in self.numbers(entry.person)
 
     def duplicates(self, patient: bytes | None = None) -> tuple[Duplicate, ...]:
         """Returns possible duplicates, those with a shared identifier first. If `patient` is given,
@@ -165,9 +206,11 @@ class KnownPatients:
                     found[pair] = min(found.get(pair, differs), differs, key=len)
         alike = dict.fromkeys(
             (min(pair), max(pair))
-            for records in self._vault.similar_patients()
-            for pair in combinations({survivor(state, owner_of(each)) for each in records}, 2)
-            if not are_separated(state, *pair)
+            for entries in self._vault.similar_patients()
+            for one, other in combinations(entries, 2)
+            if one.person.sex and one.person.sex == other.person.sex
+            if len(pair := {survivor(state, owner_of(each.record)) for each in (one, other)}) == 2
+            and not are_separated(state, *pair)
         )
         numbered = [Duplicate(*pair, True, differs) for pair, differs in sorted(found.items())]
         likely = [Duplicate(*pair, False, ()) for pair in sorted(alike) if pair not in found]
@@ -182,5 +225,27 @@ class KnownPatients:
         for record, person in self._vault.patients_with_number(number):
             yield survivor(state, owner_of(record)), person
 
+    def _stored(self, record: bytes) -> Demographics:
+        entry = self._vault.entry(record)
+        if entry is None:
+            raise AnotherPerson(())
+        return entry.person
+
+    def _details(self, state: DecodedState, patient: bytes) -> list[Demographics]:
+        """Returns the demographics in all of this organization's Patients of one person."""
+        ids = same_person(state, patient)
+        return [person for each in ids for _, person in self._vault.patients_of(each)]
+
     def _state(self) -> DecodedState:
         return decoded(self._backend.store.state)
+
+
+def _differences(ones: Sequence[Demographics], others: Sequence[Demographics]) -> tuple[str, ...]:
+    """Returns the details in which every Patient of one person that has them differs from another
+    person."""
+    return tuple(
+        detail
+        for detail in DETAILS
+        if (known := [each for each in ones if each.values(detail)])
+        and all(detail in contradictions(each, *others) for each in known)
+    )

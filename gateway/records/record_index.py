@@ -255,7 +255,9 @@ class RecordIndex:
     def _store_person(self, item: IndexItem) -> None:
         person = None if item.resource is None else demographics_of(item.resource, item.updated_ms)
         if person is not None or item.version > 1:
-            self._vault.store_person(item.record, item.version, item.category, item.author, person)
+            self._vault.store_person(
+                item.record, item.version, item.category, item.author, person, item.updated_ms
+            )
 
     def _withdraw_replaced(self, rows: Rows, records: Sequence[bytes]) -> None:
         """Hides the replaced versions of `records` from searches, except for records that this

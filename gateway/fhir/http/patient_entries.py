@@ -5,9 +5,11 @@ another person's details, or an update or conditional create that matches anothe
 """
 
 from collections.abc import Collection, Hashable, Mapping, Sequence
+from dataclasses import replace
 from typing import Final
 
 from chain.transaction import APPROVALS_MAX
+from client.wire import CORRECTION_HEADER, IDEMPOTENCY_HEADER
 from gateway.fhir.http.context import Caller
 from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.categories import tagged_category
@@ -22,6 +24,7 @@ from gateway.fhir.model.outcome import FhirProblem, Issue, problem
 from gateway.fhir.model.ownership import subjects
 from gateway.fhir.model.planning import Lookup, Step
 from gateway.fhir.model.references import conditional
+from gateway.fhir.model.search.operands import split, unescape
 from gateway.fhir.model.search.query import decode_pairs
 from gateway.records.known_patients import CONTRADICTED, AnotherPerson
 from gateway.records.writing import NewPatient
@@ -39,7 +42,11 @@ _KNOWN_NUMBER: Final = (
 )
 _OVERWRITTEN: Final = (
     "this update would turn the Patient into a different person",
-    "read the Patient, then send one correction at a time with If-Match",
+    f"send all of the Patient's details; to correct them, add the header {CORRECTION_HEADER}: true",
+)
+_NO_CORRECTION: Final = (
+    "this correction would replace every detail, or take another patient's number or details",
+    "check the number; to merge two patients, correct one detail at a time with only If-Match",
 )
 _MATCHED_ANOTHER: Final = (
     "the condition matches a different person, who differs in the listed elements",
@@ -57,6 +64,9 @@ class PatientEntries:
         self._random_for = context.random_for
         self._may_update = context.may("u", "Patient")
         self._is_service = context.is_service
+        self._is_repeatable = IDEMPOTENCY_HEADER in context.headers and any(
+            each.request and (each.request.if_none_exist or each.request.query) for each in entries
+        )
         self._gateway = gateway = context.gateway
         self._state = decoded(gateway.submitter.backend.store.state)
         self._at_ms = gateway.submitter.next_block_ms()
@@ -70,7 +80,7 @@ class PatientEntries:
         for index, person in self._people.items():
             for number in person.numbers:
                 self._entries_by_number.setdefault(number, []).append(index)
-        self._duplicates: dict[bytes, Demographics] = {}
+        self._matched: dict[bytes, set[Demographics]] = {}
         self._pseudonyms: dict[int, bytes] = {}
         self._new: set[bytes] = set()
         self._numbered: dict[Hashable, dict[tuple[bytes, Demographics], None]] = {}
@@ -109,10 +119,14 @@ class PatientEntries:
             wanted = tagged_category(patient, entry.resource or {})
             usual = wanted is None and target.category != emergency_summary(patient)
             if usual or wanted == target.category:
-                # A stored Patient with few details can match two different people in one bundle.
-                if differing := contradictions(self._duplicates.setdefault(record, person), person):
-                    raise _conflict(entry, AnotherPerson(differing), *_KNOWN_NUMBER)
-                return record_id(record), self._may_update
+                says_less = self._gateway.known_patients.says_less(record, person)
+                return record_id(record), self._may_update and not says_less
+        if self._is_repeatable:
+            # The bundle's conditions may match what an earlier request stored for this Patient.
+            random, writer = self._random_for(entry), self._gateway.writer
+            patient = writer.new_patient(random, demo_wallet=self._demo_wallets).principal
+            for record, _ in self._gateway.vault.patients_of(patient):
+                return record_id(record), False
         return None
 
     def assign(self, entry: Entry) -> bytes:
@@ -158,12 +172,22 @@ class PatientEntries:
             raise Busy("patient.not_indexed", "the Patient's current version is not indexed yet")
         request = step.entry.request
         assert request is not None, "a validated bundle entry must have a request"
+        patients = self._gateway.known_patients
         try:
-            self._gateway.known_patients.check_matches_record(
-                record, person, correcting=request.if_match is not None
-            )
+            if request.correction:
+                numbers = patients.numbers(person)
+                more = (
+                    each
+                    for each in self.people
+                    if each is not person and numbers.isdisjoint(each.numbers)
+                )
+                patients.check_correction(record, person, more)
+            else:
+                patients.check_matches_record(record, person, int(request.if_match is not None))
         except AnotherPerson as other:
-            raise _conflict(step.entry, other, *_OVERWRITTEN) from None
+            advice = _NO_CORRECTION if request.correction else _OVERWRITTEN
+            raise _conflict(step.entry, other, *advice) from None
+        self._check_bundle_agrees(step.entry, record)
         self._check_numbers(step.entry, owner_of(record))
 
     def _check_numbers(self, entry: Entry, patient: bytes) -> None:
@@ -192,6 +216,15 @@ class PatientEntries:
             self._gateway.known_patients.check_matches_record(record, person)
         except AnotherPerson as other:
             raise _conflict(step.entry, other, *_MATCHED_ANOTHER) from None
+        self._check_bundle_agrees(step.entry, record)
+
+    def _check_bundle_agrees(self, entry: Entry, record: bytes) -> None:
+        """Raises `FhirProblem` (409) if two people in the bundle match one stored Patient,
+        which is possible if it has few details."""
+        person, earlier = self._people[entry.index], self._matched.setdefault(record, set())
+        if differing := contradictions(person, *earlier):
+            raise _conflict(entry, AnotherPerson(differing), *_KNOWN_NUMBER)
+        earlier.add(person)
 
     def check_references(self, entry: Entry, found: Mapping[Lookup, Sequence[str]]) -> None:
         """Raises `FhirProblem` (412) if the entry refers to its patient by a search on anything but
@@ -214,11 +247,36 @@ class PatientEntries:
             )
 
     def _proves(self, query: str, record: bytes) -> bool:
-        pairs = decode_pairs(query)
-        if len(pairs) != 1 or pairs[0][0] != "identifier":
-            return False
-        system, bar, value = pairs[0][1].rpartition("|")
-        return bool(bar) and self._gateway.known_patients.has_number(record, system, value)
+        return self._gateway.known_patients.has_number(record, _number_in(query))
+
+
+def with_corrections(context: Caller, entries: Sequence[Entry]) -> Sequence[Entry]:
+    """Marks the updates that name a Patient by id or by patient number as corrections, if the
+    request declares them. Raises `FhirProblem` (400) if the header is invalid. Blocking."""
+    declared = context.headers.get(CORRECTION_HEADER, "false")
+    if declared not in {"true", "false"}:
+        text, where = f"{CORRECTION_HEADER} must be true or false", "http.medlock-correction"
+        raise problem(400, "http.correction", text, where, code="value")
+
+    def marked(entry: Entry) -> Entry:
+        request = entry.request
+        if request is None or request.type != "Patient" or request.method not in {"PUT", "PATCH"}:
+            return entry
+        if request.query and not context.gateway.known_patients.holders(_number_in(request.query)):
+            return entry
+        return replace(entry, request=replace(request, correction=True))
+
+    return list(map(marked, entries)) if declared == "true" else entries
+
+
+def _number_in(query: str) -> str:
+    """Returns the patient number that is a condition's only criterion, or `""`."""
+    match decode_pairs(query):
+        case [("identifier", text)] if len(split(text, ",")) == 1:
+            system, _, value = unescape(text).partition("|")
+            return format_number(system, value)
+        case _:
+            return ""
 
 
 def _conflict(entry: Entry, other: AnotherPerson, text: str, fix: str) -> FhirProblem:

@@ -13,6 +13,7 @@ from gateway.fhir.http.client_ids import resolve_references, resolve_urls
 from gateway.fhir.http.context import RequestContext, Resource, resource_response, version_headers
 from gateway.fhir.http.negotiation import JSON_TYPES, if_match
 from gateway.fhir.http.patching import as_updates
+from gateway.fhir.http.patient_entries import with_corrections
 from gateway.fhir.http.reads import (
     check_interaction,
     known_type,
@@ -99,7 +100,9 @@ async def execute(context: RequestContext, entries: Sequence[Entry]) -> list[Ste
     """
 
     async def attempt() -> list[StepResult]:
-        found = await context.in_thread(lambda: resolve_urls(context, entries))
+        found = await context.in_thread(
+            lambda: resolve_urls(context, with_corrections(context, entries))
+        )
         ready = await as_updates(context, found)
         writer = await context.in_thread(
             lambda: TransactionWriter(context, resolve_references(context, ready))

@@ -11,7 +11,15 @@ from decimal import Decimal
 from typing import NamedTuple, TypeVar
 
 from gateway.fhir.index.statements import PARTS_OF_TABLE, Statements, all_of, any_of, exists, one_of
-from gateway.fhir.index.tables import LAST_CHARACTER, first_id, places, sortable, storable
+from gateway.fhir.index.tables import (
+    LAST_CHARACTER,
+    LATER_WORD,
+    first_id,
+    is_name,
+    places,
+    sortable,
+    storable,
+)
 from gateway.fhir.model.search.criteria import (
     Chain,
     Composite,
@@ -194,7 +202,9 @@ class Conditions:
             same = f"v.value {sql.among(storable(each.written) for each in texts)}"
             return _Lookup("texts", [same, *below], param)
         if kind == "string" and not modifier:
-            return _Lookup("texts", [self._begins(each.folded) for each in texts], param)
+            marks = ("", LATER_WORD) if is_name(resource_type, wanted.parameter.name) else ("",)
+            begins = [self._begins(mark + each.folded) for each in texts for mark in marks]
+            return _Lookup("texts", begins, param)
         if kind == "date":
             return _Lookup("dates", list(map(self._date, _operands(wanted, DateOperand))), param)
         if kind in {"number", "quantity"}:

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from gateway.fhir.index.conditions import Conditions, Source
 from gateway.fhir.index.statements import Statements, all_of, one_of
-from gateway.fhir.index.tables import TIME_SHIFT, first_id
+from gateway.fhir.index.tables import LATER_WORD, TIME_SHIFT, first_id
 from gateway.fhir.model.search.criteria import Composite, Criterion, Filter, SortKey
 from gateway.fhir.model.search.entry import Entry
 from gateway.fhir.model.search.index import Position
@@ -169,10 +169,12 @@ class Matches:
             return "NULL"
         if key.parameter.kind == "date":
             value = "max(high + 0) FROM dates" if key.descending else "min(low + 0) FROM dates"
+            only = ""
         else:
             value = f"{'max' if key.descending else 'min'}(value) FROM texts"
+            only = f" AND substr(value, 1, 1) <> '{LATER_WORD}'"
         param = self._sql.keys.parameter(resource_type, key.parameter.name)
-        return f"(SELECT {value} WHERE id = found.id AND param + 0 = {param})"
+        return f"(SELECT {value} WHERE id = found.id AND param + 0 = {param}{only})"
 
     def _beyond(self, after: int, values: Sequence[int | str | None]) -> str:
         """Returns the SQL condition for rows that sort after the previous page's last match."""

@@ -16,7 +16,7 @@ from gateway.fhir.model.identity import RECORD_BYTES
 from gateway.fhir.model.search.entry import Entry
 from gateway.fhir.model.search.parameters import parameters_of
 from gateway.fhir.model.search.references import URN_UUID
-from gateway.fhir.model.search.text import TEXT_CHARACTERS_MAX, fold
+from gateway.fhir.model.search.text import TEXT_CHARACTERS_MAX, fold, name_endings
 from ledger.ids import OWNER_BYTES
 
 SUFFIX_BYTES: Final = 12
@@ -101,6 +101,8 @@ TIME_SHIFT: Final = 20
 TIME_MS_MAX: Final = (1 << 43) - 2
 LAST_CHARACTER: Final = "\U0010ffff"
 """A character that sorts after every character in stored text."""
+LATER_WORD: Final = " "
+"""The prefix of a text that is a name without its first words. Sorting ignores such texts."""
 _UNSTORABLE: Final = re.compile(f"[\0\ud800-\udfff{LAST_CHARACTER}]")
 _BELOW_ALL_NUMBERS: Final = ""
 _ABOVE_ALL_NUMBERS: Final = "3"
@@ -253,12 +255,20 @@ def terms_of(keys: Keys, entry: Entry) -> set[Values]:
     return terms
 
 
+def is_name(resource_type: str, parameter: str) -> bool:
+    """Returns whether a search parameter has a person's name, which any of its words finds."""
+    is_person = resource_type in {"Patient", "Practitioner", "RelatedPerson"}
+    return is_person and parameter in {"name", "family", "given"}
+
+
 def _texts(keys: Keys, entry: Entry) -> Iterator[Values]:
     for name, strings in entry.strings.items():
         parameter, param = parameters_of(entry.type).get(name), keys.parameter(entry.type, name)
         is_uri = parameter is not None and parameter.kind == "uri"
         for each in strings:
             yield param, storable(each if is_uri else fold(each))
+            if is_name(entry.type, name):
+                yield from ((param, storable(LATER_WORD + it)) for it in name_endings(each))
 
 
 def _numbers(keys: Keys, entry: Entry) -> Iterator[Values]:

@@ -32,7 +32,8 @@ class Request:
     `type` and `id` are the first two URL segments, and `rest` any further ones (`_history/2`).
     `query` is the text after `?`. `if_match` is the version that the client expects. `based_on` is
     the version that a patch was applied to. `own_id` is the target's client-assigned id. For a
-    conditional update, `claimed_id` is the body's `id`, resolved to a ledger id.
+    conditional update, `claimed_id` is the body's `id`, resolved to a ledger id. `correction`
+    declares that an update of a Patient changes the person's details deliberately.
     """
 
     method: Method
@@ -47,6 +48,7 @@ class Request:
     based_on: int | None = None
     own_id: str | None = None
     claimed_id: str | None = None
+    correction: bool = False
 
     @property
     def path(self) -> str:

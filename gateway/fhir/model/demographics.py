@@ -1,8 +1,8 @@
 """Decides whether two Patient resources describe the same person, for every kind of write.
 
-The only proof is a patient number: an identifier of type MR or PI (HL7 v2-0203) whose system or
-assigner the operator has configured. Birth date, sex and family name can only contradict it. Other
-identifiers, such as an insurance policy that a family shares, prove nothing.
+The only proof is a patient number: an identifier whose system the operator has configured, or one
+of type MR or PI (HL7 v2-0203) from a configured assigner. Birth date, sex and names can only
+contradict it. Other identifiers, such as an insurance policy that a family shares, prove nothing.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -17,7 +17,10 @@ from gateway.fhir.model.search.text import fold
 
 NUMBERS_MAX: Final = 64
 NUMBER_CHARACTERS_MAX: Final = 512
-FAMILIES_MAX: Final = 16
+NAMES_MAX: Final = 16
+DETAILS: Final = ("birthDate", "gender", "name", "name.given")
+"""The Patient elements that are compared. `name` stands for the family name."""
+_BOOKKEEPING: Final = frozenset({"active", "id", "link", "meta", "resourceType", "text"})
 _NUMBER_TYPES: Final = frozenset({"MR", "PI"})
 _NUMBER_TYPE_SYSTEM: Final = "http://terminology.hl7.org/CodeSystem/v2-0203"
 _SEXES: Final = frozenset({"female", "male", "other"})
@@ -30,20 +33,28 @@ class Demographics(Redacted, frozen=True):
     """The details that distinguish one person from another. Missing details are empty.
 
     `numbers` are the current patient numbers and `former` the past ones, each as `issuer|value`.
+    `elements` names the Patient's top-level elements that describe the person.
     """
 
     numbers: Annotated[tuple[_Number, ...], Meta(max_length=NUMBERS_MAX)]
     former: Annotated[tuple[_Number, ...], Meta(max_length=NUMBERS_MAX)]
-    families: Annotated[tuple[str, ...], Meta(max_length=FAMILIES_MAX)]
+    families: Annotated[tuple[str, ...], Meta(max_length=NAMES_MAX)]
     birth_date: Annotated[str, Meta(max_length=10)]
     sex: Annotated[str, Meta(max_length=6)]
+    givens: Annotated[tuple[str, ...], Meta(max_length=NAMES_MAX)] = ()
+    elements: tuple[str, ...] = ()
+
+    def values(self, detail: str) -> tuple[str, ...]:
+        """Returns the known values of one of the `DETAILS`."""
+        values = ((self.birth_date,), (self.sex,), self.families, self.givens)
+        return tuple(filter(None, values[DETAILS.index(detail)]))
 
     def similarity_keys(self) -> tuple[str, ...]:
-        """Returns one "family name|birth date|sex" string per family name, for finding possible
-        duplicate patients. Returns none if the full birth date or the sex is unknown."""
-        if len(self.birth_date) < len("1970-01-01") or not self.sex:
+        """Returns one "family name|birth date" string per family name, for finding patients who may
+        be the same person. Returns none if the full birth date is unknown."""
+        if len(self.birth_date) < len("1970-01-01"):
             return ()
-        return tuple(f"{each}|{self.birth_date}|{self.sex}" for each in self.families)
+        return tuple(f"{each}|{self.birth_date}" for each in self.families)
 
 
 def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | None:
@@ -57,32 +68,63 @@ def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | No
         number = _number(each)
         if number is not None:
             (valid if _is_valid(each, today) else former)[number] = None
-    families = {
-        letters: None
-        for each in _objects(resource.get("name"))
-        if (letters := _letters(_text(each.get("family"))))
-    }
     sex = _text(resource.get("gender"))
     return Demographics(
         tuple(valid)[:NUMBERS_MAX],
         tuple(former)[:NUMBERS_MAX],
-        tuple(families)[:FAMILIES_MAX],
+        _names(resource, "family"),
         _text(resource.get("birthDate"))[:10],
         sex if sex in _SEXES else "",
+        _names(resource, "given"),
+        tuple(sorted(resource.keys() - _BOOKKEEPING)),
     )
 
 
-def contradictions(one: Demographics, other: Demographics) -> tuple[str, ...]:
-    """Returns the Patient elements, other than identifiers, in which the two people differ."""
-    found = []
-    dates = sorted((one.birth_date, other.birth_date), key=len)
-    if dates[0] and not dates[1].startswith(dates[0]):
-        found.append("birthDate")
-    if one.sex and other.sex and one.sex != other.sex:
-        found.append("gender")
-    if one.families and other.families and set(one.families).isdisjoint(other.families):
-        found.append("name")
-    return tuple(found)
+def contradictions(one: Demographics, *others: Demographics) -> tuple[str, ...]:
+    """Returns the `DETAILS` in which two people differ. `others` are the Patients of one person, so
+    that one which lacks a detail does not hide what the rest say about it."""
+
+    def differs(detail: str) -> bool:
+        ours = one.values(detail)
+        theirs = [value for each in others for value in each.values(detail)]
+        agrees = _implies(detail, ours, theirs) or _implies(detail, theirs, ours)
+        return bool(ours and theirs) and not agrees
+
+    return tuple(filter(differs, DETAILS))
+
+
+def changes(current: Demographics, new: Demographics) -> tuple[str, ...]:
+    """Returns the `DETAILS` of `current` that `new` contradicts, omits or makes less precise."""
+    return tuple(
+        detail
+        for detail in DETAILS
+        if (before := current.values(detail)) and not _implies(detail, new.values(detail), before)
+    )
+
+
+def says_less(current: Demographics, new: Demographics, systems: Collection[str]) -> bool:
+    """Returns whether replacing `current` with `new` would lose a detail, one of several names or
+    identifiers, or an element. Elements do not count if `new` is the first to have a name."""
+    before, after = (*current.numbers, *current.former), (*new.numbers, *new.former)
+    is_named_now = bool(new.families) and not current.families
+    return (
+        len(after) < len(before)
+        or not issued_by(before, systems).issubset(after)
+        or not (is_named_now or set(current.elements).issubset(new.elements))
+        or any(
+            not _implies(detail, new.values(detail), (value,))
+            for detail in DETAILS
+            for value in current.values(detail)
+        )
+    )
+
+
+def _implies(detail: str, precise: Collection[str], vague: Collection[str]) -> bool:
+    """Returns whether any `precise` value equals a `vague` one or, like a full date or given name,
+    starts with it."""
+    if detail in {"birthDate", "name.given"}:
+        return any(each.startswith(tuple(vague)) for each in precise)
+    return not set(precise).isdisjoint(vague)
 
 
 def issued_by(numbers: Iterable[str], systems: Collection[str]) -> frozenset[str]:
@@ -91,19 +133,22 @@ def issued_by(numbers: Iterable[str], systems: Collection[str]) -> frozenset[str
 
 
 def identity_conflicts(
-    current: Demographics, new: Demographics, systems: Collection[str], *, correcting: bool
+    current: Demographics, new: Demographics, systems: Collection[str], *, changes_max: int
 ) -> tuple[str, ...]:
-    """Returns the Patient elements which show that `new` and `current` are different people.
+    """Returns the Patient elements for which `new` may not replace `current`.
 
-    If both have patient numbers from `systems`, they must share one, even a former one. Birth date,
-    sex and family name must agree, except that one of them may change if `correcting` is true.
+    If both have patient numbers from `systems`, they must share one, even a former one. At most
+    `changes_max` details may change, and losing the last number counts as one. Of a person whose
+    family name, birth date and sex are known, some detail must remain.
     """
+    found = changes(current, new)
     before = issued_by(current.numbers, systems)
-    after = issued_by(new.numbers, systems)
-    if before and after and before.isdisjoint((*new.numbers, *new.former)):
-        return ("identifier",)
-    found = contradictions(current, new)
-    return () if correcting and len(found) <= 1 else found
+    if before and before.isdisjoint((*new.numbers, *new.former)):
+        if issued_by(new.numbers, systems):
+            return ("identifier",)
+        found += ("identifier",)
+    identifying = DETAILS if current.givens else DETAILS[:-1]
+    return found if len(found) > changes_max or set(identifying).issubset(found) else ()
 
 
 def format_number(issuer: str, value: str) -> str:
@@ -114,8 +159,11 @@ def format_number(issuer: str, value: str) -> str:
 
 def _number(identifier: dict[str, Value]) -> str | None:
     value = _text(identifier.get("value")).strip()
-    issuer = _text(identifier.get("system")) or _assigner(identifier.get("assigner"))
-    if not value or not issuer or not _is_number_of_patient(identifier.get("type")):
+    issuer = _text(identifier.get("system"))
+    # An assigner issues many kinds of identifiers, but a system has only one.
+    if not issuer and _is_number_of_patient(identifier.get("type")):
+        issuer = _assigner(identifier.get("assigner"))
+    if not value or not issuer:
         return None
     number = format_number(issuer, value)
     return number if len(number) <= NUMBER_CHARACTERS_MAX else None
@@ -145,6 +193,14 @@ def _is_valid(identifier: dict[str, Value], today: str) -> bool:
     period = identifier.get("period")
     end = _text(period.get("end"))[:10] if isinstance(period, dict) else ""
     return not end or end >= today[: len(end)]
+
+
+def _names(patient: dict[str, Value], part: str) -> tuple[str, ...]:
+    """Returns the distinct family or given names of `patient`, reduced to their letters."""
+    parts = (each.get(part) for each in _objects(patient.get("name")))
+    written = (name for each in parts for name in (each if isinstance(each, list) else (each,)))
+    letters = (_letters(_text(each)) for each in written)
+    return tuple(dict.fromkeys(filter(None, letters)))[:NAMES_MAX]
 
 
 def _letters(name: str) -> str:

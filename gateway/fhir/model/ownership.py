@@ -16,7 +16,7 @@ from client.fhir_json import Value
 from gateway.fhir.model.bundles import Entry, Resource
 from gateway.fhir.model.names import CATEGORY
 from gateway.fhir.model.outcome import FhirProblem, Issue, problem
-from gateway.fhir.model.references import references, type_of
+from gateway.fhir.model.references import conditional, references, type_of
 
 SUBJECT_ELEMENTS: Final = ("subject", "patient", "beneficiary", "for")
 """The elements that FHIR R4 uses to identify the subject of a resource."""
@@ -163,11 +163,16 @@ class Ownership:
         self,
         written: Mapping[int, Entry],
         stored: Mapping[int, bytes],
+        kept: Collection[int],
         locate: Callable[[str, Entry], Referent],
         people: People,
     ) -> None:
         """Takes the create and update entries (`written`) and the owner ids of existing resources
-        (`stored`), both by entry index. `locate` resolves a reference in an entry."""
+        (`stored`), both by entry index. `kept` are the conditional creates among them that found a
+        match. `locate` resolves a reference in an entry."""
+        self._kept = kept
+        self._persons: set[Owner | None] = set()
+        """The people whom the bundle's Patients describe."""
         self._written, self._stored, self._locate, self._people = written, stored, locate, people
         self._owners = {index: self._stored_owner(owner) for index, owner in stored.items()}
         self._evidence: dict[int, _Evidence] = {}
@@ -184,6 +189,8 @@ class Ownership:
         persons = {self._person(each) for each in self._owners.values()} - {OwnOrganization()}
         only = self._owners[min(arriving)] if arriving and len(persons) == 1 else None
         self._each(lambda index: self._guess(index, only), self._open())
+        patients = (index for index, each in self._written.items() if _type(each) == "Patient")
+        self._persons = {self._person(self._owners[each]) for each in patients}
         self._each(self._check, [each for each in self._evidence if each in self._owners])
         if self._problems:
             found = [each for _, each in sorted(self._problems.items())]
@@ -333,7 +340,13 @@ class Ownership:
         here, is_update = self._written[index].resource_expression, index in self._stored
         for found, where in evidence.binding:
             if self._person(self._owner(found)) not in {person, None}:
+                if index in self._kept:
+                    raise _matched_another(where)
                 raise _owner_changed(where) if is_update else _several(where)
+        if person != OwnOrganization() and _type(self._written[index]) not in ADMINISTRATIVE_TYPES:
+            self._check_matches(index, person)
+        if index in self._kept:
+            return
         hinted = {self._person(self._owner(each)) for each in evidence.hints}
         others = hinted - {person, None, OwnOrganization()}
         if not is_update and others:
@@ -345,6 +358,28 @@ class Ownership:
             cause = "every member could read this Device or Medication, which names no patient"
             fix = f"send it with its patient's resources, or add the meta.tag {CATEGORY}|{PUBLIC}"
             raise problem(400, "record.not_public", cause, here, code="business-rule", fix=fix)
+
+    def _check_matches(self, index: int, person: Owner | None) -> None:
+        """Raises `FhirProblem` (409) if a condition found another patient's resource, and only the
+        context tells whose resource was meant. A reference by id may point to anyone's resource."""
+        entry = self._written[index]
+        if self._is_bare_match(index) and self._persons and person not in self._persons:
+            raise _matched_another(entry.resource_expression)
+        for path, text in references(entry.resource):
+            found = self._locate(text, entry)
+            is_match = self._is_bare_match(found.entry) or conditional(text) is not None
+            owner = self._person(self._owner(found)) if is_match else None
+            is_personal = found.type != "Patient" and found.type not in ADMINISTRATIVE_TYPES
+            if is_personal and owner not in {person, None, OwnOrganization()}:
+                raise _matched_another(f"{entry.resource_expression}.{path}")
+
+    def _is_bare_match(self, index: int | None) -> bool:
+        """Returns whether an entry's condition found a resource, and the entry names no patient."""
+        if index not in self._stored or index not in self._evidence:
+            return False
+        request = self._written[index].request
+        is_conditional = request and (request.if_none_exist or request.query)
+        return bool(is_conditional) and not self._evidence[index].binding
 
     def _is_personal(self, found: Referent) -> bool:
         """Returns whether a reference's target is a Patient, or a resource about one."""
@@ -398,6 +433,12 @@ def _no_patient(where: str) -> FhirProblem:
 def _several(where: str) -> FhirProblem:
     cause, fix = "the resource is about several patients", "write one resource per patient"
     return problem(400, "bundle.several_patients", cause, where, code="business-rule", fix=fix)
+
+
+def _matched_another(where: str) -> FhirProblem:
+    cause = "the condition matches a resource that does not belong to this patient"
+    fix = "add the patient to the condition, or use an identifier that is not reused"
+    return problem(409, "patient.another_person", cause, where, fix=fix)
 
 
 def _owner_changed(where: str) -> FhirProblem:

@@ -307,9 +307,10 @@ class _Planning:
             owner = None if existing_id is None else to_owner(existing_id)
             if owner is not None and action in {"update", "keep"}:
                 stored[index] = owner
-            if action == "create" or (action == "update" and owner is not None):
+            if action == "create" or index in stored:
                 written[index] = self.by_index[index]
-        ownership = Ownership(written, stored, self.locate, self.people)
+        kept = {index for index in stored if self.actions[index][0] == "keep"}
+        ownership = Ownership(written, stored, kept, self.locate, self.people)
         return ownership.owners([each.index for each in arriving])
 
     def locate(self, reference: str, source: Entry) -> Referent:

@@ -48,8 +48,8 @@ _CORS_PATHS: Final = ("/fhir/", "/v1/", "/readyz", DISCOVERY_PATH, TOKEN_PATH)
 _PREFLIGHT: Final = {
     "Access-Control-Allow-Methods": "GET, HEAD, POST, PUT, PATCH, DELETE",
     "Access-Control-Allow-Headers": "Accept, Authorization, Cache-Control, Content-Type, "
-    "Idempotency-Key, If-Match, If-Modified-Since, If-None-Exist, If-None-Match, Medlock-Patient, "
-    "Prefer, Purpose-Of-Use, X-Security-Context",
+    "Idempotency-Key, If-Match, If-Modified-Since, If-None-Exist, If-None-Match, "
+    "Medlock-Correction, Medlock-Patient, Prefer, Purpose-Of-Use, X-Security-Context",
     "Access-Control-Max-Age": "600",
 }
 _EXPOSED: Final = "ETag, Last-Modified, Location, Medlock-Warning, Retry-After, WWW-Authenticate"

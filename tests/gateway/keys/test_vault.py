@@ -84,7 +84,7 @@ def test_identifier_follows_the_latest_patient_version(vault: Vault) -> None:
     assert (numbered(vault, "a|1"), numbered(vault, "a|2")) == ([], [])
     assert numbered(vault, "a|3") == [ANNA, BERT], "Patient records by other authors are ignored"
     assert vault.shared_numbers() == ("a|3",)
-    assert [set(each) for each in vault.similar_patients()] == [{anna, bert}]
+    assert [{it.record for it in each} for each in vault.similar_patients()] == [{anna, bert}]
     vault.store_person(anna, 3, GENERAL, OURS, None)
     assert numbered(vault, "a|3") == [BERT]
 

@@ -13,8 +13,8 @@ from chain.codec import Codec, Record
 ENTRY_BYTES_MAX: Final = 65_536
 
 Token: TypeAlias = tuple[str, str]
-"""An indexed code or identifier: (system, case-folded code). The system is `""` if there is
-none."""
+"""An indexed code or identifier: (system, case-folded code or exact value). The system is
+`""` if there is none."""
 Reference: TypeAlias = tuple[str, str]
 """(type, id) for a relative reference, or (`""`, text) for a URN, absolute URL or canonical."""
 Quantity: TypeAlias = tuple[str, str, str, str, str]

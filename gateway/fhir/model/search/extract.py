@@ -269,7 +269,7 @@ def _tokens(
     for value in values:
         for system, code in _token(value, parameter.value_set):
             if (system or code) and max(len(system), len(code)) <= CODE_CHARACTERS_MAX:
-                yield system, fold_code(code)
+                yield system, code.strip() if parameter.identifier else fold_code(code)
 
 
 def _token(value: Value, value_set: str) -> Iterator[Token]:
@@ -302,7 +302,7 @@ def _typed(identifiers: tuple[Value, ...]) -> Iterator[tuple[_Code, Token]]:
         value = _text(_member(identifier, "value"))
         for system, code in _token(_member(identifier, "type"), ""):
             if all(0 < len(each) <= CODE_CHARACTERS_MAX for each in (system, code, value)):
-                yield (system, fold_code(code)), ("", fold_code(value))
+                yield (system, fold_code(code)), ("", value.strip())
 
 
 def _texts(values: tuple[Value, ...]) -> Iterator[str]:
@@ -425,4 +425,4 @@ def _reference_identifiers(values: tuple[Value, ...]) -> Iterator[Token]:
         if isinstance(identifier, dict):
             for system, code in _token(identifier, ""):
                 if code and max(len(system), len(code)) <= CODE_CHARACTERS_MAX:
-                    yield system, fold_code(code)
+                    yield system, code.strip()

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable
 from datetime import tzinfo
+from functools import partial
 from typing import Final
 
 from gateway.fhir.model.search.criteria import (
@@ -14,7 +15,7 @@ from gateway.fhir.model.search.criteria import (
     TextOperand,
     TokenOperand,
 )
-from gateway.fhir.model.search.parameters import Kind
+from gateway.fhir.model.search.parameters import Parameter
 from gateway.fhir.model.search.problem import SearchProblem
 from gateway.fhir.model.search.ranges import PREFIXES, Prefix, approximate, parse_date, parse_number
 from gateway.fhir.model.search.references import read_reference
@@ -40,24 +41,25 @@ class OperandReader:
         self._base = base.rstrip("/") + "/" if base else None
 
     def read(
-        self, name: str, kind: Kind, modifier: Modifier, resource_type: str, text: str
+        self, name: str, parameter: Parameter, modifier: Modifier, resource_type: str, text: str
     ) -> tuple[Operand, ...]:
-        """Parses the comma-separated values of the search parameter `name`, whose type is `kind`.
+        """Parses the comma-separated values of `parameter`, which the search calls `name`.
         `resource_type` is the type in a modifier such as `subject:Patient`. Raises `SearchProblem`.
         """
-        read = self._reader(kind, modifier, resource_type)
+        read = self._reader(parameter, modifier, resource_type)
         return tuple(read(name, part) for part in alternatives(name, text))
 
     def _reader(
-        self, kind: Kind, modifier: Modifier, resource_type: str
+        self, parameter: Parameter, modifier: Modifier, resource_type: str
     ) -> Callable[[str, str], Operand]:
-        match kind:
+        match parameter.kind:
             case "string" | "uri":
                 return _text
             case "token":
-                return _text if modifier == "text" else _token
+                token = partial(_token, normalize=str.strip if parameter.identifier else fold_code)
+                return _text if modifier == "text" else token
             case "reference" if modifier == "identifier":
-                return _token
+                return partial(_token, normalize=str.strip)
             case "date":
                 return self._date
             case "number" | "quantity":
@@ -136,15 +138,15 @@ def _prefix(text: str) -> tuple[Prefix, str]:
     return "eq", text
 
 
-def _token(name: str, text: str) -> Operand:
+def _token(name: str, text: str, normalize: Callable[[str], str]) -> Operand:
     parts = [unescape(each) for each in split(text, "|")]
     if len(parts) > 2 or not any(parts):
         raise SearchProblem(
             "search.wrong_token", name, "expected code, system|code, |code or system|"
         )
     if len(parts) == 1:
-        return TokenOperand(None, fold_code(parts[0]))
-    return TokenOperand(parts[0], fold_code(parts[1]) if parts[1] else None)
+        return TokenOperand(None, normalize(parts[0]))
+    return TokenOperand(parts[0], normalize(parts[1]) if parts[1] else None)
 
 
 def _text(name: str, text: str) -> Operand:

@@ -290,7 +290,7 @@ class _Parser:
         if modifier and (parameter is ID or modifier not in _MODIFIERS[parameter.kind]):
             raise _unsupported(full_name, "this parameter does not support the modifier")
         checked = cast("Modifier", modifier)
-        written = self._operands.read(full_name, parameter.kind, checked, target, value)
+        written = self._operands.read(full_name, parameter, checked, target, value)
         resolved = (one for each in written for one in self._resolve_aliases(parameter, each))
         return Filter(parameter, checked, tuple(resolved))
 
@@ -473,7 +473,7 @@ def composite(
             raise wrong
         for pair in parameter.pairs:
             filters = (
-                Filter(table[each], "", operands.read(name, table[each].kind, "", "", part))
+                Filter(table[each], "", operands.read(name, table[each], "", "", part))
                 for each, part in zip(pair.names, parts, strict=True)
             )
             coded, valued = sorted(filters, key=lambda each: code_first(each.parameter))
@@ -499,7 +499,7 @@ def of_type(parameter: Parameter, name: str, text: str) -> Filter | Composite:
             raise SearchProblem("search.wrong_token", name, "expected system|code|value")
         system, code, value = parts
         derived = qualified(parameter, system, fold_code(code))
-        by_type.setdefault(derived, []).append(TokenOperand(None, fold_code(value)))
+        by_type.setdefault(derived, []).append(TokenOperand(None, value))
     filters = [Filter(derived, "", tuple(values)) for derived, values in by_type.items()]
     if len(filters) == 1:
         return filters[0]

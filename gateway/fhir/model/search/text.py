@@ -1,25 +1,38 @@
-"""Normalizes text for comparison by removing case, accents and extra spaces, in any locale."""
+"""Normalizes text for comparison by removing case, accents, apostrophes and extra spaces."""
 
 import re
 import unicodedata
-from itertools import groupby
+from itertools import groupby, islice
 from typing import Final
 
 TEXT_CHARACTERS_MAX: Final = 512
 """The number of leading characters of a string that are indexed or searched for."""
 _WORD: Final = re.compile(r"[^\W\d_]+")
+_NAME_WORD: Final = re.compile(r"(?<![\w\u0300-\u036f])\w")
+_NAME_WORDS_MAX: Final = 8
+_APOSTROPHES: Final = str.maketrans("", "", "'`´ʹʻʼ‘’′")
+_LETTERS: Final = str.maketrans("øłđðħŧıŋ", "olddhtin") | str.maketrans(
+    {"æ": "ae", "œ": "oe", "þ": "th"}
+)
+"""The Latin letters that Unicode does not decompose into a base letter and an accent."""
 _SOUNDS: Final = str.maketrans("aeiouybfpvcgjkqsxzdtlmnr", "000000111122222222334556", "hw")
 
 
 def fold(text: str) -> str:
     """Normalizes `text` for string search, which ignores case and accents (FHIR R4 §3.1.1.4.8)."""
-    text = text[:TEXT_CHARACTERS_MAX]
+    text = text[:TEXT_CHARACTERS_MAX].translate(_APOSTROPHES)
     if text.isascii():
         return " ".join(text.lower().split())
     # Fold case first, because a dotted capital I folds to a letter plus a combining mark.
     parts = unicodedata.normalize("NFKD", text.casefold())
     bare = "".join(each for each in parts if not unicodedata.combining(each))
-    return " ".join(bare.casefold().split())[:TEXT_CHARACTERS_MAX]
+    return " ".join(bare.casefold().translate(_LETTERS).split())[:TEXT_CHARACTERS_MAX]
+
+
+def name_endings(name: str) -> list[str]:
+    """Returns the folded rest of a person's `name` from each word after the first."""
+    starts = islice(_NAME_WORD.finditer(name), 1, _NAME_WORDS_MAX)
+    return [fold(name[each.start() :]) for each in starts]
 
 
 def fold_code(code: str) -> str:
@@ -31,7 +44,7 @@ def fold_code(code: str) -> str:
 def soundex_codes(text: str) -> list[str]:
     """Returns each word's American Soundex code. Non-ASCII words are only normalized by `fold`."""
     found = []
-    for word in _WORD.findall(fold(text).replace("'", "").replace("’", "")):
+    for word in _WORD.findall(fold(text)):
         digits = "".join(digit for digit, _ in groupby(word.translate(_SOUNDS)))
         rest = (digits if word[0] in "hw" else digits[1:]).replace("0", "")
         found.append(f"{word[0]}{rest}000"[:4] if word.isascii() else word)

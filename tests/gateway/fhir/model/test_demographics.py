@@ -17,6 +17,7 @@ TODAY_MS = 1_800_000_000_000
 """15 January 2027."""
 TYPES = "http://terminology.hl7.org/CodeSystem/v2-0203"
 OURS = frozenset({"urn:mrn", "Mercy Hospital"})
+MERCY = {"display": "Mercy Hospital"}
 
 
 def number(value: str = "7", code: str = "MR", **more: Any) -> dict[str, Any]:
@@ -42,11 +43,12 @@ def person(*identifiers: Any, **more: Any) -> Demographics:
         (number(period={"end": "2027"}), True),
         (number(system=None, assigner={"display": "Mercy Hospital"}), True),
         (number(system=None, assigner={"identifier": {"value": "urn:mrn"}}), True),
-        (number(code="SS"), False),
-        (number(code="DL"), False),
-        (number(type=None), False),
-        (number(type={"coding": [{"code": "MR"}]}), False),
-        (number(type={"text": "MR"}), False),
+        (number(type=None), True),
+        (number(system=None, assigner=MERCY, code="SS"), False),
+        (number(system=None, assigner=MERCY, code="DL"), False),
+        (number(system=None, assigner=MERCY, type=None), False),
+        (number(system=None, assigner=MERCY, type={"coding": [{"code": "MR"}]}), False),
+        (number(system=None, assigner=MERCY, type={"text": "MR"}), False),
         (number(system=None), False),
         (number(system="http://insurer.example/policy"), False),
         (number(value=" "), False),
@@ -70,7 +72,7 @@ def test_accepts_many_numbers_and_ignores_other_resource_types() -> None:
     assert len(person(*(number(str(each)) for each in range(999))).numbers) == NUMBERS_MAX
     assert demographics_of({"resourceType": "Person", "identifier": [number()]}, TODAY_MS) is None
     assert person(identifier="7", name=7, birthDate=[], gender={}) == Demographics(
-        (), (), (), "", ""
+        (), (), (), "", "", (), ("birthDate", "gender", "identifier", "name")
     )
 
 
@@ -91,6 +93,12 @@ def test_accepts_many_numbers_and_ignores_other_resource_types() -> None:
         ),
         ({"name": [{"family": "Ames"}]}, {"name": [{"family": "Brook"}]}, ("name",)),
         ({"name": [{"family": "Ames"}]}, {"name": [{"text": "A. Brook"}]}, ()),
+        ({"name": [{"family": "Sørensen"}]}, {"name": [{"family": "Sorensen"}]}, ()),
+        ({"name": [{"given": ["Anna"]}]}, {"name": [{"given": ["Berta"]}]}, ("name.given",)),
+        ({"name": [{"given": ["Twin A"]}]}, {"name": [{"given": ["Twin B"]}]}, ("name.given",)),
+        ({"name": [{"given": ["Anna"]}]}, {"name": [{"given": ["A."]}]}, ()),
+        ({"name": [{"given": ["Alexandra"]}]}, {"name": [{"given": ["ALEX"]}]}, ()),
+        ({"name": [{"given": ["Anna", "Maria"]}]}, {"name": [{"given": ["Maria"]}]}, ()),
     ],
 )
 def test_contradicting_details(one: Any, other: Any, differs: tuple[str, ...]) -> None:
@@ -100,14 +108,17 @@ def test_contradicting_details(one: Any, other: Any, differs: tuple[str, ...]) -
 
 def test_update_must_keep_a_number_or_every_detail() -> None:
     def found(new: Demographics, *, correcting: bool = False) -> tuple[str, ...]:
-        return identity_conflicts(current, new, OURS, correcting=correcting)
+        return identity_conflicts(current, new, OURS, changes_max=int(correcting))
 
-    current = person(number(), birthDate="1970-05-17", gender="female")
-    assert found(person(number(), number("8"))) == ()
+    details = {"birthDate": "1970-05-17", "gender": "female"}
+    current = person(number(), **details)
+    assert found(person(number(), number("8"), **details)) == ()
+    assert found(person(number())) == ("birthDate", "gender")
+    assert found(person(**details)) == ("identifier",)
     assert found(person(number("8"))) == ("identifier",)
     assert found(person(number("8")), correcting=True) == ("identifier",)
-    assert found(person(number("8"), number(use="old"))) == ()
-    assert found(person(number(), birthDate="2001-01-01")) == ("birthDate",)
-    assert found(person(number(), birthDate="2001-01-01"), correcting=True) == ()
+    assert found(person(number("8"), number(use="old"), **details)) == ()
+    assert found(person(number(), birthDate="2001-01-01", gender="female")) == ("birthDate",)
+    assert found(person(number(), birthDate="2001-01-01", gender="female"), correcting=True) == ()
     both = person(number(), birthDate="2001-01-01", gender="male")
     assert found(both, correcting=True) == ("birthDate", "gender")

@@ -1,0 +1,244 @@
+"""Stubs, twins, reused numbers and corrections from feeds never mix two people's records."""
+
+from typing import Any
+
+from tests.gateway.http.harness import Harness, Reply, observation, transaction
+from tests.gateway.http.patients import POLICY, ROUTES, repaired
+
+CORRECTION = {"Medlock-Correction": "true"}
+URN = "urn:uuid:00000000-0000-4000-8000-00000000000"
+SAMPLE = {"identifier": [{"system": "urn:lab", "value": "eK3x"}]}
+BY_SAMPLE = "identifier=urn:lab|eK3x"
+
+
+def stub(*numbers: str) -> dict[str, Any]:
+    identifiers = [{"system": "urn:hospital-a", "value": each} for each in numbers]
+    return {"resourceType": "Patient", "identifier": identifiers}
+
+
+def named(number: str, name: str, born: str = "1990-02-03", sex: str = "female") -> dict[str, Any]:
+    *given, family = name.split()
+    details = {"name": [{"family": family, "given": given}], "birthDate": born, "gender": sex}
+    return stub(number) | details
+
+
+def by(number: str) -> str:
+    return f"Patient?identifier=urn:hospital-a|{number}"
+
+
+def requesting(bundle: dict[str, Any], index: int, **request: str) -> dict[str, Any]:
+    bundle["entry"][index]["request"] |= request
+    return bundle
+
+
+class Feed:
+    """A service of hospital A."""
+
+    def __init__(self, harness: Harness) -> None:
+        self._hospital = harness.a
+
+    async def send(self, method: str, path: str, body: Any = None, **headers: str) -> Reply:
+        if method == "PATCH":
+            headers["Content-Type"] = "application/merge-patch+json"
+        headers["Prefer"] = "no-demo-wallet"
+        url = path if "://" in path else f"/{path}".rstrip("/")
+        sent = {} if body is None else {"resource": body}
+        return await self._hospital.ask(method, url, who="service", headers=headers, **sent)
+
+    async def create(self, resource: dict[str, Any]) -> str:
+        reply = await self.send("POST", resource["resourceType"], resource)
+        assert reply.status == 201, reply.body
+        return f"{resource['resourceType']}/{reply.document['id']}"
+
+    async def refused(self, method: str, path: str, body: Any, **headers: str) -> list[str]:
+        """Asserts that a write is rejected as a mix-up, and returns the elements at fault."""
+        reply = await self.send(method, path, body, **headers)
+        assert reply.status == 409, reply.body
+        assert reply.reason == "patient.another_person"
+        return [each.removeprefix("Patient.") for each in reply.issue["expression"]]
+
+    async def version(self, path: str) -> str:
+        return str((await self.send("GET", path)).document["meta"]["versionId"])
+
+
+async def test_condition_never_matches_another_patients_resource(harness: Harness) -> None:
+    feed = Feed(harness)
+    anna, bob = await feed.create(named("1", "Anna Ames")), await feed.create(named("2", "Bo Cole"))
+    await feed.create(observation(anna, **SAMPLE))
+    specimen = {"resourceType": "Specimen", **SAMPLE}
+    await feed.create(specimen | {"subject": {"reference": anna}})
+
+    by_number = {"subject": {"identifier": stub("2")["identifier"][0]}}
+    for result in (observation(bob), observation(by("2")), observation() | by_number):
+        await feed.refused("POST", "Observation", result | SAMPLE, **{"If-None-Exist": BY_SAMPLE})
+    for patient in (stub("2"), stub("3")):
+        bundle = transaction(patient, observation(**SAMPLE))
+        await feed.refused("POST", "", requesting(bundle, 1, ifNoneExist=BY_SAMPLE))
+    # The Specimen names no patient, but the rest of the bundle does.
+    for other in (observation(bob, specimen={"reference": f"{URN}0"}), stub("2")):
+        for request in (
+            {"ifNoneExist": BY_SAMPLE},
+            {"method": "PUT", "url": f"Specimen?{BY_SAMPLE}"},
+        ):
+            await feed.refused("POST", "", requesting(transaction(specimen, other), 0, **request))
+    searching = {"specimen": {"reference": f"Specimen?{BY_SAMPLE}"}}
+    await feed.refused("POST", "", transaction(observation(bob, **searching)))
+    assert (await feed.send("GET", f"Observation?patient={bob}")).resources == []
+
+    again = transaction(stub("1"), observation(**SAMPLE, **searching))
+    assert (await feed.send("POST", "", requesting(again, 1, ifNoneExist=BY_SAMPLE))).status == 200
+    assert len((await feed.send("GET", f"Observation?patient={anna}")).resources) == 1
+
+
+async def test_repeated_request_finds_the_results_of_a_patient_without_a_number(
+    harness: Harness,
+) -> None:
+    bundle = transaction({"resourceType": "Patient"}, observation(**SAMPLE))
+    requesting(bundle, 1, ifNoneExist=BY_SAMPLE)
+    for _ in range(2):
+        reply = await Feed(harness).send("POST", "", bundle, **{"Idempotency-Key": "k" * 32})
+        assert reply.status == 200, reply.body
+
+
+async def test_write_that_says_less_never_removes_a_detail(harness: Harness) -> None:
+    feed = Feed(harness)
+    full = named("1", "Anna Maria Ames") | stub("1", "4") | {"address": [{"city": "Ulm"}]}
+    anna = await feed.create(full)
+    vague = [
+        stub("1"),
+        full | {"birthDate": "1990"},
+        full | {"gender": "unknown"},
+        full | {"name": [{"family": "Ames", "given": ["A."]}]},
+        full | {"name": [{"given": ["Anna", "Maria"]}]},
+    ]
+    shorter = [full | stub("1"), full | {"name": named("1", "Anna Ames")["name"]}]
+    for less in (*vague, *shorter, named("1", "Anna Maria Ames") | stub("1", "4")):
+        kept = await feed.send("POST", "Patient", less)
+        assert (kept.status, f"Patient/{kept.document['id']}") == (200, anna)
+    for less in (*vague, full | {"identifier": [POLICY]}):
+        await feed.refused("PUT", by("1"), less)
+    assert await feed.refused("PATCH", anna, {"birthDate": None}) == ["birthDate"]
+    await feed.refused("PUT", by("1"), stub("1"), **{"If-Match": 'W/"1"'})
+    assert await feed.refused("POST", "Patient", named("1", "Berta Ames")) == ["name.given"]
+    assert await feed.version(anna) == "1"
+    assert (await feed.send("POST", "Patient", full | {"address": [{"city": "Rom"}]})).status == 200
+    assert await feed.version(anna) == "2"
+
+
+async def test_stub_does_not_let_a_stranger_in(harness: Harness) -> None:
+    feed = Feed(harness)
+    twins = [named("9", "Anna Ames"), named("9", "Berta Ames")]
+    await feed.refused("POST", "", transaction(stub("9"), *twins))
+    nameless = await feed.create(stub("9"))
+    await feed.refused("POST", "", transaction(stub("9"), *twins))
+    both = requesting(transaction(*twins), 0, method="PUT", url=by("9"))
+    await feed.refused("POST", "", requesting(both, 1, ifNoneExist=by("9").partition("?")[2]))
+
+    anna = await feed.create(named("1", "Anna Ames"))
+    pair = {"patient": nameless[8:40], "into": anna[8:40]}
+    assert (await repaired(harness, "merge", pair)).status == 200
+    await feed.refused("POST", "Patient", twins[1])
+    await feed.refused("PUT", by("9"), twins[1])
+
+    # A number that two different people have identifies neither.
+    await feed.create(named("2", "Bo Cole"))
+    assert (await feed.send("PUT", by("1"), twins[0] | stub("1", "2"))).status == 200
+    await feed.refused("POST", "", transaction(stub("2"), observation()))
+
+
+async def test_identifiers_that_differ_in_case_are_different(harness: Harness) -> None:
+    feed = Feed(harness)
+    email = {"telecom": [{"system": "email", "value": "Anna@Example.org"}]}
+    anna = await feed.create(named("aB", "Anna Ames") | email)
+    assert (await feed.send("PUT", by("ab"), named("ab", "Bo Cole"))).status == 201
+    kind = {"coding": [{"system": "urn:kind", "code": "FILL"}]}
+    for value in ("eK3x", "ek3x"):
+        identifier = {"system": "urn:lab", "value": value, "type": kind}
+        result = observation(anna, identifier=[identifier], specimen={"identifier": identifier})
+        url = f"Observation?identifier=urn:lab|{value}"
+        assert (await feed.send("PUT", url, result)).status == 201
+        assert (
+            await feed.send("PUT", f"Observation/{value}", observation(anna, id=value))
+        ).status == 201
+    for query in (
+        "identifier={}",
+        "identifier:of-type=urn:kind|fill|{}",
+        "specimen:identifier=urn:lab|{}",
+        "_id={}",
+    ):
+        replies = [
+            await feed.send("GET", f"Observation?{query.format(each)}")
+            for each in ("eK3x", "ek3x", "EK3X")
+        ]
+        assert [len(each.resources) for each in replies] == [1, 1, 0], query
+        assert replies[0].resources != replies[1].resources
+    assert len((await feed.send("GET", "Patient?email=anna@example.ORG")).resources) == 1
+
+
+async def test_name_is_found_by_any_of_its_words(harness: Harness) -> None:
+    feed = Feed(harness)
+    names = [
+        {"family": "Carreño Quiñones", "given": ["Anne-Łucja"]},
+        {"family": "O’Neil"},
+        {"family": "van der Sørensen"},
+    ]
+    await feed.create({"resourceType": "Patient", "name": names})
+    found = ("family=Quinones", "family=O'Neil", "family=oneil", "name=der Sorensen", "given=lucja")
+    for query in (*found, "family:exact=O’Neil", "family=nones", "family:exact=Quiñones"):
+        expected = query in found or "’" in query
+        assert len((await feed.send("GET", f"Patient?{query}")).resources) == expected, query
+
+
+async def test_declared_correction_changes_details_and_is_listed(harness: Harness) -> None:
+    feed = Feed(harness)
+    path = await feed.create(named("1", "Alpha Trauma", "1900-01-01"))
+    anna = named("1", "Anna Ames")
+    bundle = requesting(transaction(anna | {"gender": "other"}), 0, method="PUT", url=by("1"))
+    writes = [
+        ("PUT", by("1"), anna),
+        ("PUT", path, named("1", "Anna Brook") | {"id": path[8:]}),
+        ("PATCH", by("1"), {"birthDate": "1991-01-01"}),
+        ("PATCH", path, {"birthDate": "1990-02-03"}),
+        ("POST", "", bundle),
+    ]
+    for version, write in enumerate(writes, 2):
+        await feed.refused(*write)
+        for _ in range(2):
+            assert (await feed.send(*write, **CORRECTION)).status == 200
+            assert await feed.version(path) == str(version)
+    listed = await feed.send("GET", f"{harness.a.runner.url}{ROUTES}/duplicates")
+    assert [
+        (each["patient"], each["version"], each["elements"])
+        for each in listed.document["corrections"]
+    ] == [
+        (path[8:40], 6, ["gender", "name"]),
+        (path[8:40], 2, ["birthDate", "name", "name.given"]),
+    ]
+    earlier = harness.a.gateway.known_patients.corrections(bytes.fromhex(path[8:40]))
+    assert [each.version for each in earlier] == [6, 5, 4, 3, 2]
+
+
+async def test_correction_cannot_turn_one_known_patient_into_another(harness: Harness) -> None:
+    feed = Feed(harness)
+    anna = await feed.create(named("1", "Anna Ames"))
+    await feed.create(named("2", "Berta Ames"))
+    sexless = {key: value for key, value in named("1", "Berta Ames").items() if key != "gender"}
+    for other in (
+        named("1", "Berta Ames"),
+        sexless,
+        named("2", "Anna Cole"),
+        named("1", "Anna Cole") | stub("1", "2"),
+        named("1", "Otto Stranger", "1931-01-01", "male"),
+        stub("1"),
+    ):
+        await feed.refused("PUT", anna, other | {"id": anna[8:]}, **CORRECTION)
+    married = named("1", "Anna Cole")
+    await feed.refused("POST", "Patient", married, **CORRECTION)
+    await feed.refused("PUT", "Patient?given=Anna", married, **CORRECTION)
+    await feed.refused("PATCH", "Patient?given=Anna", {"gender": "male"}, **CORRECTION)
+    # The other patient is registered by the same transaction.
+    bundle = transaction(married, married | stub("3"))
+    await feed.refused("POST", "", requesting(bundle, 0, method="PUT", url=by("1")), **CORRECTION)
+    unclear = await feed.send("PUT", by("1"), married, **{"Medlock-Correction": "no"})
+    assert unclear.status == 400
+    assert await feed.version(anna) == "1"
