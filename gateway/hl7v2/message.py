@@ -158,6 +158,11 @@ class Message:
         """The first segment, which is the MSH of a whole message."""
         return self.segments[0]
 
+    @property
+    def trigger(self) -> str:
+        """The trigger event, such as A01. Older senders name it only in the EVN segment."""
+        return self.header.value(9, 2) or self.first("EVN").value(1)
+
     def all(self, *names: str) -> list[Segment]:
         return [each for each in self.segments if each.name in names]
 

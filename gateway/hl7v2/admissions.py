@@ -1,0 +1,153 @@
+"""Maps patients, visits, allergies and diagnoses (PID, MRG, PV1, AL1, IAM and DG1)."""
+
+from functools import partial
+from typing import Final
+
+from gateway.hl7v2 import codes, datatypes
+from gateway.hl7v2.builder import DELETED, Builder, check_valid, key_of
+from gateway.hl7v2.datatypes import Element, coded
+from gateway.hl7v2.message import Message, Rejected, Segment
+from gateway.hl7v2.resources import PatientNumber, Person
+from gateway.hl7v2.results import add_observations
+
+_NUMBERS_MAX: Final = 16
+_NUMBER_LENGTH_MAX: Final = 128
+_WITHOUT_VISIT: Final = ("A28", "A31", "A60")
+
+
+def person(builder: Builder, group: Message, *, is_merge: bool) -> Person:
+    """Returns the person in `group`, which starts with a PID."""
+    pid = group.header
+    numbers = _numbers(builder, pid, 3)
+    prior = _numbers(builder, group.first("MRG"), 1) if is_merge else ()
+    elements = {
+        "identifier": [{"type": coded("v2-0203", "MR"), **each._asdict()} for each in numbers],
+        "gender": builder.code(pid, 8, codes.SEXES),
+        "address": builder.each(pid, 11, datatypes.address),
+        "telecom:home": builder.each(pid, 13, partial(datatypes.contact_point, use="home")),
+        "telecom:work": builder.each(pid, 14, partial(datatypes.contact_point, use="work")),
+        "maritalStatus": builder.concept(pid, 16),
+        "multipleBirthInteger": builder.one(pid, 25, datatypes.ordinal),
+    }
+    if (died := builder.time(pid, 29)) is not None:
+        elements["deceasedDateTime"] = died
+    if not isinstance(died, str):
+        elements["deceasedBoolean"] = builder.code(pid, 30, codes.YES_OR_NO)
+    family, given = pid.field(5).component(1, 1), pid.value(5, 2)
+    placeholders = map(str.casefold, builder.sender.placeholder_names)
+    defaults: Element = {}
+    if family.casefold() in placeholders or pid.value(31).upper() == "Y":
+        # Invented details must neither replace real ones nor contradict them later.
+        defaults["name"] = [{"text": f"{given} {family}".strip() or "Unidentified"}]
+    else:
+        elements["name"] = builder.each(pid, 5, datatypes.human_name)
+        elements["birthDate"] = builder.one(pid, 7, datatypes.date)
+    patient = builder.converted("Patient", key_of(str(pid.sequence)), elements, defaults=defaults)
+    return Person(numbers, prior, check_valid(patient, pid))
+
+
+def _numbers(builder: Builder, segment: Segment, position: int) -> tuple[PatientNumber, ...]:
+    systems = builder.sender.numbers
+    numbers: dict[PatientNumber, None] = {}
+    for each in segment.repetitions(position):
+        name, universal_id = each.component(4, 1), each.component(4, 2)
+        system = systems.get(name or universal_id) or systems.get(universal_id or name)
+        if system and each.component(1) and each.component(5).upper() in codes.NUMBER_TYPES:
+            numbers[PatientNumber(system, each.component(1))] = None
+    if not numbers:
+        text = "no number has the type MR, PI or MRN and an authority in the sender's settings; "
+        text += "send one, or add its authority to the numbers setting"
+        raise Rejected(segment.problem("hl7v2.no_patient_number", text, position))
+    if len(numbers) > _NUMBERS_MAX or any(len(it.value) > _NUMBER_LENGTH_MAX for it in numbers):
+        text = f"send at most {_NUMBERS_MAX} numbers of up to {_NUMBER_LENGTH_MAX} characters"
+        raise Rejected(segment.problem("hl7v2.too_large", text, position))
+    return tuple(numbers)
+
+
+def add_admission(builder: Builder, message: Message) -> None:
+    """Adds the resources of an ADT message."""
+    trigger = message.trigger
+    visit = message.first("PV1").value(19) or message.first("PID").value(18)
+    encounter = None
+    if trigger not in _WITHOUT_VISIT and visit:
+        encounter = _add_encounter(builder, message.first("PV1"), trigger, visit)
+    elif trigger not in _WITHOUT_VISIT:
+        text = "the visit was left out because it has no number; send PV1-19 or PID-18"
+        builder.warn(message.first("PV1"), 19, "hl7v2.left_out", text)
+    reactions: dict[str, list[Element]] = {}
+    for segment in message.all("AL1", "IAM"):
+        _add_allergy(builder, segment, reactions)
+    visit_key = key_of(visit)
+    for segment in message.all("DG1"):
+        _add_condition(builder, segment, visit_key, encounter)
+    add_observations(builder, message, visit_key, {"encounter": encounter}, per_patient=True)
+
+
+def _add_encounter(builder: Builder, pv1: Segment, trigger: str, visit: str) -> Element:
+    period = builder.period(pv1, 44, 45)
+    if trigger == "A13":
+        period["end"] = DELETED
+    has_ended = isinstance(period.get("end"), str) and trigger != "A11"
+    doctors = builder.each(pv1, 7, datatypes.staff)
+    elements = {
+        "identifier": [{"type": coded("v2-0203", "VN"), "value": visit}],
+        "status": "finished" if has_ended else codes.VISIT_STATUSES.get(trigger),
+        "class": builder.one(pv1, 2, datatypes.patient_class),
+        "subject": builder.patient,
+        "participant": [{"individual": each} for each in doctors],
+        "location": [{"location": {"display": builder.one(pv1, 3, datatypes.place)}}],
+        **{f"period.{name}": value for name, value in period.items()},
+    }
+    unknown = {"system": f"{codes.TERMINOLOGY}v3-NullFlavor", "code": "UNK"}
+    defaults = {"status": "unknown", "class": unknown}
+    return builder.add(Message([pv1]), "Encounter", visit, elements, defaults=defaults)
+
+
+def _add_allergy(builder: Builder, segment: Segment, reactions: dict[str, list[Element]]) -> None:
+    """Adds an allergy. `reactions` collects those of all segments with the same allergen."""
+    allergen = datatypes.identity(segment.field(3))
+    if not allergen:
+        builder.warn(segment, 3, "hl7v2.left_out", "the allergy was left out; send its allergen")
+        return
+    severity = builder.code(segment, 4, codes.ALLERGY_SEVERITIES | {"U": None})
+    signs = builder.each(segment, 5, lambda field: {"text": field.text()})
+    reaction = {"manifestation": signs, "severity": severity if signs[:1] != [DELETED] else None}
+    reactions.setdefault(allergen, []).extend([reaction] if signs else [])
+    elements = {
+        "patient": builder.patient,
+        "code": builder.concept(segment, 3),
+        "category": [builder.code(segment, 2, codes.ALLERGY_CATEGORIES)],
+        "criticality": "high" if severity == "severe" else severity and DELETED,
+        "reaction": reactions[allergen],
+    }
+    action, status = (segment.value(6), segment.value(17)) if segment.name == "IAM" else ("", "")
+    verification = codes.ALLERGY_VERIFICATIONS.get("E" if action == "D" else status)
+    clinical = coded("allergyintolerance-clinical", "inactive" if status == "I" else "active")
+    elements["clinicalStatus"] = DELETED if verification == "entered-in-error" else clinical
+    if verification:
+        elements["verificationStatus"] = coded("allergyintolerance-verification", verification)
+    if segment.name == "IAM":
+        elements["onsetDateTime"] = builder.time(segment, 11)
+    source = Message([segment])
+    builder.add(source, "AllergyIntolerance", allergen, elements, per_patient=True)
+
+
+def _add_condition(builder: Builder, dg1: Segment, visit: str, encounter: Element | None) -> None:
+    name = datatypes.identity(dg1.field(3)) or dg1.text(4).strip()
+    if not name:
+        builder.warn(dg1, 3, "hl7v2.left_out", "the diagnosis was left out; send its code or text")
+        return
+    code = builder.to_concept(dg1.field(3))
+    verification = codes.DIAGNOSIS_VERIFICATIONS.get(dg1.value(6))
+    if dg1.value(21) == "D":
+        verification = "entered-in-error"
+    elements = {
+        "subject": builder.patient,
+        "encounter": encounter,
+        "category": [coded("condition-category", "encounter-diagnosis")],
+        "code": code | {"text": dg1.text(4).strip() or code["text"]},
+        "verificationStatus": verification and coded("condition-ver-status", verification),
+        "onsetDateTime": builder.time(dg1, 5),
+        "asserter": builder.one(dg1, 16, datatypes.staff),
+    }
+    builder.add(Message([dg1]), "Condition", key_of(visit, name), elements, per_patient=True)

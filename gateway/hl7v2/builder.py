@@ -1,0 +1,207 @@
+"""Reads the fields of one message, and collects the resources and warnings that they yield."""
+
+import hashlib
+import json
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
+from datetime import tzinfo
+from typing import Any, Final
+
+from gateway.fhir.model.invariants import violations
+from gateway.fhir.model.validation import validate
+from gateway.hl7v2 import codes, datatypes
+from gateway.hl7v2.datatypes import Element
+from gateway.hl7v2.message import Field, Message, Problem, Rejected, Segment
+from gateway.hl7v2.resources import KEY_SYSTEM, Converted, Moment, placeholder_of
+from node.operator.hl7_senders import Sender
+
+RESOURCES_MAX: Final = 1_000
+WARNINGS_MAX: Final = 20
+DELETED: Final = object()
+"""Stands for the value of a null field while a resource is built."""
+
+
+class Builder:
+    """The state of one conversion. Raises `Rejected` if the message has no usable time."""
+
+    def __init__(self, message: Message, sender: Sender, zone: tzinfo) -> None:
+        self.sender = sender
+        self.warnings: list[Problem] = []
+        self.resources: dict[str, Converted] = {}
+        self.patient: Element = {}
+        """The reference to the message's Patient."""
+        self._zone = zone
+        self._counts: Counter[str] = Counter()
+        sent = self.moment(message.header, 7)
+        event_time = self.moment(message.first("EVN"), 2) or sent
+        if event_time is None:
+            text = "the message has no valid time, so it cannot be ordered; send YYYYMMDDHHMMSS"
+            raise Rejected(message.header.problem("hl7v2.no_time", text, 7))
+        self._event_time, self._message_time = event_time, sent or event_time
+        self._is_restricted = is_restricted(message.all("MSH", "ARV"))
+        self._is_visit_restricted = is_restricted(message.all("PV2"))
+
+    def warn(self, segment: Segment, position: int, code: str, text: str) -> None:
+        problem = segment.problem(code, text, position)
+        if len(self.warnings) < WARNINGS_MAX and problem not in self.warnings:
+            self.warnings.append(problem)
+
+    def each(self, segment: Segment, position: int, convert: Callable[[Field], Any]) -> list[Any]:
+        """Converts the repetitions of a field, and leaves out malformed ones with a warning."""
+        values = [DELETED] if segment.is_null(position) else []
+        for field in segment.repetitions(position):
+            try:
+                values.append(convert(field))
+            except ValueError:
+                text = "the value is malformed or unknown and was left out; correct it"
+                self.warn(segment, position, "hl7v2.left_out", text)
+        return values
+
+    def one(self, segment: Segment, position: int, convert: Callable[[Field], Any]) -> Any:
+        """Converts a field that does not repeat. Returns None if it is empty or malformed."""
+        return next(iter(self.each(segment, position, convert)), None)
+
+    def code(self, segment: Segment, position: int, table: Mapping[str, object]) -> Any:
+        def translate(field: Field) -> object:
+            if field.component().upper() not in table:
+                raise ValueError
+            return table[field.component().upper()]
+
+        return self.one(segment, position, translate)
+
+    def concept(self, segment: Segment, position: int) -> Any:
+        return self.one(segment, position, self.to_concept)
+
+    def to_concept(self, field: Field) -> Element:
+        return datatypes.concept(field, self.sender.code_systems)
+
+    def moment(self, segment: Segment, position: int) -> Moment | None:
+        found = self.one(segment, position, lambda field: datatypes.moment(field, self._zone))
+        return found if isinstance(found, Moment) else None
+
+    def time(self, segment: Segment, position: int) -> Any:
+        """Converts a field to a dateTime, which may be only a date."""
+        if not datatypes.has_clock(segment.field(position)):
+            return self.one(segment, position, datatypes.date)
+        found = self.moment(segment, position)
+        if found and found.earliest != found.latest:
+            text = "the local time occurs twice and was read as the first; send its UTC offset"
+            self.warn(segment, position, "hl7v2.ambiguous_time", text)
+        return found and found.earliest.isoformat()
+
+    def instant(self, segment: Segment, position: int) -> Any:
+        is_exact = datatypes.has_clock(segment.field(position)) or segment.is_null(position)
+        return self.time(segment, position) if is_exact else None
+
+    def period(self, segment: Segment, start: int, end: int) -> Element:
+        period = {"start": self.time(segment, start), "end": self.time(segment, end)}
+        if any(violations("Period", _pruned(period) or {}, "")):
+            self.warn(
+                segment, end, "hl7v2.left_out", "the end is before the start and was left out"
+            )
+            del period["end"]
+        return period
+
+    def numbered(self, *parts: str) -> str:
+        """Returns a key that also counts the earlier ones with the same parts in this message."""
+        key = key_of(*parts)
+        self._counts[key] += 1
+        return key_of(key, str(self._counts[key]))
+
+    def converted(self, kind: str, key: str, elements: Element, **options: Any) -> Converted:
+        """Returns a resource without adding it. `options` are further fields of `Converted`."""
+        changes = {name: _pruned(value) for name, value in elements.items()}
+        return Converted(
+            kind,
+            placeholder_of(key),
+            KEY_SYSTEM + self.sender.name,
+            "" if kind == "Patient" else key,
+            options.pop("per_patient", False),
+            options.pop("event_time", None) or self._event_time,
+            self._message_time,
+            {
+                name: it
+                for name, it in changes.items()
+                if it is not None or _has_null(elements[name])
+            },
+            **options,
+        )
+
+    def add(
+        self, source: Message, kind: str, key: str, elements: Element, **options: Any
+    ) -> Element:
+        """Adds the resource that the segments `source` describe, and returns a reference to it.
+
+        If the message has the same key twice, the later elements win.
+        """
+        key = key_of(kind, key)
+        own = {"system": KEY_SYSTEM + self.sender.name, "value": key}
+        elements = {**elements, "identifier": [own, *elements.get("identifier", ())]}
+        # An allergy is not part of a visit, and hiding it would endanger the patient.
+        in_visit = self._is_visit_restricted and kind != "AllergyIntolerance"
+        is_marked = options.pop("is_restricted", False) or is_restricted(source.segments)
+        restricted = self._is_restricted or in_visit or is_marked
+        new = self.converted(kind, key, elements, is_restricted=restricted, **options)
+        if earlier := self.resources.get(key):
+            restricted |= earlier.is_restricted
+            new = replace(new, changes=earlier.changes | new.changes, is_restricted=restricted)
+        self.resources[key] = check_valid(new, source.header)
+        self._counts["entries"] += 1 + len(new.binaries)
+        if self._counts["entries"] >= RESOURCES_MAX:  # The Patient is one more.
+            text = f"the message yields over {RESOURCES_MAX} resources; send it in several parts"
+            raise Rejected(Problem("hl7v2.too_large", text))
+        return {"reference": new.placeholder}
+
+
+def key_of(*parts: str) -> str:
+    return hashlib.sha256(json.dumps(parts).encode()).hexdigest()
+
+
+def required(value: str, segment: Segment, position: int, name: str) -> str:
+    """Returns a part of a key. Raises `Rejected` if it is empty."""
+    if not value:
+        text = f"the {name} is missing, so later messages could not update this one; send it"
+        raise Rejected(segment.problem("hl7v2.no_key", text, position))
+    return value
+
+
+def check_valid(converted: Converted, segment: Segment) -> Converted:
+    """Returns `converted`. Raises `Rejected` if FHIR cannot hold it without loss."""
+    if validate(converted.resource) is not None:
+        text = f"the segment does not yield a valid {converted.type}; check for overlong values"
+        raise Rejected(segment.problem("hl7v2.invalid", text))
+    return converted
+
+
+def is_restricted(segments: Iterable[Segment]) -> bool:
+    for segment in segments:
+        if segment.name in codes.CONFIDENTIALITY:
+            position, harmless = codes.CONFIDENTIALITY[segment.name]
+            marks = (datatypes.identity(each).upper() for each in segment.repetitions(position))
+            if any(each not in harmless for each in marks):
+                return True
+    return False
+
+
+def comment(group: Message) -> object:
+    """Returns the comments (NTE) in `group` as one text, since each is often one line."""
+    lines = group.all("NTE")
+    text = "\n".join(each.text(3, lines=True) for each in lines)
+    return DELETED if not text.strip() and any(each.is_null(3) for each in lines) else text
+
+
+def _pruned(value: Any) -> Any:
+    """Returns `value` without the empty parts that FHIR forbids, or None if nothing remains."""
+    if isinstance(value, dict):
+        kept = {name: it for name, each in value.items() if (it := _pruned(each)) is not None}
+        return kept or None
+    if isinstance(value, list):
+        return [it for each in value if (it := _pruned(each)) is not None] or None
+    return None if value is DELETED or (isinstance(value, str) and not value.strip()) else value
+
+
+def _has_null(value: Any) -> bool:
+    if isinstance(value, dict | list):
+        return any(map(_has_null, value.values() if isinstance(value, dict) else value))
+    return value is DELETED

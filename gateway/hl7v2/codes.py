@@ -1,0 +1,98 @@
+"""Translates HL7 v2 code tables to FHIR codes, following HL7's v2-to-FHIR guide."""
+
+from typing import Final
+
+
+def _table(**codes: str) -> dict[str, str]:
+    """Returns the FHIR code for each v2 code, given the v2 codes for each FHIR code."""
+    return {old: new.replace("_", "-") for new, olds in codes.items() for old in olds.split()}
+
+
+TERMINOLOGY: Final = "http://terminology.hl7.org/CodeSystem/"
+SYSTEMS: Final = {
+    "CVX": "http://hl7.org/fhir/sid/cvx",
+    "I10": "http://hl7.org/fhir/sid/icd-10",
+    "I10C": "http://hl7.org/fhir/sid/icd-10-cm",
+    "I9": "http://hl7.org/fhir/sid/icd-9-cm",
+    "I9C": "http://hl7.org/fhir/sid/icd-9-cm",
+    "LN": "http://loinc.org",
+    "MVX": "http://hl7.org/fhir/sid/mvx",
+    "NDC": "http://hl7.org/fhir/sid/ndc",
+    "RXNORM": "http://www.nlm.nih.gov/research/umls/rxnorm",
+    "SCT": "http://snomed.info/sct",
+    "UCUM": "http://unitsofmeasure.org",
+    "WC": "http://www.whocc.no/atc",
+}
+"""Table 0396, coding systems."""
+MEDIA_TYPES: Final = {
+    "gif": "image/gif",
+    "html": "text/html",
+    "jpeg": "image/jpeg",
+    "pdf": "application/pdf",
+    "plain": "text/plain",
+    "png": "image/png",
+    "rtf": "application/rtf",
+    "tiff": "image/tiff",
+    "xml": "application/xml",
+}
+"""Table 0291, subtypes of encapsulated data."""
+
+NUMBER_TYPES: Final = ("MR", "PI", "MRN", "")
+SEXES: Final = _table(female="F", male="M", other="O A N", unknown="U")
+NAME_USES: Final = _table(official="L", usual="D", maiden="M", nickname="N", old="BAD NOUSE")
+ADDRESS_USES: Final = _table(home="H", work="B O", temp="C", old="BA")
+YES_OR_NO: Final = {"Y": True, "N": False}
+
+PATIENT_CLASSES: Final = _table(EMER="E", IMP="I", AMB="O", PRENC="P")
+VISIT_STATUSES: Final = _table(
+    in_progress="A01 A02 A04 A06 A07 A12 A13", finished="A03", planned="A05", cancelled="A11"
+)
+"""The status of a visit after each event. An update (A08) does not say what the status is."""
+ALLERGY_CATEGORIES: Final = _table(
+    medication="DA", food="FA", environment="EA AA PA LA", biologic="BA"
+)
+ALLERGY_SEVERITIES: Final = _table(severe="SV", moderate="MO", mild="MI")
+ALLERGY_VERIFICATIONS: Final = _table(confirmed="C", unconfirmed="U P S D", entered_in_error="E")
+DIAGNOSIS_VERIFICATIONS: Final = _table(provisional="A W", confirmed="F")
+
+REPORT_STATUSES: Final = _table(
+    registered="O I S", partial="A R", preliminary="P", final="F", corrected="C M", cancelled="X"
+)
+RESULT_STATUSES: Final = _table(
+    registered="I O",
+    preliminary="P R S",
+    final="F U V",
+    amended="A B",
+    corrected="C",
+    cancelled="X N",
+    entered_in_error="D W",
+)
+INTERPRETATIONS: Final = ("L", "H", "LL", "HH", "<", ">", "N", "A", "AA", "S", "R", "I")
+"""The flags of table 0078 that mean the same in FHIR."""
+DOCUMENT_STATUSES: Final = _table(preliminary="DI DO IP IN PA", final="AU LA")
+DOCUMENT_AVAILABILITIES: Final = _table(current="AV UN", superseded="OB", entered_in_error="CA")
+
+VACCINATION_STATUSES: Final = _table(completed="CP PA", not_done="RE NA")
+ORDER_CONTROLS: Final = _table(
+    active="RL OE OR", cancelled="CA OC CR", stopped="DC OD DR RP RU", on_hold="HD OH HR"
+)
+ORDER_STATUSES: Final = _table(
+    active="A IP SC",
+    completed="CM",
+    cancelled="CA",
+    stopped="DC RP",
+    on_hold="HD",
+    entered_in_error="ER",
+)
+
+_USUAL: Final = ("U", "L", "M", "N")
+CONFIDENTIALITY: Final = {
+    "MSH": (26, _USUAL),
+    "ARV": (3, ("DEM", "LOC", "PID-7", "PID-17", "NO", "OI")),
+    "PV2": (22, ("N",)),
+    "DG1": (18, ("N",)),
+    "ORC": (28, _USUAL),
+    "TXA": (18, _USUAL),
+}
+"""For each segment, the field that can restrict clinical data, and the codes that do not. Every
+other code restricts, as it does in a FHIR security label."""

@@ -1,0 +1,69 @@
+"""Converts an HL7 v2 message to FHIR resources, without looking at what is stored."""
+
+import re
+from datetime import tzinfo
+from typing import Final
+
+from gateway.hl7v2.admissions import add_admission, person
+from gateway.hl7v2.builder import Builder
+from gateway.hl7v2.medications import add_prescriptions, add_vaccinations
+from gateway.hl7v2.message import Message, Rejected
+from gateway.hl7v2.resources import Conversion, Person
+from gateway.hl7v2.results import add_document, add_reports
+from node.operator.hl7_senders import NEVER_IGNORED, Sender
+
+MERGES: Final = ("ADT^A40", "ADT^A47")
+_PERSONS_MAX: Final = 16
+_ADMISSIONS: Final = [f"ADT^A{each:02}" for each in (*range(1, 9), 11, 12, 13, 28, 31, 60)]
+_MAPPERS: Final = {
+    **dict.fromkeys(_ADMISSIONS, add_admission),
+    **dict.fromkeys(("MDM^T02", "MDM^T04", "MDM^T06", "MDM^T08", "MDM^T10"), add_document),
+    "ORU^R01": add_reports,
+    "VXU^V04": add_vaccinations,
+    "RDE^O11": add_prescriptions,
+}
+_COMMANDS: Final = {
+    "ADT^A29": "erasure request",
+    "ADT^A41": "patient merge",
+    "ADT^A42": "patient merge",
+}
+"""The command that replaces an event of `NEVER_IGNORED`, unless it is `patient separate`."""
+
+
+def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
+    """Converts `message`. A time without an offset is in `time_zone`.
+
+    Raises `Rejected`: AR for an unsupported type or version, and AE for faulty content.
+    """
+    header = message.header
+    kind = header.value(9)
+    event = f"{kind}^{message.trigger}"
+    if event in NEVER_IGNORED:
+        command = _COMMANDS.get(event, "patient separate")
+        text = f"a message may not move, unlink or delete records; use `medlock {command}`"
+        raise Rejected(header.problem("hl7v2.needs_staff", text, 9))
+    if kind in sender.ignore or event in sender.ignore:
+        return Conversion(event)
+    if event not in _MAPPERS and event not in MERGES:
+        text = "the message type is not supported; stop sending it, or add it to the ignore setting"
+        raise Rejected(header.problem("hl7v2.unsupported_type", text, 9), "AR")
+    if not re.fullmatch(r"2\.[3-8](\.[0-9])?", header.value(12)):
+        text = "the version is not supported; send a version from 2.3 to 2.8"
+        raise Rejected(header.problem("hl7v2.unsupported_version", text, 12), "AR")
+    builder = Builder(message, sender, time_zone)
+    persons = _persons(builder, message, event)
+    if event in _MAPPERS:
+        builder.patient = {"reference": persons[0].patient.placeholder}
+        _MAPPERS[event](builder, message)
+    return Conversion(event, persons, tuple(builder.resources.values()), tuple(builder.warnings))
+
+
+def _persons(builder: Builder, message: Message, event: str) -> tuple[Person, ...]:
+    groups = message.groups("PID") or [Message([message.first("PID")])]
+    if len(groups) > (_PERSONS_MAX if event == "ADT^A40" else 1):
+        text = "the message is about several patients; send one message for each"
+        raise Rejected(groups[1].header.problem("hl7v2.several_patients", text))
+    if event in MERGES and any(len(each.all("MRG")) > 1 for each in groups):
+        text = "a PID is followed by several MRG segments; repeat the PID before each"
+        raise Rejected(message.first("MRG").problem("hl7v2.malformed", text))
+    return tuple(person(builder, each, is_merge=event in MERGES) for each in groups)

@@ -1,0 +1,179 @@
+"""Converts HL7 v2 data types to FHIR data types.
+
+Empty parts of a result are removed later. A function raises `ValueError` for a malformed value.
+"""
+
+import re
+from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta, timezone, tzinfo
+from typing import Any, Final, TypeAlias
+
+from client.fhir_json import NUMBER_TEXT_MAX, Number
+from gateway.fhir.model.primitives import fault
+from gateway.hl7v2 import codes
+from gateway.hl7v2.message import Field
+from gateway.hl7v2.resources import Moment
+
+Element: TypeAlias = dict[str, Any]
+
+_TIME: Final = re.compile(
+    r"((?:1[89]|[2-8]\d)\d\d(?:\d\d){0,5})(?:\.(\d{1,6}))?(?:([+-])(0\d|1[0-4])([0-5]\d))?",
+    re.ASCII,
+)
+_NUMBER: Final = re.compile(r"(?:\+|(-))?(?=\.?\d)0*(\d*)(?:(\.\d+)|\.)?", re.ASCII)
+_DAY: Final = len("YYYYMMDD")
+
+
+def moment(field: Field, zone: tzinfo) -> Moment:
+    """Converts a time (DTM or TS) of at least a day's precision. `zone` applies if it has none."""
+    found = _TIME.fullmatch(field.component())
+    if found is None or len(found[1]) < _DAY:
+        raise ValueError
+    digits, fraction, sign, hours, minutes = found.groups("")
+    local = datetime.fromisoformat(f"{digits[:_DAY]}T{digits[_DAY:]:0<6}.{fraction:0<6}")
+    if sign:
+        zone = timezone(timedelta(hours=int(sign + hours), minutes=int(sign + minutes)))
+    first, second = (_with_offset(local.replace(tzinfo=zone, fold=fold)) for fold in (0, 1))
+    if len(digits) == _DAY:
+        return Moment(first, first + timedelta(days=1, microseconds=-1))
+    return Moment(first, max(first, second))
+
+
+def _with_offset(time: datetime) -> datetime:
+    """Replaces the zone with its offset, because Python compares times of one zone by the clock."""
+    fixed = time.replace(tzinfo=timezone(time.utcoffset() or timedelta()))
+    # Some zones once had offsets with seconds, which FHIR cannot express.
+    return fixed.astimezone(UTC) if fault("instant", fixed.isoformat()) else fixed
+
+
+def date(field: Field) -> str:
+    """Converts the year, month and day of a time, as far as it has them."""
+    found = _TIME.fullmatch(field.component())
+    digits = found[1] if found else ""
+    text = "-".join(filter(None, (digits[:4], digits[4:6], digits[6:_DAY])))
+    if fault("date", text):
+        raise ValueError
+    return text
+
+
+def has_clock(field: Field) -> bool:
+    return re.match(r"[0-9]{10}", field.component()) is not None
+
+
+def number(text: str) -> Number:
+    """Converts an NM to JSON's notation, keeping all of its decimal places."""
+    found = _NUMBER.fullmatch(text.strip()) if len(text) < NUMBER_TEXT_MAX else None
+    if found is None:
+        raise ValueError
+    sign, whole, fraction = found.groups("")
+    return Number(f"{sign}{whole or 0}{fraction}")
+
+
+def ordinal(field: Field) -> Number:
+    if fault("positiveInt", found := number(field.component())):
+        raise ValueError
+    return found
+
+
+def quantity(amount: str, unit: Field) -> Element:
+    code = _code(unit.component(1))
+    if code and unit.component(3).upper() == "UCUM":
+        system = codes.SYSTEMS["UCUM"]
+        return {"value": number(amount), "unit": code, "system": system, "code": code}
+    return {"value": number(amount), "unit": label(unit)}
+
+
+def quantity_range(low: str, high: str, unit: Field) -> Element:
+    ends = {"low": quantity(low, unit), "high": quantity(high, unit)}
+    if float(low) > float(high):
+        raise ValueError
+    return ends
+
+
+def concept(field: Field, local_systems: Mapping[str, str]) -> Element:
+    """Converts a coded value (CE, CWE or CNE) with its alternative codes."""
+    codings = []
+    for start in (1, 4, 10):
+        code, display, name = (field.component(start + offset) for offset in range(3))
+        table = f"{codes.TERMINOLOGY}v2-{name[3:]}" if re.fullmatch(r"HL7[0-9]{4}", name) else None
+        system = local_systems.get(name) or codes.SYSTEMS.get(name.upper()) or table
+        if code:
+            codings.append({"system": system, "code": _code(code), "display": display})
+    text = field.component(9) or field.component(2) or field.component(5)
+    return {"coding": codings, "text": text}
+
+
+def coded(system: str, code: str) -> Element:
+    """Returns a CodeableConcept in one of HL7's own code systems."""
+    return {"coding": [{"system": codes.TERMINOLOGY + system, "code": code}]}
+
+
+def label(field: Field) -> str:
+    """Returns the text of a coded value, or else its code."""
+    return field.component(2) or field.component(1)
+
+
+def identity(field: Field) -> str:
+    """Returns the code of a coded value, or else its text, for use in a key."""
+    return next(filter(None, map(field.component, (1, 4, 2, 5, 9))), "")
+
+
+def words(field: Field) -> str:
+    """Returns all components and subcomponents, separated by spaces."""
+    parts = re.split(
+        f"[{re.escape(field.encoding.component + field.encoding.subcomponent)}]", field.raw
+    )
+    return " ".join(field.encoding.unescape(each) for each in parts if each)
+
+
+def staff(field: Field) -> Element:
+    """Converts an XCN to a reference without a target, because every member could read one."""
+    name = " ".join(filter(None, (field.component(3), field.component(2, 1))))
+    return {"display": name, "identifier": {"value": field.component(1)}}
+
+
+def place(field: Field) -> str:
+    """Returns the ward, room and bed of a PL, or else its facility."""
+    ward = " ".join(filter(None, (field.component(position, 1) for position in (1, 2, 3))))
+    return ward or field.component(4, 1)
+
+
+def patient_class(field: Field) -> Element:
+    if code := codes.PATIENT_CLASSES.get(field.component()):
+        return {"system": f"{codes.TERMINOLOGY}v3-ActCode", "code": code}
+    return {"system": f"{codes.TERMINOLOGY}v2-0004", "code": _code(field.component())}
+
+
+def human_name(field: Field) -> Element:
+    family = " ".join(filter(None, (field.component(1, 2), field.component(1, 3))))
+    return {
+        "use": codes.NAME_USES.get(field.component(7)),
+        "family": field.component(1, 1) or family,
+        "given": [field.component(2), field.component(3)],
+        "suffix": [field.component(4), field.component(6)],
+        "prefix": [field.component(5)],
+    }
+
+
+def address(field: Field) -> Element:
+    street = " ".join(filter(None, (field.component(1, 2), field.component(1, 3))))
+    names = ("city", "state", "postalCode", "country")
+    return {
+        "use": codes.ADDRESS_USES.get(field.component(7)),
+        "line": [field.component(1, 1) or street, field.component(2)],
+        **{name: field.component(position) for position, name in enumerate(names, 3)},
+    }
+
+
+def contact_point(field: Field, use: str) -> Element:
+    if email := next((each for each in map(field.component, (4, 1)) if "@" in each), None):
+        return {"system": "email", "value": email, "use": use}
+    parts = " ".join(filter(None, map(field.component, (5, 6, 7, 8))))
+    value = field.component(1) or field.component(12) or parts
+    if not re.search("[0-9]", value):
+        raise ValueError
+    return {"system": "fax" if field.component(3) == "FX" else "phone", "value": value, "use": use}
+
+
+def _code(text: str) -> str:
+    return " ".join(text.split())

@@ -1,0 +1,151 @@
+"""Maps vaccinations and prescriptions (ORC, RXA, RXE, RXR and TQ1)."""
+
+from typing import Final
+
+from gateway.hl7v2 import codes, datatypes
+from gateway.hl7v2.builder import Builder, comment, is_restricted, key_of, required
+from gateway.hl7v2.datatypes import Element, identity, quantity, words
+from gateway.hl7v2.message import Message, Rejected, Segment
+from gateway.hl7v2.results import add_observations
+
+_UNKNOWN_AMOUNT: Final = "999"
+_TIMINGS_MAX: Final = 100
+_TIMING_DETAILS: Final = {2: "Quantity", 4: "Times", 5: "Interval", 6: "Duration", 10: "Condition"}
+
+
+def add_vaccinations(builder: Builder, message: Message) -> None:
+    """Adds the resources of a VXU message."""
+    for order in message.split("ORC"):
+        options = {"per_patient": True, "is_restricted": is_restricted(order.all("ORC"))}
+        for group in order.split("RXA"):
+            if group.header.name == "RXA":
+                _add_vaccination(builder, group, options)
+            else:
+                add_observations(builder, group, "", {}, **options)
+
+
+def _add_vaccination(builder: Builder, group: Message, options: Element) -> None:
+    rxa, rxr = group.header, group.first("RXR")
+    vaccine = required(identity(rxa.field(5)), rxa, 5, "vaccine")
+    day = builder.one(rxa, 3, datatypes.date)
+    key = key_of(vaccine, required(day if isinstance(day, str) else "", rxa, 3, "date"))
+    status = builder.code(rxa, 20, codes.VACCINATION_STATUSES)
+    if rxa.value(21) == "D":
+        status = "entered-in-error"
+    elif rxa.value(21) == "A":  # The vaccination may have been deleted before.
+        status = status or "completed"
+    elements = {
+        "status": status,
+        "statusReason": builder.concept(rxa, 18),
+        "vaccineCode": builder.concept(rxa, 5),
+        "patient": builder.patient,
+        "occurrenceDateTime": builder.time(rxa, 3) or day,
+        "primarySource": builder.one(rxa, 9, lambda field: field.component() == "00"),
+        "performer": [{"actor": each} for each in builder.each(rxa, 10, datatypes.staff)],
+        "lotNumber": builder.one(rxa, 15, words),
+        "expirationDate": builder.one(rxa, 16, datatypes.date),
+        "manufacturer": {"display": builder.one(rxa, 17, datatypes.label)},
+        "isSubpotent": rxa.value(20) == "PA" or None,
+        "route": builder.concept(rxr, 1),
+        "site": builder.concept(rxr, 2),
+        "note": [{"text": comment(group.split("OBX")[0])}],
+    }
+    if rxa.value(6) != _UNKNOWN_AMOUNT:
+        elements["doseQuantity"] = builder.one(rxa, 6, lambda it: quantity(it.text(), rxa.field(7)))
+    defaults = {"status": "completed"}
+    added = builder.add(group, "Immunization", key, elements, defaults=defaults, **options)
+    add_observations(builder, group, key, {"partOf": [added]}, **options)
+
+
+def add_prescriptions(builder: Builder, message: Message) -> None:
+    """Adds the resources of an RDE message."""
+    for order in message.split("ORC"):
+        if order.header.name == "ORC":
+            _add_prescription(builder, order)
+        elif order.all("RXE") or not message.all("ORC"):
+            required("", order.first("ORC"), 2, "order number")
+        else:
+            add_observations(builder, order, "", {}, per_patient=True)
+
+
+def _add_prescription(builder: Builder, order: Message) -> None:
+    orc, rxe = order.header, order.first("RXE")
+    number = required(orc.value(2), orc, 2, "order number")
+    # What precedes the RXE is the request, which the pharmacy may have changed.
+    encoded = order.split("RXE")[-1]
+    if len(order.all("RXE")) > 1 or len(encoded.all("TQ1")) > _TIMINGS_MAX:
+        text = f"an order may have one RXE and {_TIMINGS_MAX} TQ1 segments; send further orders"
+        raise Rejected(orc.problem("hl7v2.malformed", text))
+    status = codes.ORDER_CONTROLS.get(orc.value(1)) or builder.code(orc, 5, codes.ORDER_STATUSES)
+    ingredients = [
+        " ".join(("Component:", datatypes.label(rxc.field(2)), rxc.text(3), identity(rxc.field(4))))
+        for rxc in encoded.all("RXC")
+    ]
+    elements = {
+        "identifier": [{"value": number}],
+        "status": status,
+        "intent": "order",
+        "medicationCodeableConcept": builder.concept(rxe, 2),
+        "subject": builder.patient,
+        "requester": builder.one(orc, 12, datatypes.staff),
+        "dosageInstruction": _dosages(builder, encoded, orc) if rxe.sequence else None,
+        "dispenseRequest.quantity": builder.one(
+            rxe, 10, lambda it: quantity(it.text(), rxe.field(11))
+        ),
+        "note": [{"text": each} for each in (comment(order.split("OBX")[0]), *ingredients)],
+    }
+    defaults = {"status": "active", "medicationCodeableConcept": {"text": "Unnamed"}}
+    if isinstance(authored := builder.time(orc, 9), str):  # Later messages have their own time.
+        defaults["authoredOn"] = authored
+    key = builder.numbered(number, orc.value(2, 2))
+    added = builder.add(order, "MedicationRequest", key, elements, defaults=defaults)
+    restricted = is_restricted([orc])
+    add_observations(builder, order, key, {"basedOn": [added]}, is_restricted=restricted)
+
+
+def _dosages(builder: Builder, encoded: Message, orc: Segment) -> list[Element]:
+    """Returns one dosage for each timing. The first one has the dose, route and instructions."""
+    rxe = encoded.header
+    timings = encoded.all("TQ1") or [encoded.first("TQ1")]
+    dosages = [_timed_dosage(builder, each) for each in timings]
+    details = dosages[0]["additionalInstruction"]
+    if not timings[0].sequence:  # Before version 2.5, the timing is a field.
+        older = rxe.repetitions(1) or orc.repetitions(7)
+        details += [{"text": f"Timing: {words(each)}"} for each in older]
+    low, high, unit = rxe.value(3), rxe.value(4), rxe.field(5)
+    dose: Element = {}
+    try:
+        if high:
+            dose["doseRange"] = datatypes.quantity_range(rxe.text(3), rxe.text(4), unit)
+        elif low:
+            dose["doseQuantity"] = quantity(rxe.text(3), unit)
+    except ValueError:
+        builder.warn(
+            rxe, 3, "hl7v2.kept_as_text", "the dose is not a number, so it is kept as text"
+        )
+        amount = " to ".join(filter(None, (rxe.text(3), rxe.text(4))))
+        details.append({"text": f"Dose: {amount} {datatypes.label(unit)}"})
+    if rxe.value(23):
+        details.append({"text": f"Rate: {rxe.text(23)} {datatypes.label(rxe.field(24))}"})
+    # Instructions are coded values, but most senders put free text there.
+    instructions = rxe.text(7, lines=True).lstrip(rxe.encoding.component)
+    route = builder.concept(encoded.first("RXR"), 1)
+    dosages[0] |= {"text": instructions, "route": route, "doseAndRate": [dose]}
+    return dosages
+
+
+def _timed_dosage(builder: Builder, tq1: Segment) -> Element:
+    details = [
+        f"{name}: {words(each)}"
+        for position, name in _TIMING_DETAILS.items()
+        for each in tq1.repetitions(position)
+    ]
+    pattern = ", ".join(words(each) for each in tq1.repetitions(3))
+    return {
+        "timing": {
+            "code": {"text": pattern},
+            "repeat": {"boundsPeriod": builder.period(tq1, 7, 8)},
+        },
+        "asNeededBoolean": tq1.value(9) == "PRN" or None,
+        "additionalInstruction": [{"text": each} for each in (*details, tq1.text(11, lines=True))],
+    }

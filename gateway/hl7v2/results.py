@@ -1,0 +1,271 @@
+"""Maps results and documents (OBR, OBX, NTE and TXA)."""
+
+import base64
+import hashlib
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import groupby
+from typing import Any, Final
+
+from client.fhir_json import Number
+from gateway.hl7v2 import codes, datatypes
+from gateway.hl7v2.builder import DELETED, Builder, comment, is_restricted, key_of, required
+from gateway.hl7v2.datatypes import Element, coded, identity, quantity
+from gateway.hl7v2.message import Field, Message, Rejected, Segment
+from gateway.hl7v2.resources import placeholder_of
+
+_NUMBER_LENGTH_MAX: Final = 256
+_LINES: Final = ("TX", "FT")
+_COMPARATORS: Final = ("", "=", "<", "<=", ">", ">=")
+_WITHDRAWN: Final = ("D", "W")
+_DEFAULTS: Final = {"status": "unknown", "code": {"text": "Unnamed"}}
+
+
+def add_reports(builder: Builder, message: Message) -> None:
+    """Adds the resources of an ORU message."""
+    for order in message.split("ORC"):
+        orc, restricted = order.first("ORC"), is_restricted(order.all("ORC", "TXA"))
+        filler, placer = _order_number(orc, 3), _order_number(orc, 2)
+        for group in order.split("OBR"):
+            if group.header.name != "OBR":
+                add_observations(builder, group, "", {}, per_patient=True, is_restricted=restricted)
+                continue
+            number = _order_number(group.header, 3) or filler
+            number = number or _order_number(group.header, 2) or placer
+            _add_report(builder, group, number or ("", ""), restricted=restricted)
+
+
+def _order_number(segment: Segment, position: int) -> tuple[str, str] | None:
+    """Returns an order number, and a key that tells it from equal numbers of other issuers."""
+    value = segment.value(position)
+    if len(value) > _NUMBER_LENGTH_MAX:  # Every report of the order repeats it.
+        text = f"the order number has over {_NUMBER_LENGTH_MAX} characters; send a shorter one"
+        raise Rejected(segment.problem("hl7v2.too_large", text, position))
+    return (value, key_of(str(position), value, segment.value(position, 2))) if value else None
+
+
+def _add_report(
+    builder: Builder, group: Message, number: tuple[str, str], *, restricted: bool
+) -> None:
+    obr = group.header
+    value = required(number[0], obr, 3, "order number")
+    # The susceptibility reports of one culture differ only in their parent result.
+    parent = (obr.field(26).component(1, 1), obr.value(26, 2))
+    key = builder.numbered(number[1], identity(obr.field(4)), *parent)
+    options = {"event_time": builder.moment(obr, 22), "is_restricted": restricted}
+    code = builder.concept(obr, 4)
+    shared = {"effectiveDateTime": builder.time(obr, 7), "issued": builder.instant(obr, 22)}
+    files = _Files(builder, key)
+    results = [
+        _add_observation(builder, each, key, shared, options)
+        for each in _results(group)
+        if not files.add(each.header)
+    ]
+    comments = [each for part in group.split("OBX") if files.covers(part) for each in part.segments]
+    elements = {
+        **shared,
+        "identifier": [{"value": value}],
+        "status": builder.code(obr, 25, codes.REPORT_STATUSES),
+        "category": [builder.one(obr, 24, lambda field: {"text": datatypes.label(field)})],
+        "code": code,
+        "subject": builder.patient,
+        "result": results,
+        "conclusion": comment(Message(comments)),
+        "presentedForm": files.attachments,
+    }
+    options |= {"defaults": _DEFAULTS, "binaries": files.binaries}
+    builder.add(group, "DiagnosticReport", key, elements, **options)
+
+
+def add_observations(
+    builder: Builder, group: Message, parent: str, shared: Element, **options: Any
+) -> None:
+    """Adds the OBX segments that belong to no report. `parent` is the key of what they do belong
+    to, and `shared` has the elements that they have in common."""
+    for each in _results(group):
+        obx = each.header
+        key = key_of(parent, obx.value(14))
+        own = builder.numbered("file", key, identity(obx.field(3)), obx.value(4))
+        files = _Files(builder, own)
+        if not files.add(obx):
+            _add_observation(builder, each, key, shared, options)
+        elif files.binaries:
+            elements = {"status": "current", "type": builder.concept(obx, 3), **files.document()}
+            builder.add(
+                each, "DocumentReference", own, elements, binaries=files.binaries, **options
+            )
+
+
+def _results(group: Message) -> Iterator[Message]:
+    """Yields each OBX with its comments. Consecutive lines of one text are one result."""
+
+    def same_text(result: Message) -> object:
+        obx = result.header
+        if obx.value(2) not in _LINES:
+            return obx.sequence
+        return identity(obx.field(3)), obx.value(4), obx.value(11), obx.value(14)
+
+    for _, results in groupby(group.groups("OBX"), same_text):
+        yield Message([each for result in results for each in result.all("OBX", "NTE")])
+
+
+def _add_observation(
+    builder: Builder, result: Message, parent: str, shared: Element, options: Element
+) -> Element:
+    obx = result.header
+    value = _value(builder, result)
+    unit = datatypes.label(obx.field(6)) if isinstance(value.get("valueString"), str) else ""
+    elements = {
+        **shared,
+        **value,
+        "status": builder.code(obx, 11, codes.RESULT_STATUSES),
+        "code": builder.concept(obx, 3),
+        "subject": builder.patient,
+        "effectiveDateTime": builder.time(obx, 14) or shared.get("effectiveDateTime"),
+        "referenceRange": [{"text": builder.one(obx, 7, lambda _: obx.text(7))}],
+        "interpretation": builder.each(obx, 8, _interpretation),
+        "performer": builder.each(obx, 16, datatypes.staff),
+        "note": [{"text": comment(result)}, {"text": unit and f"Unit: {unit}"}],
+    }
+    key = builder.numbered(parent, identity(obx.field(3)), obx.value(4))
+    return builder.add(result, "Observation", key, elements, defaults=_DEFAULTS, **options)
+
+
+def _interpretation(field: Field) -> Element:
+    if field.component() in codes.INTERPRETATIONS:
+        return coded("v3-ObservationInterpretation", field.component())
+    return {"text": datatypes.label(field)}
+
+
+def _value(builder: Builder, result: Message) -> Element:
+    obx = result.header
+    kind, text = obx.value(2), _text(result)
+    if not text.strip():
+        return {"valueString": DELETED} if obx.is_null(5) else {}
+    if kind not in (*_LINES, "ST"):
+        if obx.encoding.repetition not in obx.raw(5):
+            with suppress(ValueError):
+                return _typed_value(builder, obx, kind)
+        warning = "the value does not fit its type or has an unsupported one, so it is kept as text"
+        builder.warn(obx, 5, "hl7v2.kept_as_text", warning)
+    return {"valueString": text}
+
+
+def _text(group: Message) -> str:
+    return "\n".join(each.text(5, lines=each.value(2) in _LINES) for each in group.all("OBX"))
+
+
+def _typed_value(builder: Builder, obx: Segment, kind: str) -> Element:
+    """Converts OBX-5. Raises `ValueError` if that would lose any part of it."""
+    field, unit = obx.field(5), obx.field(6)
+    count = field.raw.rstrip(field.encoding.component).count(field.encoding.component) + 1
+    if kind == "NM":
+        return {"valueQuantity": quantity(field.text(), unit)}
+    if kind in ("CE", "CWE", "CNE") and identity(field):
+        return {"valueCodeableConcept": builder.to_concept(field)}
+    if kind in ("DT", "DTM", "TS") and count == 1 and isinstance(at := builder.time(obx, 5), str):
+        return {"valueDateTime": at}
+    match [field.component(each + 1) for each in range(min(count, 5))] if kind == "SN" else []:
+        case [sign, amount] if sign in _COMPARATORS:
+            comparator = "" if sign == "=" else sign
+            return {"valueQuantity": quantity(amount, unit) | {"comparator": comparator}}
+        case ["" | "=", low, "-", high]:
+            return {"valueRange": datatypes.quantity_range(low, high, unit)}
+        case ["" | "=", first, ":" | "/", second] if not identity(unit):
+            ratio = {"numerator": quantity(first, unit), "denominator": quantity(second, unit)}
+            return {"valueRatio": ratio}
+    raise ValueError
+
+
+def add_document(builder: Builder, message: Message) -> None:
+    """Adds the document of an MDM message. Its text is the first attachment."""
+    txa = message.first("TXA")
+    number = required(identity(txa.field(12)) or txa.value(12, 3), txa, 12, "document number")
+    key = key_of(*(txa.value(12, position) for position in (1, 2, 3)))
+    files = _Files(builder, key)
+    lines = []
+    for result in message.groups("OBX"):
+        if not files.add(result.header):
+            unit = datatypes.label(result.header.field(6))
+            lines.append(f"{_text(result)} {unit}" if unit else _text(result))
+        lines += [each.text(3, lines=True) for each in result.all("NTE")]
+    if (text := "\n".join(lines)).strip():
+        files.attach("text/plain; charset=utf-8", text.encode(), "", position=0)
+    if not files.binaries:
+        warning = "the document has no content; send it in OBX-5"
+        raise Rejected(message.first("OBX").problem("hl7v2.no_content", warning, 5))
+    elements = {
+        **files.document(),
+        "masterIdentifier": {"value": number},
+        "status": builder.code(txa, 19, codes.DOCUMENT_AVAILABILITIES),
+        "docStatus": builder.code(txa, 17, codes.DOCUMENT_STATUSES),
+        "type": builder.concept(txa, 2),
+        "date": builder.instant(txa, 6) or builder.instant(txa, 4),
+        "author": builder.each(txa, 9, datatypes.staff),
+    }
+    if parent := txa.value(13):
+        code = "replaces" if message.trigger == "T10" else "appends"
+        elements["relatesTo"] = [{"code": code, "target": {"identifier": {"value": parent}}}]
+    source = Message([txa, *message.all("ORC", "TXA")])
+    options = {"defaults": {"status": "current"}, "binaries": files.binaries}
+    builder.add(source, "DocumentReference", key, elements, **options)
+
+
+class _Files:
+    """The Binaries of the resource with the key `owner`, and its attachments that link to them."""
+
+    def __init__(self, builder: Builder, owner: str) -> None:
+        self.binaries: dict[str, Element] = {}
+        self.attachments: list[Any] = []
+        self._builder = builder
+        self._owner = owner
+        self._sequences: set[int] = set()
+
+    def add(self, obx: Segment) -> bool:
+        """Attaches the encapsulated data in `obx`. Returns false if it has none that is valid."""
+        try:
+            files = [_decoded(each) for each in obx.repetitions(5)] if obx.value(2) == "ED" else []
+        except ValueError:
+            return False
+        for media_type, data in files:
+            if obx.value(11) in _WITHDRAWN:
+                self.attachments.append(DELETED)
+            else:
+                self.attach(media_type, data, datatypes.label(obx.field(3)), len(self.attachments))
+            self._sequences.add(obx.sequence)
+        return bool(files)
+
+    def covers(self, group: Message) -> bool:
+        """Returns whether the comments in `group` belong to no Observation."""
+        return group.header.name != "OBX" or group.header.sequence in self._sequences
+
+    def attach(self, media_type: str, data: bytes, title: str, position: int) -> None:
+        # The id depends on the content, so that a later message can find the stored Binary.
+        url = placeholder_of(key_of(self._owner, media_type, hashlib.sha256(data).hexdigest()))
+        if url not in self.binaries:
+            self.binaries[url] = {
+                "resourceType": "Binary",
+                "contentType": media_type,
+                "securityContext": self._builder.patient,
+                "data": base64.b64encode(data).decode(),
+            }
+            link = {"id": url.removeprefix("urn:uuid:"), "url": url, "size": Number(str(len(data)))}
+            self.attachments.insert(position, {**link, "contentType": media_type, "title": title})
+
+    def document(self) -> Element:
+        content = [{"attachment": each} for each in self.attachments]
+        return {"subject": self._builder.patient, "content": content}
+
+
+def _decoded(field: Field) -> tuple[str, bytes]:
+    """Returns the media type and bytes of an ED. Raises `ValueError` if it is malformed."""
+    encoding = field.component(4).lower()
+    text = field.encoding.unescape(field.raw.split(field.encoding.component, 4)[-1])
+    if encoding == "base64":
+        data = base64.b64decode(text.encode().translate(None, b" \t\r\n"), validate=True)
+    else:
+        data = bytes.fromhex(text) if encoding == "hex" else text.encode()
+    if encoding not in ("base64", "hex", "a") or not field.component(5) or not data:
+        raise ValueError
+    subtype = field.component(3).lower().rpartition("/")[2]
+    return codes.MEDIA_TYPES.get(subtype, "application/octet-stream"), data
