@@ -6,6 +6,7 @@ records, no vote record and no local access log, so restoring it cannot undo an 
 
 import os
 import shutil
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path, PurePath
@@ -23,6 +24,7 @@ from gateway.epcis.service.supply import QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESP
 from gateway.keys.vault import GATEWAY_FOLDER, VAULT_KEY, open_vault_key
 from gateway.records.local_log import set_aside
 from gateway.records.staff_names import STAFF_NAMESPACE
+from node.api.auth.assertions import latest_expiry_s
 from node.operator.config import SETTINGS, NodeConfig
 from node.operator.directory import STAFF_FILE, Directory
 from node.operator.errors import BackupUnreadable, FileUnusable, KeysUnavailable
@@ -127,6 +129,8 @@ def restore_files(directory: Directory, backup: Backup) -> NodeConfig:
         for name, raw in backup.files.items():
             RealDisk().make_directory((directory.path / name).parent)
             write_atomically(directory.path / name, raw)
+        # The lost node may have accepted any sign-in assertion that is still valid.
+        write_atomically(directory.expiry_path, b"%d" % latest_expiry_s(time.time()))
         config = directory.load_config({}, os.environ).config
         _restore_passphrase(directory, config, backup.passphrase)
     except BaseException:

@@ -74,6 +74,7 @@ class Directory:
         self.reload_path = self.log_path / "reload.json"
         self.reserve_path = path / "reserve"
         self.clients_path = path / "clients"
+        self.expiry_path = path / "assertion-expiry"
         self.last_backup_path = path / "last-backup.json"
         self.lock_path = path / "lock"
 

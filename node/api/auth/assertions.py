@@ -7,15 +7,19 @@ determines the algorithm: EdDSA for a ledger key, or a registered key's own algo
 
 import binascii
 import json
+import math
 from collections import OrderedDict
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
+from pathlib import Path
+from threading import Lock
 from typing import Any, Final
 
 import jwt
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
+from client.files import write_atomically
 from limits.budget import FairBudget
 from node.api.auth.access import Party
 from node.api.auth.registered_keys import ES384, RS384, RegisteredKey
@@ -40,12 +44,14 @@ class Claims:
     """The claims of a well-formed, timely assertion for this node, before its signature is checked.
 
     `kid` names the registered key that supposedly signed it, or is None for a ledger key.
+    `issued_s` is None if the assertion has no `iat`, which SMART does not require.
     """
 
     principal: bytes
     jti: str
-    issued_s: float
+    issued_s: float | None
     kid: str | None = None
+    expires_s: float = 0.0
 
 
 def oauth_error(code: str, detail: str, fix: str, error: str = "invalid_client") -> Problem:
@@ -72,19 +78,10 @@ def read(assertion: str, audiences: Collection[str], now_s: float, started_s: fl
     claims = _unverified(assertion)
     _check_audience(claims.get("aud"), audiences)
     principal, jti = _principal(claims), _jti(claims)
-    issued_s = _times(claims, now_s)
-    if issued_s < started_s:
-        # A 503 makes clients retry automatically. This happens only just after a restart.
-        raise Problem(
-            503,
-            "auth.issued_before_start",
-            "the assertion was issued before this node started, so it may already have been used",
-            field="client_assertion",
-            fix="create a new assertion; if this persists, check the clock",
-            headers={"Retry-After": "1"},
-            extra={"error": "temporarily_unavailable"},
-        )
-    return Claims(principal, jti, issued_s, kid)
+    issued_s, expires_s = _times(claims, now_s)
+    if issued_s is not None and issued_s < started_s:
+        raise _maybe_used("was issued before this node started")
+    return Claims(principal, jti, issued_s, kid, expires_s)
 
 
 def signer(assertion: str, keys: Sequence[bytes]) -> bytes | None:
@@ -150,6 +147,55 @@ class ReplayGuard:
                 return
             del self._expires_s[digest]
             self.budget.give_back((party,), 1)
+
+
+class LatestExpiry:
+    """The latest `exp` of the accepted assertions that had no `iat`, stored in the file `path`.
+
+    After a restart, any such assertion that expires no later may already have been used. Without a
+    path, the node assumes the latest `exp` that was possible at its start, `started_s`.
+    """
+
+    def __init__(self, path: Path | None, started_s: float) -> None:
+        self._path, self._lock = path, Lock()
+        try:
+            self._at_start_s = int(path.read_bytes()) if path else latest_expiry_s(started_s)
+        except FileNotFoundError:
+            self._at_start_s = 0
+        except (OSError, ValueError):
+            self._at_start_s = latest_expiry_s(started_s)
+        self._stored_s = self._at_start_s
+
+    def admit(self, expires_s: float) -> None:
+        """Stores `expires_s` durably if it is the latest. Raises `Problem` (503) if an earlier run
+        may have accepted the assertion, or `Busy` if the file cannot be written. Blocking."""
+        if expires_s <= self._at_start_s:
+            raise _maybe_used("has no iat and may be older than this node's start")
+        with self._lock:
+            if self._path is not None and expires_s > self._stored_s:
+                try:
+                    write_atomically(self._path, b"%d" % math.ceil(expires_s))
+                except OSError:
+                    raise Busy("auth.busy", "the node cannot write to its disk", 60) from None
+                self._stored_s = math.ceil(expires_s)
+
+
+def latest_expiry_s(now_s: float) -> int:
+    """Returns an upper bound for the `exp` of any assertion that a node accepts until `now_s`."""
+    return math.ceil(now_s) + ASSERTION_LIFE_S_MAX + CLOCK_LEEWAY_S
+
+
+def _maybe_used(cause: str) -> Problem:
+    # A 503 makes clients retry automatically. This happens only just after a restart.
+    return Problem(
+        503,
+        "auth.issued_before_start",
+        f"the assertion {cause}, so it may already have been used",
+        field="client_assertion",
+        fix="create a new assertion, with iat if possible; if this persists, check the clock",
+        headers={"Retry-After": "1"},
+        extra={"error": "temporarily_unavailable"},
+    )
 
 
 def _malformed(detail: str) -> Problem:
@@ -225,8 +271,8 @@ def _jti(claims: dict[str, Any]) -> str:
     return jti
 
 
-def _times(claims: dict[str, Any], now_s: float) -> float:
-    """Validates a JWT's time claims, such as its expiry, and returns its time of issue."""
+def _times(claims: dict[str, Any], now_s: float) -> tuple[float | None, float]:
+    """Validates a JWT's time claims, and returns its time of issue, if any, and its expiry."""
     expires_s = _time(claims, "exp")
     if expires_s is None:
         raise oauth_error("times", "the JWT has no exp", "set exp to at most five minutes from now")
@@ -241,12 +287,10 @@ def _times(claims: dict[str, Any], now_s: float) -> float:
             "times", "exp is too far in the future", "set exp to at most five minutes from now"
         )
     issued_s = _time(claims, "iat")
-    if issued_s is None:
-        raise oauth_error("times", "the JWT has no iat", "set iat to the time of signing")
     for name, time_s in (("iat", issued_s), ("nbf", _time(claims, "nbf"))):
         if time_s is not None and time_s > now_s + CLOCK_LEEWAY_S:
             raise oauth_error("times", f"{name} is in the future", "check the client's clock")
-    return issued_s
+    return issued_s, expires_s
 
 
 def _time(claims: dict[str, Any], name: str) -> float | None:

@@ -67,9 +67,12 @@ async def sign_in(call: Call) -> web.Response:
             ),
         )
     scopes = _granted(form.get("scope"), known, api.backend.me)
-    # Wait until `iat` if the client's clock is ahead. After a restart, `iat` is the only way to
-    # tell whether an assertion may have been used, so no use may precede it.
-    await asyncio.sleep(claims.issued_s - api.clock())
+    if claims.issued_s is None:
+        await api.backend.in_thread(lambda: api.expiry.admit(claims.expires_s))
+    else:
+        # Wait until `iat` if the client's clock is ahead. After a restart, `iat` tells whether an
+        # assertion may have been used, so no use may precede it.
+        await asyncio.sleep(claims.issued_s - api.clock())
     party = party_of(known, api.backend.me)
     api.assertions.use(claims, party, api.clock())
     token = api.tokens.issue(party, claims.principal, credential, scopes, api.clock())

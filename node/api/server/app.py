@@ -14,6 +14,7 @@ import msgspec
 from aiohttp import web
 
 from client.wire import DISCOVERY_PATH, TOKEN_PATH
+from node.api.auth.assertions import LatestExpiry
 from node.api.auth.registered_keys import RegisteredKeys
 from node.api.routes import (
     attachments,
@@ -68,6 +69,7 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     cors_origins: Sequence[str] = (),
     web_app_url: str | None = None,
     demo_path: Path | None = None,
+    expiry_path: Path | None = None,
 ) -> web.Application:
     """Creates the application. Raises `InvalidRouteError` if a route has no access rule.
 
@@ -92,6 +94,7 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
         web_app_url=web_app_url,
         demo_path=demo_path,
     )
+    api.expiry = LatestExpiry(expiry_path, api.started_s)
     backend.tables.add(api.usage)
     api.reindex = extension.reindex if extension is not None else None
     # Built on first use, because it would be most of the cost of creating the application.

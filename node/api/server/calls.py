@@ -20,7 +20,7 @@ from limits.budget import FairBudget
 from limits.table import FairTable
 from limits.usage import Producer, Usage
 from node.api.auth.access import Caller, Party, Scope
-from node.api.auth.assertions import ReplayGuard
+from node.api.auth.assertions import LatestExpiry, ReplayGuard
 from node.api.auth.registered_keys import RegisteredKeys
 from node.api.auth.tokens import Tokens
 from node.api.server.addresses import Network
@@ -140,6 +140,7 @@ class ApiState:
     demo_path: Path | None = None
     """The file with a test network's demo keys, which only a development node serves."""
     started_s: float = field(init=False)
+    expiry: LatestExpiry = field(init=False)
     closing: asyncio.Event = field(default_factory=asyncio.Event)
     openapi: Callable[[], bytes] = field(init=False)
     docs: Callable[[], bytes] = field(init=False)

@@ -15,6 +15,7 @@ from client.wallets.encrypted_file import lock
 from gateway.backup import NAMESPACES
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.keys.vault import Vault, open_vault
+from node.api.server.limits import ASSERTION_LIFE_S_MAX
 from node.operator import keys
 from node.operator.directory import Directory
 from node.operator.last_backup import backup_warnings
@@ -93,6 +94,9 @@ def test_restore_brings_back_everything_but_votes_and_patient_data(medlock: Term
     assert differing == {"votes", "gateway"}
     assert all((NEW / name).stat().st_mode & 0o077 == 0 for name in new if "keys" in name)
     assert (condition(NEW), warnings(NEW)) == ("missing", [])
+    # The lost node may have accepted any assertion that is still valid.
+    written = (path := Directory(NEW).expiry_path).stat().st_mtime
+    assert int(path.read_text()) > written + ASSERTION_LIFE_S_MAX
     with opened(NEW) as vault:
         assert [len(EncryptedMap(vault.database, each)) for each in NAMESPACES] == [2, 2, 2]
         assert all_rows(vault) == []

@@ -142,7 +142,13 @@ async def node(consortium: Consortium, tmp_path: Path) -> AsyncIterator[Node]:
     clock = Clock()
     solo = Solo(consortium, tmp_path, clock)
     registered = RegisteredKeys(tmp_path / "clients")
-    app = make_app(solo, development=True, clock=clock, registered=registered)
+    app = make_app(
+        solo,
+        development=True,
+        clock=clock,
+        registered=registered,
+        expiry_path=solo.directory / "expiry",
+    )
     timeout = aiohttp.ClientTimeout(total=60)
     async with open_port(app) as runner, aiohttp.ClientSession(timeout=timeout) as session:
         yield Node(solo, TransactionFactory(consortium, clock), runner, session)

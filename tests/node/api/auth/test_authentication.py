@@ -6,6 +6,7 @@ import hashlib
 import hmac
 import json
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -64,6 +65,32 @@ async def test_assertion_cannot_be_replayed_after_a_restart(node: Node) -> None:
             assert reply.headers["Retry-After"] == "1"
         fresh = node.assertion(node.cast.clinician)
         assert (await again.sign_in(fresh)).status == 200
+
+
+@pytest.mark.parametrize("stored", ["kept", "damaged"])
+async def test_assertion_without_iat_works_only_once_across_restarts(
+    node: Node, tmp_path: Path, stored: str
+) -> None:
+    path, now = tmp_path / "expiry", int(node.clock())
+
+    async def statuses_after_start(*expiring: tuple[str, int]) -> list[int]:
+        node.solo.registry = CollectorRegistry()
+        app = make_app(node.solo, development=True, clock=node.clock, expiry_path=path)
+        async with open_port(app) as runner:
+            app[API].origins = {node.runner.url}
+            started = replace(node, runner=runner)
+            claims = [claims_of(node, iat=None, jti=jti, exp=now + in_s) for jti, in_s in expiring]
+            return [(await started.sign_in(signed(node, each))).status for each in claims]
+
+    assert await statuses_after_start(("a", 60), ("a", 60), ("b", 30)) == [200, 401, 200]
+    if stored == "damaged":
+        path.write_bytes(b"\xff")
+    later = 200 if stored == "kept" else 503
+    assert await statuses_after_start(("a", 60), ("b", 30), ("c", 61)) == [503, 503, later]
+    node.clock.now_s += 20
+    assert await statuses_after_start(("c", 61)) == [503]
+    path = tmp_path / "unwritable" / "expiry"
+    assert await statuses_after_start(("d", 300)) == [503]
 
 
 async def test_assertion_is_not_accepted_before_its_issue_time(node: Node) -> None:
@@ -127,7 +154,6 @@ async def test_used_assertion_is_remembered_until_it_expires(node: Node) -> None
         ({"exp": 2**60}, "auth.times"),
         ({"exp": 1_700_000_000 + 400}, "auth.times"),
         ({"exp": 1_700_000_000 - 30}, "auth.expired"),
-        ({"iat": None}, "auth.times"),
         ({"iat": 1_700_000_000 + 60}, "auth.times"),
         ({"nbf": 1_700_000_000 + 60}, "auth.times"),
     ],
