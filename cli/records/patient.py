@@ -7,7 +7,7 @@ import click
 from cli.arguments import PRINCIPAL_ID, hex_id
 from cli.keys.identity import print_proposal, propose_keys
 from cli.keys.invitations import fingerprint_option
-from cli.output import print_document, table
+from cli.output import format_time, print_document, table
 from cli.session import Session, member_command, personal_command
 from ledger.schema.recovery import PatientActivate
 
@@ -39,12 +39,19 @@ async def activate(session: Session, patient: bytes, expected: str | None) -> No
 async def duplicates(session: Session, patient: bytes | None) -> None:
     """List your hospital's patients who may be the same person.
 
-    They share a record number, or a family name, birth date and sex.
+    They share a record number, or a family name, birth date and sex. Corrections that changed
+    several details of a patient are listed too. Check that each left the same person.
     """
     query = {} if patient is None else {"patient": patient.hex()}
     found = await session.api.get_json(f"{_ROUTES}/duplicates", query)
     rows = [(each["patient"], each["other"], _advice(each)) for each in found["duplicates"]]
+    rows += [(each["patient"], "-", _what_to_check(each)) for each in found["corrections"]]
     print_document(found, table(("patient", "other", "what to do"), rows, empty="no duplicates"))
+
+
+def _what_to_check(correction: dict[str, Any]) -> str:
+    elements, time = ", ".join(correction["elements"]), format_time(correction["time_ms"])
+    return f"check the correction of {elements} at {time}"
 
 
 def _advice(duplicate: dict[str, Any]) -> str:

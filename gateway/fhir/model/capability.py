@@ -69,7 +69,9 @@ def capability_statement(  # noqa: PLR0913 - one argument per fact about the nod
                 "documentation": (
                     "Every read is authorized by the ledger and logged on the chain before "
                     "the response is sent. Each FHIR transaction is committed as one ledger "
-                    "transaction."
+                    "transaction. Identifier values are case-sensitive. An update that changes a "
+                    "Patient's name, birth date or sex needs the header Medlock-Correction: true, "
+                    "or If-Match if it changes only one of them."
                 ),
                 "security": {
                     "extension": [

@@ -56,6 +56,12 @@ function Repair({ session, patient }) {
               <${Merge} ...${{ ...loaded, session, other, finish }} />
               <${Separate} ...${{ ...loaded, session, other, finish }} />`
           : html`${notice}
+              ${loaded.corrections.map(
+                (each) =>
+                  html`<p class="card">
+                    ${t("clinician.repair.corrected", { time: dateTime(each.time_ms) })}
+                  </p>`,
+              )}
               <h2>${t("clinician.repair.choose")}</h2>
               <ul class="list">
                 ${loaded.alike.map((each) => html`<li>${offer(each.patient, each.person)}</li>`)}
@@ -73,7 +79,7 @@ function Repair({ session, patient }) {
  * @param {Session} session @param {string} patient
  */
 async function loadRecord(session, patient) {
-  const [{ resources }, records, { duplicates }] = await Promise.all([
+  const [{ resources }, records, { duplicates, corrections }] = await Promise.all([
     everything(session, patient),
     session.list(`/v1/patients/${patient}/records?limit=200`),
     session.get(`/v1/gateway/patients/duplicates?patient=${patient}`),
@@ -88,6 +94,7 @@ async function loadRecord(session, patient) {
   );
   return {
     own: { patient, person: personOf(patient, resources) },
+    corrections: /** @type {{time_ms: number}[]} */ (corrections),
     movable: resources.filter(({ id }) => ours.has(id)),
     alike: await Promise.all(
       others.map(async (each) => ({ patient: each, person: await identify(session, each) })),
