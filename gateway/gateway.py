@@ -231,6 +231,7 @@ class Gateway:
             for follower in self._followers:
                 tasks.create_task(follower.run())
             tasks.create_task(self.record_index.visibility.run())
+            tasks.create_task(self.record_index.inventory.run())
             tasks.create_task(self.supply.run())
 
     def _prepare(self) -> None:

@@ -3,7 +3,7 @@
 Each evaluation uses one state snapshot and one timestamp. All methods block.
 """
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -33,8 +33,6 @@ _ANY: Final = bytes(16)
 """Stands for a category or an author that no consent names."""
 GROUPS_MAX: Final = 4_096
 """Maximum number of (category, author) pairs whose access is evaluated for one owner."""
-RECORDS_MAX: Final = 65_536
-"""Maximum number of records evaluated for one owner in a single read."""
 _PATIENT: Final[PrincipalKind] = "patient"
 
 
@@ -217,33 +215,33 @@ class Permissions:
             record, version, entry, target.author, content.category, basis, whole_group=moved
         )
 
-    def plans_of(self, owner: bytes) -> list[ReadPlan]:
-        """Returns a `ReadPlan` for each current record of `owner` that the requester may read.
+    def readable_groups(self, owner: bytes) -> dict[tuple[bytes, bytes], Group]:
+        """Returns the groups of `owner` that may have permitted records, by category and author.
 
         Raises `Erased`, `Unknown`, or `Denied` if there are records but none is permitted.
         """
-        groups = {(each.category, each.author): each for each in self.groups(owner)}
-        if groups and not any(each.permit or each.per_record for each in groups.values()):
-            raise _error_for_groups(groups.values())
-        plans = []
-        for record, entry in self._records(owner):
-            if entry.content is None:
+        groups = self.groups(owner)
+        readable = {(it.category, it.author): it for it in groups if it.permit or it.per_record}
+        if groups and not readable:
+            raise _error_for_groups(groups)
+        return readable
+
+    def plans_of(self, owner: bytes, among: Iterable[bytes] | None = None) -> list[ReadPlan]:
+        """Returns a `ReadPlan` for each current record of `owner` that the requester may read, or
+        only for those `among` the given ones. Raises like `readable_groups`."""
+        groups, plans = self.readable_groups(owner), []
+        records = (
+            RECORD.scan(self._state, owner)
+            if among is None
+            else ((each, queries.record(self._state, each)) for each in among)
+        )
+        for record, entry in records:
+            if entry is None or entry.content is None:
                 continue
-            group = groups[entry.content.category, author_of(record, entry)]
-            plan = self._plan_in(group, record, entry)
-            if plan is not None:
+            group = groups.get((entry.content.category, author_of(record, entry)))
+            if group is not None and (plan := self._plan_in(group, record, entry)) is not None:
                 plans.append(plan)
         return plans
-
-    def _records(self, owner: bytes) -> Iterator[tuple[bytes, RecordEntry]]:
-        after = b""
-        for _ in range(0, RECORDS_MAX, PAGE):
-            page = RECORD.page(self._state, owner, PAGE, after)
-            yield from page
-            if len(page) < PAGE:
-                return
-            after = page[-1][0]
-        raise TooLarge
 
     def _plan_in(self, group: Group, record: bytes, entry: RecordEntry) -> ReadPlan | None:
         if group.permit:
@@ -253,8 +251,6 @@ class Permissions:
             return ReadPlan(
                 record, None, entry, group.author, group.category, basis, whole_group=True
             )
-        if not group.per_record:
-            return None
         try:
             return self.plan(record)
         except ReadError:

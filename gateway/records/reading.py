@@ -99,6 +99,7 @@ class _Recent(NamedTuple):
 
 
 _Outcome = Opened | ReadError
+_Covering = Callable[[Permissions, bytes], list[ReadPlan]]
 _Planner = Callable[[Permissions], Sequence[ReadPlan | ReadError]]
 
 
@@ -210,10 +211,15 @@ class AuditedReader:
         )
 
     async def open_groups(
-        self, requester: Requester, owner: bytes, only: Collection[bytes] | None = None
+        self,
+        requester: Requester,
+        owner: bytes,
+        only: Collection[bytes] | None = None,
+        covering: _Covering = Permissions.plans_of,
     ) -> dict[bytes, _Outcome]:
         """Reads every record of `owner` that `requester` may see, except retracted and erased ones,
-        logging one access per category and author. With `only`, it decrypts only those records.
+        logging one access per category and author. With `only`, it decrypts only those records,
+        and `covering` returns the reads to log for the rest.
 
         Maps each record to its current version or its `ReadError`. Raises `Unknown`, `Erased`, or
         `Denied` if there are records but none is permitted.
@@ -221,23 +227,29 @@ class AuditedReader:
         records: list[bytes] = []
 
         def plan(permissions: Permissions) -> list[ReadPlan | ReadError]:
-            plans = permissions.plans_of(owner)
+            plans = permissions.plans_of(owner, only)
             records.extend(each.record for each in plans)
-            return self._apply_size_limit(plans)
+            rest = [] if only is None else covering(permissions, owner)
+            planned = set(records)
+            return [
+                *self._apply_size_limit(plans),
+                *(it for it in rest if it.record not in planned),
+            ]
 
         is_current = await self._may_repeat(requester, [owner])
         logged = await self._log(requester, [owner], plan, may_repeat=is_current)
-        pairs = zip(records, logged, strict=True)
-        wanted = {record: each for record, each in pairs if only is None or record in only}
-        return dict(zip(wanted, await self._open(list(wanted.values()), list), strict=True))
+        return dict(zip(records, await self._open(logged[: len(records)], list), strict=True))
 
     async def log_search(
-        self, requester: Requester, patients: Collection[bytes]
+        self,
+        requester: Requester,
+        patients: Collection[bytes],
+        covering: _Covering = Permissions.plans_of,
     ) -> tuple[frozenset[GroupKey], dict[bytes, ReadError]]:
         """Logs the accesses that `open_groups` would for `patients`, unless they were just logged.
 
-        Returns the groups of records that may now be searched, and the error for each record whose
-        access could not be logged.
+        Returns the groups of records that may now be searched, and the error for each read from
+        `covering` that could not be logged.
         """
         groups: set[GroupKey] = set()
         due: list[ReadPlan] = []
@@ -247,7 +259,7 @@ class AuditedReader:
             plans: list[ReadPlan] = []
             for patient in patients:
                 with suppress(Denied, Erased, Unknown):
-                    plans += permissions.plans_of(patient)
+                    plans += covering(permissions, patient)
             for claim, covered in _claims(requester, [each for each in plans if each.basis]):
                 groups.update(map(_group_of, covered))
                 if not is_current or not self._is_recent(claim):
@@ -255,8 +267,12 @@ class AuditedReader:
             return due
 
         logged = await self._log(requester, patients, plan, may_repeat=is_current)
-        outcomes = zip(logged, due, strict=True)
-        failed = {each: error for error, each in outcomes if isinstance(error, ReadError)}
+        failed: dict[ReadPlan, ReadError] = {}
+        for outcome, each in zip(logged, due, strict=True):
+            if isinstance(outcome, ReadError):
+                failed[each] = outcome
+            elif each.whole_group and not outcome.plan.whole_group:
+                failed[each] = _unsettled()
         errors = {each.record: error for each, error in failed.items()}
         return frozenset(groups - set(map(_group_of, failed))), errors
 
@@ -416,10 +432,7 @@ class AuditedReader:
             owners,
             [it for it in outcomes if isinstance(it, _Permitted) and it.plan.basis],
         )
-        unsettled = Unavailable(
-            "access.unsettled", "the patient's consents changed during the read; try again"
-        )
-        return [unsettled if isinstance(each, ReadPlan) else each for each in outcomes]
+        return [_unsettled() if isinstance(each, ReadPlan) else each for each in outcomes]
 
     async def _may_repeat(self, requester: Requester, owners: Iterable[bytes]) -> bool:
         """Returns whether an earlier access to the records of `owners` may be relied on. Decide the
@@ -517,12 +530,7 @@ class AuditedReader:
     ) -> list[ReadPlan | ReadError]:
         if not plans:
             return []
-        return await self._evaluate(
-            requester,
-            lambda permissions: [
-                _plan_or_error(permissions, plan.record, plan.version) for plan in plans
-            ],
-        )
+        return await self._evaluate(requester, lambda it: [_again(it, plan) for plan in plans])
 
     async def _defer(
         self, claims: Sequence[tuple[AccessClaim, Sequence[ReadPlan]]]
@@ -574,6 +582,11 @@ class AuditedReader:
         return patient_queries.local_log(self._backend.store.state, self._submitter.member)
 
 
+def _unsettled() -> Unavailable:
+    cause = "the patient's consents changed during the read; try again"
+    return Unavailable("access.unsettled", cause)
+
+
 def _key_name(plan: ReadPlan) -> CategoryName:
     return name_of(plan.record, plan.entry)
 
@@ -589,6 +602,16 @@ def _plan_or_error(
         return permissions.plan(record, version)
     except ReadError as error:
         return error
+
+
+def _again(permissions: Permissions, plan: ReadPlan) -> ReadPlan | ReadError:
+    """Authorizes a read again. One that stood for its whole category and author still does, if they
+    are still permitted as a whole."""
+    if plan.whole_group and plan.version is None:
+        with suppress(ReadError):
+            for each in permissions.plans_of(owner_of(plan.record), [plan.record]):
+                return each
+    return _plan_or_error(permissions, plan.record, plan.version)
 
 
 def _claims(

@@ -40,6 +40,7 @@ from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.records.contents import Contents, Sealed, ciphertexts, name_of
 from gateway.records.index_status import FIRST_LIVE
+from gateway.records.inventory import Inventory
 from gateway.records.permissions import Permissions, Requester
 from gateway.records.permitted_periods import GroupKey
 from gateway.records.record_index_view import View
@@ -121,8 +122,13 @@ class RecordIndex:
         self._index = Index(self._database, submitter.owner)
         self._is_prepared = False
         self.visibility = Visibility(
-            self._database, submitter, self._index.regroup, self._withdraw_replaced
+            self._database,
+            submitter,
+            self._index.regroup,
+            self._withdraw_replaced,
+            self._index.relink,
         )
+        self.inventory = Inventory(self._backend, self.known)
         self._being_written: set[bytes] = set()
         self._written = asyncio.Condition()
         self.conditional = Turns()
@@ -236,8 +242,11 @@ class RecordIndex:
             listings = [_listing(state, *each) for each in current]
             groups = self.visibility.groups(rows, {each.group for each in listings})
             self._index.add(rows, listings, groups)
-            for item, _ in current:
+            for item, entry in current:
                 self._store_person(item)
+                if entry is not None and entry.type == "Patient":
+                    owner = owner_of(item.record)
+                    self._index.relink(rows, owner, same_person(state, owner))
                 if item.version > 1:
                     earlier = _history(state, item.record, item.category, item.version - 1)
                     self._index.set_history(rows, item.record, earlier)
@@ -300,6 +309,7 @@ class RecordIndex:
                 self._index.remove_owner(rows, owner, category)
             self.visibility.forget(rows, owner, category, record)
             self._vault.forget(owner, category, record)
+        self.inventory.forget(owner)
 
     @asynccontextmanager
     async def being_written(self, records: Collection[bytes]) -> AsyncIterator[None]:

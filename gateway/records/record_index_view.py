@@ -5,8 +5,8 @@ from copy import copy
 from functools import cached_property, partial
 
 from gateway.database import Rows
-from gateway.fhir.index.index import Index, IndexedRecord
-from gateway.fhir.index.search import Search
+from gateway.fhir.index.index import Index
+from gateway.fhir.index.search import Compartment, Search
 from gateway.fhir.index.statements import ReaderFilter, exists, one_of
 from gateway.fhir.model.search.index import History, Position, SearchResult
 from gateway.fhir.model.search.query import Query
@@ -44,7 +44,6 @@ class View:
         self._index = index
         self._rows = rows
         self._only = only
-        self._known: dict[bytes, IndexedRecord] = {}
 
     def written_by(self, author: bytes | None, *, with_public: bool = False) -> "View":
         """Returns a view whose searches find only the records of `author`, if one is given.
@@ -84,28 +83,18 @@ class View:
         self, owner: bytes, since_ms: int | None, types: Sequence[str]
     ) -> tuple[bytes, ...]:
         """Returns the visible records in the FHIR compartment of the patient `owner`."""
-        records = self._search().compartment(owner, since_ms, types)
-        # Prefetch the entries, because callers look up the type of each record next.
-        self._known |= self._index.known(self._rows, records)
-        return records
+        return self.compartment(Compartment((owner,), since_ms, types), 1 << 61).matches
 
-    def missing(self, owner: bytes) -> tuple[bytes, ...]:
-        """Returns the visible records of `owner` whose current version is not indexed.
-
-        Raises `Unknown`, or `Denied` if there are records but none is visible to the requester.
-        """
-        current = {plan.record: plan.entry.version for plan in self.permissions.plans_of(owner)}
-        known = self._index.known(self._rows, list(current))
-        return tuple(
-            record
-            for record, version in current.items()
-            if record not in known or known[record].version != version
-        )
+    def compartment(
+        self, wanted: Compartment, count: int, position: Position | None = None
+    ) -> SearchResult:
+        """Returns a page of the visible records in `wanted`, starting at the cursor `position`."""
+        return self._search().compartment(wanted, count, position)
 
     def visible_type(self, record: bytes) -> str | None:
         """Returns a record's type, or None unless its current version is indexed and visible."""
         entry = queries.record(self.state, record)
-        known = self._known.get(record) or self._index.known(self._rows, [record]).get(record)
+        known = self._index.known(self._rows, [record]).get(record)
         if entry is None or known is None or not known.searchable or known.version != entry.version:
             return None
         group = GroupKey(owner_of(record), known.category, author_of(record, entry))

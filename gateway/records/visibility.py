@@ -129,6 +129,8 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 
 Regroup: TypeAlias = Callable[[Rows, bytes, bytes, bytes, int], None]
 """A callback that sets the permission group of the index rows of an owner, category and author."""
+Relink: TypeAlias = Callable[[Rows, bytes, Sequence[bytes]], None]
+"""A callback that tells the index all pseudonyms that are merged with the given one."""
 Outdate: TypeAlias = Callable[[Rows, Sequence[bytes]], None]
 """A callback that removes the replaced versions of the given records from the index."""
 
@@ -209,7 +211,12 @@ class Visibility:
     name = "permissions"
 
     def __init__(
-        self, database: Database, submitter: Submitter, regroup: Regroup, outdate: Outdate
+        self,
+        database: Database,
+        submitter: Submitter,
+        regroup: Regroup,
+        outdate: Outdate,
+        relink: Relink,
     ) -> None:
         database.declare(SCHEMA)
         self._database = database
@@ -217,6 +224,7 @@ class Visibility:
         self._backend = submitter.backend
         self._regroup = regroup
         self._outdate = outdate
+        self._relink = relink
         self._blocks = BlockReader(
             self._backend, frozenset({*AFFECTED_PATIENTS, RecordAmend, RecordRetract})
         )
@@ -410,6 +418,7 @@ class Visibility:
             named = named_staff(state, self._submitter.member, owner)
             return dict.fromkeys((ANY_STAFF, *named), _EVERY_PURPOSE)
 
+        self._relink(rows, owner, same_person(state, owner))
         groups = _groups_of(rows, owner)
         decided = self._decide(state, groups, all_readers, UPDATE_COST_MAX)
         _clear(rows, owner)

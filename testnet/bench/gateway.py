@@ -76,7 +76,7 @@ async def _post(transport: Transport, body: bytes) -> None:
 
 async def _permitted(testnet: Testnet, home: str, away: str) -> Request:
     """Creates a record at `home` with consent for `away`, and returns the request to read it."""
-    member = _Member.of(testnet, home)
+    member = Member.of(testnet, home)
     patient = new_wallet("patient", None, os.urandom, suite=Suite.X25519)
     builder = member.builder(member.wallet)
     ours = Recipient(member.wallet.author, member.wallet.organization_keys[0].public)
@@ -92,15 +92,17 @@ async def _permitted(testnet: Testnet, home: str, away: str) -> Request:
 
 
 @dataclass(frozen=True, slots=True)
-class _Member:
+class Member:
+    """Builds transactions with the wallet of a member's node."""
+
     network: Network
     wallet: Wallet
 
     @staticmethod
-    def of(testnet: Testnet, name: str) -> "_Member":
+    def of(testnet: Testnet, name: str) -> "Member":
         genesis = load_genesis(testnet.genesis)
         wallet = testnet.directory(name).load_wallet(NodeConfig())
-        return _Member(Network(genesis.chain_id, genesis.hash), wallet)
+        return Member(Network(genesis.chain_id, genesis.hash), wallet)
 
     def builder(self, sender: Wallet) -> TransactionBuilder:
         return TransactionBuilder(self.network, sender, os.urandom)

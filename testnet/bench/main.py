@@ -27,6 +27,7 @@ from testnet.bench.measures import (
     throughput,
     under_load,
 )
+from testnet.bench.search import search_cpu_ms
 from testnet.bench.storage import bytes_per_record
 from testnet.bench.supply import (
     EVENT_ITEMS,
@@ -68,6 +69,8 @@ ITEMS_FROM: Final = 10_000
 """The number of items on the ledger at which the CPU time per EPCIS event is first measured."""
 TRACE_V: Final = 200.0
 RECALL_S: Final = 2.0
+PATIENT_RECORDS: Final = (100, 100_000)
+SEARCH_FACTOR: Final = 2.0
 
 Progress = Callable[[str], None]
 
@@ -103,7 +106,8 @@ def _rate(name: str, per_s: float, meter: VerificationMeter, aim: float | None) 
 async def measure(
     scale: float, grow_to: int | None, items_to: int | None, progress: Progress
 ) -> dict[str, Any]:
-    """Runs the benchmarks and returns the report. `scale` multiplies the load (1 takes a minute).
+    """Runs the benchmarks and returns the report. `scale` multiplies the load (1 takes a few
+    minutes).
 
     `grow_to` repeats the cost measurement after that many transactions (a million take ten
     minutes). `items_to` also measures events and traces with that many supply chain items.
@@ -133,6 +137,7 @@ async def measure(
         finally:
             stop_all(testnet)
         figures += await _storage(Path(directory_name) / "storage", scale, progress)
+        figures += await patient_search(Path(directory_name) / "search", scale, progress)
     return {
         "machine": {"cores": cores(), "native_library": is_native},
         "scale": scale,
@@ -269,6 +274,19 @@ async def _storage(path: Path, scale: float, progress: Progress) -> list[Figure]
         Figure('disk, keep = "all"', everything, "B/record"),
         Figure('disk, keep = "own", for another member\'s record', own, "B/record"),
         Figure("disk, for the first access log entry of a search", search, "B/search"),
+    ]
+
+
+async def patient_search(path: Path, scale: float, progress: Progress) -> list[Figure]:
+    """Measures a search by patient on a network of its own in `path`."""
+    few, many = PATIENT_RECORDS[0], max(PATIENT_RECORDS[0], int(PATIENT_RECORDS[1] * scale))
+    progress(f"measuring a search by patient at {few:,} and {many:,} records")
+    short, long = await search_cpu_ms(path, (few, many), max(10, int(60 * scale)))
+    ratio = f"search cost at {many:,} records relative to {few:,}"
+    return [
+        Figure(f"CPU time of a search by patient, {few:,} records", short, "ms"),
+        Figure(f"CPU time of a search by patient, {many:,} records", long, "ms"),
+        Figure(ratio, long / short, "×", SEARCH_FACTOR, at_most=True),
     ]
 
 

@@ -252,7 +252,11 @@ GROWING = {
     },
     "gateway/records/reading.py": {"AuditedReader._recent": "RECENT_MAX"},
     "gateway/records/record_index.py": {"RecordIndex._being_written": CHAIN},
-    "gateway/records/record_index_view.py": {"View._known": CALL},
+    "gateway/records/inventory.py": {
+        "Inventory._owners": "OWNERS_MAX",
+        "_Holdings.unindexed": "NOTED_MAX",
+        "_Holdings.changed": "NOTED_MAX",
+    },
     "gateway/records/record_index_follower.py": {"RecordIndexUpdater._organizations": CHAIN},
     "gateway/records/erasure.py": {"Eraser._forget": OWN},
     "gateway/records/local_log.py": {

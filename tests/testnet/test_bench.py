@@ -7,6 +7,7 @@ from xml.etree.ElementTree import parse
 import pytest
 
 from testnet.bench.machine import VerificationMeter
+from testnet.bench.main import patient_search
 from testnet.bench.plots import write_plots
 from testnet.bench.resources import measure_resources
 
@@ -27,6 +28,13 @@ def test_benchmark_searches_find_what_the_reader_may_see() -> None:
     empty = [each for each in names if each.endswith("(0)")]
     assert empty == ["status:not=final with no matches (0)"]
     assert sum(each["aim"] == 50 for each in report["figures"]) == 8
+
+
+@pytest.mark.long
+async def test_search_by_patient_costs_the_same_for_a_longer_record(tmp_path: Path) -> None:
+    *_, ratio = await patient_search(tmp_path / "search", 0.02, lambda _: None)
+    assert ratio.name == "search cost at 2,000 records relative to 100"
+    assert ratio.document()["met"], ratio
 
 
 def test_plots_keep_every_point_inside_the_chart(tmp_path: Path) -> None:

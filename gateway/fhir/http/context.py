@@ -55,12 +55,14 @@ class OmittedRecords:
 
     A record may be corrupt, or its author's node may be down. The search then returns the other
     records with a warning. `undecided` is true if some consents have not been evaluated yet, and
-    `unconfirmed` if the node may have missed a revocation.
+    `unconfirmed` if the node may have missed a revocation. `unopened` is true if the patient whom a
+    search describes may have records that this gateway has not indexed.
     """
 
     def __init__(self) -> None:
         self.undecided = False
         self.unconfirmed = False
+        self.unopened = False
         self._errors: dict[bytes, ReadError] = {}
 
     def __contains__(self, record: bytes) -> bool:
@@ -98,9 +100,13 @@ class OmittedRecords:
             text = "records that need a consent were not searched because there is no quorum"
             fix = "search again later; if this persists, contact the operator"
             yield Issue("incomplete", "search.incomplete", text, ("http.request",), fix, "warning")
+        if self.unopened:
+            text = "these details match no known patient, or records of theirs were not searched"
+            fix = "find the Patient first, then search by their id"
+            yield Issue("incomplete", "search.incomplete", text, ("http.query",), fix, "warning")
         causes = Counter(errors.to_problem(each).issues[0] for each in self._errors.values())
         for cause, count in causes.items():
-            text = f"{count} record(s) omitted: {cause.text}"
+            text = f"at least {count} record(s) omitted: {cause.text}"
             yield Issue(
                 "incomplete", "search.incomplete", text, ("http.request",), cause.fix, "warning"
             )
@@ -229,7 +235,9 @@ class RequestContext:
         ids = await self.in_thread(
             lambda: {one for it in patients for one in same_person(state, it)}
         )
-        groups, failed = await self.gateway.reader.log_search(self.requester, sorted(ids))
+        groups, failed = await self.gateway.reader.log_search(
+            self.requester, sorted(ids), self.gateway.record_index.inventory.covering
+        )
         self.omitted.keep_opened(failed.items())
         return self if self.searchable is None and not failed else replace(self, searchable=groups)
 
@@ -239,6 +247,12 @@ class RequestContext:
         # Break-glass access must work without a quorum.
         if self.requester.purpose != EMERGENCY_PURPOSE and not self.omitted.unconfirmed:
             self.omitted.unconfirmed = not await self.call.is_current()
+
+    def missing(self, owner: bytes) -> tuple[bytes, ...]:
+        """Returns the permitted records of `owner` whose current version is not indexed. Raises
+        `Unknown`, `Erased`, or `Denied` if there are records but none is permitted. Blocking."""
+        with self.gateway.reader.permissions_for(self.requester) as permissions:
+            return self.gateway.record_index.inventory.missing(permissions, owner)
 
     @contextmanager
     def view(self, *, logged_only: bool = True) -> Iterator[View]:

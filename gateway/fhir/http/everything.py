@@ -5,7 +5,7 @@ later pages are served from the record index, like a search, and count as the sa
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -18,20 +18,26 @@ from gateway.fhir.http.inputs import Inputs
 from gateway.fhir.http.limits import EVERYTHING_RECORDS_MAX
 from gateway.fhir.http.reads import known_type, resolved_id
 from gateway.fhir.http.resources import to_response_resource
-from gateway.fhir.http.search_results import ATTEMPTS_MAX, index_opened, pseudonyms, read_page
+from gateway.fhir.http.search_results import (
+    ATTEMPTS_MAX,
+    index_opened,
+    open_and_index,
+    pseudonyms,
+    read_page,
+)
 from gateway.fhir.http.searches import search_entry, warning_entries
+from gateway.fhir.index.search import Compartment
 from gateway.fhir.model.identity import to_owner
-from gateway.fhir.model.search.index import Position
+from gateway.fhir.model.search.criteria import Criterion
+from gateway.fhir.model.search.index import Position, SearchResult
 from gateway.fhir.model.search.parameters import parameters_of
-from gateway.fhir.model.search.query import COUNT_MAX, PAGE
+from gateway.fhir.model.search.query import PAGE
 from gateway.fhir.model.supported import LASTING_TYPES, SUPPORTED
 from gateway.records.reading import Opened
-from gateway.records.record_index_view import View
 from ledger.identity.persons import same_person
+from ledger.schema.record import RECORD
 
 _PARAMETERS: Final = ("start", "end", "_since", "_type", "_count", PAGE)
-_FIRST_TYPES: Final = ("Patient", "AllergyIntolerance", "MedicationRequest", "MedicationStatement")
-"""These come first, so that a client can show a summary from the first page."""
 _CARE_DATES: Final = (
     "period",
     "date",
@@ -47,8 +53,8 @@ _CARE_DATES: Final = (
 
 @dataclass(frozen=True, slots=True)
 class _Parameters:
-    """The parsed parameters of `$everything`. A `count` of 0 disables paging. `outside` is a FHIR
-    date search value that matches the records to exclude."""
+    """The parsed parameters of `$everything`. `outside` is a FHIR date search value that matches
+    the records to exclude."""
 
     owner: bytes
     since_ms: int | None
@@ -82,7 +88,7 @@ async def everything(context: RequestContext) -> Resource:
         owner,
         inputs.instant("_since"),
         tuple(map(known_type, values["_type"].split(","))) if "_type" in values else (),
-        inputs.count(EVERYTHING_RECORDS_MAX) or 0,
+        inputs.count(EVERYTHING_RECORDS_MAX) or EVERYTHING_RECORDS_MAX,
         ",".join(prefix + values[name] for name, prefix in ends if inputs.date(name)),
     )
     page = await _page(context, parameters, inputs.position())
@@ -95,16 +101,15 @@ async def _page(
     for _ in range(ATTEMPTS_MAX):
         opened = await _opened(context, parameters) if position is None else {}
         logged = await context.logged([parameters.owner])
-        records, is_whole = await context.in_search_thread(partial(_records, logged, parameters))
-        page, following = _paginate(records, parameters.count, position)
-        if len(page) > EVERYTHING_RECORDS_MAX:
-            raise TooLarge
-        read = await read_page(context, page, opened, is_continued=True)
+        found, is_whole = await context.in_search_thread(
+            partial(_records, logged, parameters, position)
+        )
+        read = await read_page(context, found.matches, opened, is_continued=True)
         if read is not None:
-            page = tuple(each for each in page if each in read)
+            page = tuple(each for each in found.matches if each in read)
             if not page:
                 context.omitted.raise_if_unavailable()
-            return _Page(page, read, len(records), following, is_whole)
+            return _Page(page, read, found.at_least, found.next, is_whole)
     raise Unavailable("access.unsettled", "the patient's consents changed during the read")
 
 
@@ -113,19 +118,23 @@ async def _opened(context: RequestContext, parameters: _Parameters) -> dict[byte
     under merged pseudonyms. Logs one access per category and author. If the records need several
     pages, it decrypts only those that are not indexed yet."""
 
-    def needed(owner: bytes) -> frozenset[bytes] | None:
-        with context.gateway.record_index.view(context.requester) as view:
-            is_long = len(view.permissions.plans_of(owner)) > parameters.count
-            return frozenset(view.missing(owner)) if is_long else None
+    def needed(owner: bytes) -> tuple[bytes, ...] | None:
+        with context.call.backend.store.snapshot() as state:
+            is_long = len(RECORD.page(state, owner, parameters.count + 1)) > parameters.count
+        return context.missing(owner) if is_long else None
 
+    reader, covering = context.gateway.reader, context.gateway.record_index.inventory.covering
     persons = await pseudonyms(context, [parameters.owner])
     opened: list[Opened] = []
     denied: list[Denied] = []
     for each in persons:
         try:
-            only = await context.in_thread(partial(needed, each)) if parameters.count else None
-            outcomes = await context.gateway.reader.open_groups(context.requester, each, only)
+            only = await context.in_search_thread(partial(needed, each))
+            outcomes = await reader.open_groups(context.requester, each, only, covering)
             opened += context.omitted.keep_opened(outcomes.items()).values()
+            if only is not None:  # One read has a size limit, but later pages need every record.
+                rest = [it for it, outcome in outcomes.items() if isinstance(outcome, TooLarge)]
+                await open_and_index(context, rest)
         except Unknown:
             raise unknown() from None
         except Denied as error:
@@ -136,60 +145,24 @@ async def _opened(context: RequestContext, parameters: _Parameters) -> dict[byte
     return {each.record: each for each in opened}
 
 
-def _records(context: RequestContext, parameters: _Parameters) -> tuple[tuple[bytes, ...], bool]:
+def _records(
+    context: RequestContext, parameters: _Parameters, position: Position | None
+) -> tuple[SearchResult, bool]:
+    outside = dict(_outside(context, parameters)) if parameters.outside else {}
     with context.view() as view:
-        owners = same_person(view.state, parameters.owner)
+        owners, may_read = same_person(view.state, parameters.owner), partial(context.may, "r")
+        wanted = Compartment(owners, parameters.since_ms, parameters.types, outside, may_read)
         is_whole = all(map(view.permissions.covers_whole_record, owners))
-        found = [
-            record
-            for owner in owners
-            for record in view.everything(owner, parameters.since_ms, parameters.types)
-        ]
-        types = {each: view.visible_type(each) for each in found}
-        ranks: dict[str | None, int] = {name: rank for rank, name in enumerate(_FIRST_TYPES)}
-        found.sort(key=lambda each: ranks.get(types[each], len(ranks)))
-        seen = tuple(each for each in found if _may_read(context, types[each]))
-        if parameters.outside:
-            outside = set(_outside(context, view, parameters))
-            seen = tuple(each for each in seen if each not in outside)
-    return seen, is_whole
+        return view.compartment(wanted, parameters.count, position), is_whole
 
 
-def _outside(context: RequestContext, view: View, parameters: _Parameters) -> Iterator[bytes]:
-    """Yields the records whose clinical date is entirely outside the requested date range."""
+def _outside(context: RequestContext, parameters: _Parameters) -> Iterator[tuple[str, Criterion]]:
+    """Yields, by type, the criterion for a clinical date entirely outside the requested range."""
     for each in set(parameters.types or SUPPORTED) - LASTING_TYPES:
         known = parameters_of(each)
         name = next((name for name in _CARE_DATES if name in known), None)
         if name is not None and "patient" in known:
-            patient = ("patient", f"Patient/{parameters.owner.hex()}")
-            query = parse_search(context, each, [patient, (name, parameters.outside)])
-            query = replace(query, count=COUNT_MAX, total="none")
-            found = view.find(query)
-            yield from found.matches
-            while found.next is not None:
-                found = view.find(query, found.next)
-                yield from found.matches
-
-
-def _may_read(context: RequestContext, resource_type: str | None) -> bool:
-    return resource_type is not None and context.may("r", resource_type)
-
-
-def _paginate(
-    records: tuple[bytes, ...], count: int, position: Position | None
-) -> tuple[tuple[bytes, ...], Position | None]:
-    """Returns `count` records (0 for all) after `position`, and the next page's position."""
-    start = 0
-    if position is not None:
-        start = position.offset
-        if position.after in records:
-            start = records.index(position.after) + 1
-    if count == 0:
-        return records[start:], None
-    page = records[start : start + count]
-    end = start + len(page)
-    following = Position(0, end, page[-1]) if page and end < len(records) else None
-    return page, following
+            yield each, parse_search(context, each, [(name, parameters.outside)]).criteria[0]
 
 
 def _bundle(context: RequestContext, page: _Page, links: list[Value]) -> Resource:

@@ -42,7 +42,7 @@ class Inputs:
         if sum(len(value) for _, value in pairs) > QUERY_CHARACTERS_MAX:
             raise _wrong_parameter(f"the parameters exceed {QUERY_CHARACTERS_MAX} characters")
         values: dict[str, str] = {}
-        for name, value in pairs:
+        for name, value in (each for each in pairs if each[1]):
             if name not in known:
                 raise unknown_parameter()
             if name in values and name not in _LISTS:

@@ -22,7 +22,7 @@ from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.limits import LEDGER_SCAN_MAX
 from gateway.fhir.http.patient_searches import check_names_patient
 from gateway.fhir.http.resources import Parties, resource_of
-from gateway.fhir.http.search_results import Page, index_opened, open_missing, scope_of
+from gateway.fhir.http.search_results import Page, index_opened, open_missing, scope_of, with_merged
 from gateway.fhir.index.search import find_among
 from gateway.fhir.model.audit import audit_event
 from gateway.fhir.model.consents import consent_resource, request_resource, to_draft
@@ -316,6 +316,7 @@ async def find(context: RequestContext, query: Query, position: Position | None)
     """Searches Consents, AuditEvents or Provenances. Returns the page after cursor `position`."""
     _check_simple(query)
     _check_audit(context, query)
+    query = await with_merged(context, query)
     if query.type == "Provenance":
         return await _find_provenance(context, query, position)
     await _confirm_consents(context, query.type)

@@ -6,7 +6,7 @@ DOCUMENT_BYTES_MAX: Final = 8 << 20
 """The maximum size of a resource or bundle, in bytes of JSON."""
 SEARCH_FORM_BYTES_MAX: Final = 1 << 16
 EVERYTHING_RECORDS_MAX: Final = 10_000
-"""The most records that `$everything` returns at once. Clients can page with `_count`."""
+"""The most records that `$everything` returns on one page."""
 LEDGER_SCAN_MAX: Final = 5_000
 """The most consents or access log entries that one search examines."""
 HISTORY_VERSIONS_MAX: Final = 100

@@ -10,10 +10,12 @@ logs the patients whom it names by id or number.
 import logging
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from types import MappingProxyType
 from typing import Final
 
+from gateway.errors import ReadError
 from gateway.fhir.http.context import RequestContext
 from gateway.fhir.model.identity import to_owner
 from gateway.fhir.model.outcome import problem
@@ -28,12 +30,14 @@ from gateway.fhir.model.search.criteria import (
     ReferenceOperand,
     TextOperand,
     TokenOperand,
+    by_number,
 )
 from gateway.fhir.model.search.parameters import ID, Parameter, parameters_of, unqualified
 from gateway.fhir.model.search.query import Query
 from gateway.records.access_log import WAITING_MAX
 from gateway.records.record_index_view import View
 from ledger import queries
+from ledger.identity.persons import same_person
 from ledger.state import DecodedState
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -54,17 +58,55 @@ NAMED_PATIENTS_MAX: Final = 50
 """The most patients that a user's search may identify. `name=mr` would match almost everyone."""
 
 
-async def log_named(context: RequestContext, searches: Sequence[Query]) -> RequestContext:
-    """Logs an access to each patient whom `searches` name, and returns the context to run them in.
+async def named(context: RequestContext, searches: Sequence[Query]) -> set[bytes]:
+    """Returns the patients whom `searches` name. Run the searches in `context.logged` of these.
 
     Raises `FhirProblem` (403) if a person names too many, or none in a search of a clinical type.
     """
 
-    def named() -> set[bytes]:
+    def fetch() -> set[bytes]:
         with context.view(logged_only=False) as view:
             return {patient for each in searches for patient in _patients(context, view, each)}
 
-    return await context.logged(await context.in_search_thread(named))
+    return await context.in_search_thread(fetch)
+
+
+def is_indirect(query: Query) -> bool:
+    """Returns whether `query` can reach records from a patient whom it does not name by id."""
+    return bool(query.revincludes) or any(
+        isinstance(each, Chain | Has) or (isinstance(each, Filter) and by_number(each))
+        for each in query.criteria
+    )
+
+
+def note_unopened(context: RequestContext, view: View, query: Query, opened: set[bytes]) -> None:
+    """Adds a warning if `query` reaches records through a patient's details, and those match nobody
+    or somebody whose records are neither all indexed nor just `opened`. Blocking."""
+    details = tuple(one for each in query.criteria for one in _details(query.type, each))
+    if not is_indirect(query) or not (details or query.type == "Patient"):
+        return
+    owners = view.owners(Query("Patient", details), NAMED_PATIENTS_MAX + 1)
+    if len(owners) > NAMED_PATIENTS_MAX or (not owners and query.type != "Patient"):
+        context.omitted.unopened = True
+        return
+    for owner in {one for each in owners - opened for one in same_person(view.state, each)}:
+        with suppress(ReadError):
+            context.omitted.unopened |= bool(context.missing(owner))
+
+
+def _details(resource_type: str, criterion: Criterion) -> Iterator[Criterion]:
+    """Yields the conditions that `criterion` puts on the Patient whose records it matches."""
+    match criterion:
+        case Chain(parameter=parameter):
+            for kind, inner in _relevant_branches(criterion):
+                if kind != "Patient" or parameter.compartment:
+                    yield from _details(kind, inner)
+        case Has(type=source, criterion=inner):
+            yield from _details(source, inner)
+        case Filter() if chain := by_number(criterion):
+            yield from _details(resource_type, chain)
+        case _ if resource_type == "Patient":
+            yield criterion
 
 
 def _patients(context: RequestContext, view: View, query: Query) -> set[bytes]:
@@ -76,8 +118,8 @@ def _patients(context: RequestContext, view: View, query: Query) -> set[bytes]:
         return set()
     if is_lookup(query) and not is_person:
         return set()
-    named = {patient for each in by_type for patient in _named(view, each, is_person=is_person)}
-    if is_person and len(named) > NAMED_PATIENTS_MAX:
+    found = {patient for each in by_type for patient in _named(view, each, is_person=is_person)}
+    if is_person and len(found) > NAMED_PATIENTS_MAX:
         _log(context, query, "denied, too many patients match")
         raise problem(
             403,
@@ -87,7 +129,7 @@ def _patients(context: RequestContext, view: View, query: Query) -> set[bytes]:
             code="too-costly",
             fix="add the patient's birth date or number, or more of their name",
         )
-    return set() if is_lookup(query) else named
+    return set() if is_lookup(query) else found
 
 
 def is_lookup(query: Query) -> bool:
@@ -102,7 +144,7 @@ def is_lookup(query: Query) -> bool:
 
 def is_unlogged(context: RequestContext, query: Query) -> bool:
     """Returns whether the result of `query` can depend on patients who have not been logged, in the
-    context that `log_named` returned."""
+    context in which the patients whom it names are logged."""
     return context.searchable is None or is_lookup(query)
 
 

@@ -16,7 +16,6 @@ from gateway.fhir.model.identity import record_id
 from gateway.fhir.model.planning import Step
 from gateway.fhir.model.search.extract import SECURITY_CONTEXT
 from gateway.gateway import Gateway
-from gateway.records.permissions import RECORDS_MAX
 from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
 from ledger import queries
@@ -67,7 +66,7 @@ class StoredRecords:
 
     def binaries_of(self, record: bytes) -> Iterator[bytes]:
         """Yields the Binaries whose securityContext is `record`."""
-        siblings = [each for each, _ in RECORD.page(self.state, owner_of(record), RECORDS_MAX)]
+        siblings = [each for each, _ in RECORD.scan(self.state, owner_of(record))]
         for binary, entry in self.gateway.record_index.entries(siblings, "Binary").items():
             if any(it == record_id(record) for _, it in entry.references.get(SECURITY_CONTEXT, ())):
                 yield binary

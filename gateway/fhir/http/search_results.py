@@ -111,16 +111,24 @@ async def pseudonyms(context: RequestContext, owners: Sequence[bytes]) -> tuple[
     return await context.in_thread(fetch) if owners else ()
 
 
+async def with_merged(context: RequestContext, query: Query) -> Query:
+    """Returns `query` with the pseudonyms that were merged with each patient whom it refers to."""
+    criteria: list[Criterion] = []
+    for each in query.criteria:
+        if isinstance(each, Filter) and each.parameter.compartment and not each.modifier:
+            owners = await pseudonyms(context, scope_of(Query(query.type, (each,))).owners)
+            merged = (ReferenceOperand("Patient", owner.hex()) for owner in owners)
+            criteria.append(replace(each, operands=(*each.operands, *merged)))
+        else:
+            criteria.append(each)
+    return replace(query, criteria=tuple(criteria))
+
+
 async def open_missing(context: RequestContext, owner: bytes) -> dict[bytes, Opened]:
     """Decrypts and indexes the visible records of `owner` that are not indexed yet, logging the
     reads. Raises `Unknown`, `Erased`, or `Denied` if there are records but none is visible."""
-    record_index = context.gateway.record_index
-
-    def missing() -> tuple[bytes, ...]:
-        with record_index.view(context.requester) as view:
-            return view.missing(owner)
-
-    return await open_and_index(context, await context.in_search_thread(missing))
+    missing = await context.in_search_thread(partial(context.missing, owner))
+    return await open_and_index(context, missing)
 
 
 async def open_and_index(context: RequestContext, records: Sequence[bytes]) -> dict[bytes, Opened]:
@@ -167,10 +175,14 @@ async def find(context: RequestContext, query: Query, position: Position | None)
     scope = scope_of(query)
     for _ in range(ATTEMPTS_MAX):
         opened, denials = await _opened_for(context, scope)
-        logged = await patient_searches.log_named(context, [query])
+        named = await patient_searches.named(context, [query])
+        if patient_searches.is_indirect(query) and (others := named - set(scope.owners)):
+            more, denied = await _opened_for(context, Scope(tuple(sorted(others)), ()))
+            opened, denials = opened | more, denials + denied
+        logged = await context.logged(named)
         if patient_searches.is_unlogged(logged, query):
             await context.confirm_consents()
-        found = await context.in_search_thread(partial(_found, logged, query, position))
+        found = await context.in_search_thread(partial(_found, logged, query, position, named))
         page = await read_page(context, (*found.matches, *found.included), opened)
         if page is not None:
             matches, included = (
@@ -203,9 +215,12 @@ async def _opened_for(
     return opened, tuple(denials)
 
 
-def _found(context: RequestContext, query: Query, position: Position | None) -> SearchResult:
+def _found(
+    context: RequestContext, query: Query, position: Position | None, named: set[bytes]
+) -> SearchResult:
     with context.view(logged_only=not patient_searches.is_lookup(query)) as view:
         found = view.find(query, position)
+        patient_searches.note_unopened(context, view, query, named)
         known = context.gateway.record_index.known(found.included)
     # Drop included resources of types that the token may not read.
     kept = tuple(each for each in found.included if context.may("r", known[each].type))
@@ -250,7 +265,7 @@ async def match_conditions(
     # Other conditional writes are waiting, so do not queue behind the caller's own searches.
     context = replace(context.fresh(), is_urgent=True)
     queries = await context.in_search_thread(lambda: {it: _query(context, it) for it in conditions})
-    logged = await patient_searches.log_named(context, list(queries.values()))
+    logged = await context.logged(await patient_searches.named(context, list(queries.values())))
     context.omitted.raise_if_unavailable()
 
     def fetch() -> dict[Lookup, tuple[str, ...]]:

@@ -91,7 +91,9 @@ def searchable_types(context: RequestContext, parameter: str = "_id") -> list[st
 
 
 def _without_types(pairs: Sequence[tuple[str, str]]) -> tuple[list[str], list[tuple[str, str]]]:
-    named = (each for name, value in pairs if name == "_type" for each in value.split(","))
+    named = (
+        each for name, value in pairs if name == "_type" and value for each in value.split(",")
+    )
     types = [known_type(each, "http._type") for each in dict.fromkeys(named)]
     return types, [each for each in pairs if each[0] != "_type"]
 
@@ -102,7 +104,7 @@ def _query(
     if len(types) > 1 and not LEDGER_TYPES.isdisjoint(types):
         text = f"{', '.join(sorted(LEDGER_TYPES))} must each be searched separately"
         raise problem(400, "search.unsupported", text, "http._type", code="not-supported")
-    normalized = [_ACCURATE if each == _TOTAL_METHOD else each for each in pairs]
+    normalized = [_ACCURATE if each == _TOTAL_METHOD else each for each in pairs if each[1]]
     queries = []
     for each in types:
         check_interaction(each, "search-type", "http.type")

@@ -32,6 +32,7 @@ from gateway.fhir.model.search.criteria import (
     ReferenceOperand,
     TextOperand,
     TokenOperand,
+    by_number,
 )
 from gateway.fhir.model.search.parameters import ID, LAST_UPDATED, TYPES, Parameter
 from gateway.fhir.model.search.ranges import implied, nearby
@@ -89,7 +90,11 @@ class Conditions:
             case Has():
                 return self._is_referred_to(criterion, number)
             case Filter():
-                return self._filter_condition(resource_type, criterion, number)
+                fits = self._filter_condition(resource_type, criterion, number)
+                chain = by_number(criterion)
+                return (
+                    any_of([fits, self._leads_to(resource_type, chain, number)]) if chain else fits
+                )
 
     def _leads_to(self, resource_type: str, chain: Chain, number: str) -> str:
         sql, param = self._sql, self._keys.parameter(resource_type, chain.parameter.name)
@@ -143,10 +148,13 @@ class Conditions:
                 if not lookup.listed:
                     return None
                 param = "" if lookup.param is None else f"v.param = {lookup.param} AND "
-                return _union(
+                sources = [
                     self._list(lookup.table, f"{param}({each})", ordered=lookup.ordered)
                     for each in lookup.alternatives
-                )
+                ]
+                chain = by_number(criterion)
+                chained = self._referrers(resource_type, chain) if chain else None
+                return _union([*sources, chained] if chained else sources)
             case Chain():
                 return self._referrers(resource_type, criterion)
             case Has():
@@ -294,7 +302,8 @@ class Conditions:
             if OWNER_HEX.match(name):
                 keys.append(self._keys.compartment(bytes.fromhex(name)))
             select = (
-                f"SELECT id, type FROM names v WHERE {one_of('key', keys)} AND {sql.permits('v')}"
+                f"SELECT id, type FROM names v WHERE {one_of('key', keys)} AND merged = 0"
+                f" AND {sql.permits('v')}"
             )
             if RECORD_HEX.match(name):
                 select += (

@@ -224,6 +224,15 @@ class Index:
                 f"UPDATE {table} SET grp = ? WHERE id = ?", [(grp, each[0]) for each in found]
             )
 
+    def relink(self, rows: Rows, owner: bytes, persons: Sequence[bytes]) -> None:
+        """Makes the records of all `persons` refer to the Patients of `owner`, so that chains,
+        `_has` and includes follow merges."""
+        others = [self.keys.compartment(each) for each in persons if each != owner]
+        select = "SELECT id, grp FROM names WHERE key = ? AND merged = 0"
+        for number, grp in rows.all(select, (self.keys.compartment(owner),)):
+            rows.run("DELETE FROM names WHERE id = ? AND merged = 1", (number,))
+            _insert(rows, "names", [(number, key, "Patient", 1, grp) for key in others])
+
     def edition(self, rows: Rows) -> str | None:
         """Returns the version of the indexing rules that built this index, or None if unset."""
         edition: str | None = rows.value("SELECT edition FROM index_edition")

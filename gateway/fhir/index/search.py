@@ -1,6 +1,6 @@
 """Runs searches and history queries on the part of the index that one reader may see."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
 from functools import cache, partial
 from hashlib import blake2b
@@ -8,12 +8,12 @@ from typing import Final, NamedTuple
 
 from gateway.database import Rows
 from gateway.database.sqlite import in_memory
-from gateway.fhir.index.conditions import leads_to
+from gateway.fhir.index.conditions import Conditions, leads_to
 from gateway.fhir.index.index import Index
-from gateway.fhir.index.matches import Matches
+from gateway.fhir.index.matches import Matches, id_at
 from gateway.fhir.index.statements import EVERYTHING, ReaderFilter, Statements, any_of, one_of
 from gateway.fhir.index.tables import TIME_SHIFT, first_id, records_of
-from gateway.fhir.model.search.criteria import Include
+from gateway.fhir.model.search.criteria import Criterion, Include
 from gateway.fhir.model.search.index import (
     INCLUDED_MAX,
     History,
@@ -22,7 +22,7 @@ from gateway.fhir.model.search.index import (
     SearchResult,
     Version,
 )
-from gateway.fhir.model.search.parameters import parameters_of
+from gateway.fhir.model.search.parameters import TYPES, parameters_of
 from gateway.fhir.model.search.query import Query
 from ledger.ids import OWNER_BYTES
 
@@ -32,6 +32,20 @@ TOTAL_MAX: Final = 10_000
 """The most matches counted unless the query asks for an accurate total."""
 ITERATIONS_MAX: Final = 3
 """The most times that `_include:iterate` or `_revinclude:iterate` is applied."""
+_FIRST_TYPES: Final = ("Patient", "AllergyIntolerance", "MedicationRequest", "MedicationStatement")
+"""These come first in a compartment, so that a client can show a summary from the first page."""
+
+
+class Compartment(NamedTuple):
+    """A selection of the records of `owners`. `since_ms` excludes those last updated earlier, and
+    `without` those that match the criterion for their type. `types`, if given, and `allows`
+    restrict the types."""
+
+    owners: Sequence[bytes]
+    since_ms: int | None = None
+    types: Sequence[str] = ()
+    without: Mapping[str, Criterion] = {}
+    allows: Callable[[str], bool] = bool
 
 
 class _Resource(NamedTuple):
@@ -78,23 +92,43 @@ class Search:
         return {owner for (owner,) in found}
 
     def compartment(
-        self, owner: bytes, since_ms: int | None = None, types: Sequence[str] = ()
-    ) -> tuple[bytes, ...]:
-        """Returns the ids of a patient's visible records. Patient resources written by
-        organizations come first, and the rest follow newest first.
-
-        `since_ms` excludes records last updated earlier. `types`, if given, restricts the types.
-        """
+        self, wanted: Compartment, count: int, position: Position | None = None
+    ) -> SearchResult:
+        """Returns `count` of a patient's visible records after the cursor `position`, whose
+        `offset` is a rank. Patient resources written by organizations come first, then the other
+        `_FIRST_TYPES`, then the rest. Records of the same rank are sorted newest first."""
         sql = self._statements()
-        low, high = map(sql.bind, records_of(owner))
-        found = sql.all(
-            f"SELECT record FROM resource r WHERE record BETWEEN {low} AND {high}"
-            f" AND public = 0 AND has IS NOT NULL AND {sql.permits('r')}"
-            f" AND id + 0 >= {first_id(since_ms or 0)}"
-            + (f" AND type {sql.among(set(types))}" if types else "")
-            + f" ORDER BY type <> 'Patient' OR author = {sql.bind(owner)}, id DESC"
+        conditions, ranges = Conditions(sql), map(records_of, wanted.owners)
+        excluded = any_of(
+            f"r.type = {sql.bind(kind)} AND {conditions.condition_for(kind, each, 'r.id')}"
+            for kind, each in wanted.without.items()
         )
-        return tuple(record for (record,) in found)
+        ranks = " ".join(f"WHEN '{kind}' THEN {2 * at}" for at, kind in enumerate(_FIRST_TYPES))
+        reported = f"type = 'Patient' AND author = substr(record, 1, {OWNER_BYTES})"
+        select = " UNION ALL ".join(
+            f"SELECT id, record, type, CASE WHEN {reported} THEN 1"
+            f" ELSE CASE type {ranks} ELSE {2 * len(_FIRST_TYPES)} END END AS place"
+            f" FROM resource r WHERE record BETWEEN {sql.bind(low)} AND {sql.bind(high)}"
+            f" AND public = 0 AND has IS NOT NULL AND {sql.permits('r')}"
+            f" AND id + 0 >= {first_id(wanted.since_ms or 0)} AND NOT {excluded}"
+            + (f" AND type {sql.among(set(wanted.types))}" if wanted.types else "")
+            for low, high in ranges
+        )
+        counted = sql.all(f"SELECT type, count(*) FROM ({select}) found GROUP BY type")
+        totals = {kind: total for kind, total in counted if wanted.allows(kind)}
+        if not totals:
+            return SearchResult((), 0)
+        rest = "1 = 1"
+        if position is not None:
+            rest = f"(place, -id) > ({position.offset}, -{id_at(sql, position)})"
+        found = sql.all(
+            f"SELECT id, record, place FROM ({select} LIMIT {1 << 62} OFFSET 0) found"
+            f" WHERE type {sql.among(totals)} AND {rest} ORDER BY place, id DESC LIMIT {count + 1}"
+        )
+        number, last, rank = found[:count][-1] if found else (0, b"", 0)
+        following = Position(0, rank, last, _time(number)) if len(found) > count else None
+        records = tuple(record for _, record, _ in found[:count])
+        return SearchResult(records, sum(totals.values()), next=following)
 
     def history(
         self, types: Iterable[str], since_ms: int | None, count: int, position: Position | None
@@ -270,10 +304,10 @@ def _referrers(sql: Statements, include: Include, resource_type: str) -> str | N
 def _parameters(sql: Statements, include: Include, target: str) -> dict[int, tuple[str, ...]]:
     """Returns the reference parameters that `include` follows to the type `target` (`""` for any).
     The result maps each parameter's hash to its target types."""
-    named = [include.parameter] if include.parameter else parameters_of(include.source).values()
     return {
-        sql.keys.parameter(include.source, each.name): (target,) if target else each.targets
-        for each in named
+        sql.keys.parameter(source, each.name): (target,) if target else each.targets
+        for source in ((include.source,) if include.source else sorted(TYPES))
+        for each in ([include.parameter] if include.parameter else parameters_of(source).values())
         if each.kind == "reference" and (not target or leads_to(each, target))
     }
 

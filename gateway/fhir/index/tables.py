@@ -24,7 +24,7 @@ SUFFIX_BYTES: Final = 12
 SUFFIX: Final = f"substr(record, {RECORD_BYTES - SUFFIX_BYTES + 1})"
 SCHEMA: Final = Schema(
     "search",
-    1,
+    2,
     (
         # `has` is one digit per search parameter of the type. It is NULL if the record is not
         # searchable: deleted, amended since it was indexed, or not a FHIR resource.
@@ -34,6 +34,7 @@ SCHEMA: Final = Schema(
             " grp bigint)"
         ),
         "CREATE UNIQUE INDEX resource_record ON resource (record)",
+        "CREATE INDEX resource_type ON resource (type, record)",
         f"CREATE INDEX resource_suffix ON resource ({SUFFIX})",
         "CREATE TABLE entries (id {id}, entry {bytes})",
         (
@@ -45,8 +46,9 @@ SCHEMA: Final = Schema(
             " PRIMARY KEY (param, key, id) {include:grp}) {clustered}"
         ),
         "CREATE INDEX refers_id ON refers (id, param, key)",
+        # `merged` marks the names that a Patient has only because of a merge.
         (
-            "CREATE TABLE names (id bigint, key bigint, type {text}, grp bigint,"
+            "CREATE TABLE names (id bigint, key bigint, type {text}, merged bigint, grp bigint,"
             " PRIMARY KEY (key, id) {include:grp}) {clustered}"
         ),
         "CREATE INDEX names_id ON names (id, key)",
@@ -224,7 +226,7 @@ def rows_of(keys: Keys, resource: Indexed) -> dict[str, set[Values]]:
     return {
         "terms": terms_of(keys, entry),
         "refers": set(_refers(keys, resource)),
-        "names": {(key, entry.type) for key in _names(keys, resource)},
+        "names": {(key, entry.type, 0) for key in _names(keys, resource)},
         "texts": set(_texts(keys, entry)),
         "dates": {
             (keys.parameter(entry.type, name), *each)

@@ -91,7 +91,9 @@ class Hospital(Harness):
             owner=HOSPITAL_A,
             next_block_ms=lambda: self.next_block.timestamp_ms,
         )
-        self.visibility = Visibility(self.database, submitter, regroup, lambda *_: None)
+        self.visibility = Visibility(
+            self.database, submitter, regroup, lambda *_: None, lambda *_: None
+        )
         vars(self.visibility)["_blocks"] = SimpleNamespace(read=self.blocks.get)
 
     def commit(self, *transactions: Prepared) -> Execution:

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from decimal import Decimal
 from typing import Literal, NamedTuple, TypeAlias
 
-from gateway.fhir.model.search.parameters import Parameter
+from gateway.fhir.model.search.parameters import Parameter, parameters_of
 from gateway.fhir.model.search.ranges import DateRange, Prefix
 
 Modifier: TypeAlias = Literal["", "exact", "contains", "not", "text", "identifier", "below"]
@@ -107,12 +107,21 @@ class SortKey(NamedTuple):
 
 class Include(NamedTuple):
     """An `_include` or `_revinclude`. `parameter` is the reference (None for all) that leads from
-    resources of type `source` to those of type `target` (`""` for any)."""
+    resources of type `source` to those of type `target`. Either type is `""` for any."""
 
     source: str
     parameter: Parameter | None
     target: str
     iterate: bool
+
+
+def by_number(wanted: Filter) -> Chain | None:
+    """Returns the chain `patient.identifier` for `patient:identifier`, which matches it too.
+    Otherwise, a list by patient number would omit the records that refer to the Patient by id."""
+    if wanted.modifier != "identifier" or not wanted.parameter.compartment:
+        return None
+    number = Filter(parameters_of("Patient")["identifier"], "", wanted.operands)
+    return Chain(wanted.parameter, (("Patient", number),))
 
 
 def depth(criterion: Criterion) -> int:
@@ -129,6 +138,8 @@ def depth(criterion: Criterion) -> int:
 def parameters(criterion: Criterion, resource_type: str) -> Iterator[tuple[str, Parameter]]:
     """Yields every (type, parameter) that `criterion` reads. The caller needs a scope for each."""
     match criterion:
+        case Filter() if chain := by_number(criterion):
+            yield from parameters(chain, resource_type)
         case Filter() | Composite() | Missing():
             yield resource_type, criterion.parameter
         case Chain(parameter=parameter, branches=branches):

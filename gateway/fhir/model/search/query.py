@@ -387,8 +387,8 @@ class _Parser:
             self._used.append((name, value))
 
     def _include(self, stem: str, name: str, value: str, *, iterate: bool) -> Include:
-        if value == "*" and stem == "_include":
-            return Include(self._type, None, "", iterate)
+        if value == "*":
+            return Include(self._type if stem == "_include" else "", None, "", iterate)
         source, _, rest = value.partition(":")
         reference, _, target = rest.partition(":")
         wrong = SearchProblem("search.wrong_include", name, "expected Type:reference[:Type]")

@@ -318,11 +318,10 @@ def test_few_places_use_the_index_without_logging() -> None:
     assert found == {
         "fhir/http/binaries.py": 1,  # Checks the type after the read is logged.
         "fhir/http/context.py": 1,
-        "fhir/http/everything.py": 1,  # Finds unindexed records, which are then read.
         "fhir/http/ledger_resources.py": 5,  # Logs a Provenance, and hides types in AuditEvents.
         "fhir/http/patient_searches.py": 1,  # Finds the patients to log.
         "fhir/http/reads.py": 1,  # Finds the Patient of a pseudonym.
-        "fhir/http/search_results.py": 3,  # Finds unindexed records, and looks up Patients.
+        "fhir/http/search_results.py": 2,  # Looks up Patients.
         "fhir/http/searches.py": 1,  # Finds included records, which are then read.
         "fhir/http/transactions.py": 2,  # Logs a wrong type, and finds the Patient of a pseudonym.
         "http/accesses.py": 2,  # Flags accesses for a privacy officer, without the data.

@@ -96,7 +96,8 @@ async def test_pages_of_everything_start_with_the_summary_and_are_one_read(
         log = [each for each in harness.accesses(pseudonym) if each.organization == "hospital-b"]
         assert sum(each.reads for each in log) == 2 * readings, "one for each category"
         assert all(each.records == () for each in log)
-    assert (await harness.b.get(f"/{subject}/$everything")).reason == "read.too_large"
+    unpaged = await harness.b.get(f"/{subject}/$everything")
+    assert (len(unpaged.resources), unpaged.document["total"]) == (4, 9)
     await harness.revoke(wallet, consent)
     assert (await harness.b.get(following)).resources == []
 

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from gateway.database import Database
 from gateway.fhir.index.index import TABLES, Index
-from gateway.fhir.index.search import Search
+from gateway.fhir.index.search import Compartment, Search
 from gateway.fhir.index.statements import ReaderFilter, one_of
 from gateway.fhir.model.search.index import Group, Position, SearchItem, SearchResult
 from gateway.fhir.model.search.query import Query
@@ -81,4 +81,4 @@ class Stored:
         types: Sequence[str] = (),
     ) -> tuple[bytes, ...]:
         with self.search(sees) as search:
-            return search.compartment(owner, since_ms, types)
+            return search.compartment(Compartment((owner,), since_ms, types), 10_000).matches

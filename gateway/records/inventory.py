@@ -1,0 +1,163 @@
+"""Remembers which of a patient's records the index lacks, so that a search need not list them all.
+
+The first request for a patient lists their records. Later requests examine only those that blocks
+have changed since. The inventory is a cache in memory and grants no access: `Permissions` still
+decides about every record that it names.
+"""
+
+import threading
+from collections import OrderedDict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Final
+
+from gateway.fhir.index.index import IndexedRecord
+from gateway.follower import BlockReader, FollowedBlock, tip_height
+from gateway.records.permissions import PAGE, Permissions, ReadPlan
+from gateway.records.permitted_periods import GroupKey
+from ledger import queries
+from ledger.access.decision import author_of
+from ledger.ids import owner_of
+from ledger.records.scopes import is_record_erased
+from ledger.schema.care import ErasureApprove
+from ledger.schema.person import RecordMove
+from ledger.schema.record import RECORD, RecordAmend, RecordEntry, RecordPut, RecordRetract
+from ledger.state import DecodedState
+from node.backend import Backend
+
+OWNERS_MAX: Final = 2_048
+NOTED_MAX: Final = 1 << 18
+"""The most record ids that are remembered. The patients who were used longest ago are dropped."""
+BEHIND_BLOCKS_MAX: Final = 256
+"""The most blocks that are read to catch up. Beyond that, the inventory starts over."""
+_WRITES: Final = (RecordPut, RecordAmend, RecordRetract, RecordMove)
+
+
+@dataclass(slots=True, repr=False)
+class _Holdings:
+    """One owner's records: one of each category and author, and those that may not be indexed."""
+
+    samples: dict[GroupKey, bytes] | None = None
+    unindexed: dict[GroupKey, set[bytes]] = field(default_factory=dict)
+    changed: set[bytes] = field(default_factory=set)
+    size: int = 0
+    lock: threading.Lock = field(default_factory=threading.Lock)
+
+
+class Inventory:
+    """Its synchronous methods block, are thread-safe, and raise like `Permissions.plans_of`."""
+
+    def __init__(
+        self, backend: Backend, known: Callable[[Sequence[bytes]], Mapping[bytes, IndexedRecord]]
+    ) -> None:
+        self._backend = backend
+        self._known = known
+        self._blocks = BlockReader(backend, frozenset({*_WRITES, ErasureApprove}))
+        self._owners: OrderedDict[bytes, _Holdings] = OrderedDict()
+        self._height = 0
+        self._lock = threading.Lock()
+
+    def missing(self, permissions: Permissions, owner: bytes) -> tuple[bytes, ...]:
+        """Returns the permitted records of `owner` whose current version is not indexed."""
+        groups = permissions.readable_groups(owner)
+        _, unindexed = self._look(owner, [GroupKey(owner, *each) for each in groups])
+        return tuple(each.record for each in permissions.plans_of(owner, sorted(unindexed)))
+
+    def covering(self, permissions: Permissions, owner: bytes) -> list[ReadPlan]:
+        """Returns reads whose log entries cover every permitted record of `owner`. One read is
+        enough for a category and author that is permitted as a whole."""
+        groups = permissions.readable_groups(owner)
+        if all(each.permit for each in groups.values()):
+            samples, _ = self._look(owner, ())
+            wanted = {group: record for group, record in samples.items() if group[1:] in groups}
+            plans = permissions.plans_of(owner, wanted.values())
+            # The samples can be newer than the state that `permissions` uses.
+            if {(owner, each.category, each.author) for each in plans} == wanted.keys():
+                return plans
+        return permissions.plans_of(owner)
+
+    def forget(self, owner: bytes) -> None:
+        """Makes the next request list the records of `owner` again."""
+        with self._lock:
+            self._owners.pop(owner, None)
+
+    async def run(self) -> None:
+        """Notes the changes in each new block, until canceled."""
+        async for height in self._backend.heights(tip_height(self._backend)):
+            if not self._owners or height <= self._height:
+                continue
+            if height == self._height + 1 and (fresh := self._backend.fresh(height)) is not None:
+                self._note(self._blocks.from_memory(fresh))
+            else:
+                await self._backend.in_thread(self._catch_up)
+
+    def _catch_up(self) -> None:
+        tip = tip_height(self._backend)
+        with self._lock:
+            if not self._owners or tip - self._height > BEHIND_BLOCKS_MAX:
+                self._owners.clear()
+                self._height = max(self._height, tip)
+        while (height := self._height) < tip:
+            self._note(self._blocks.read(height + 1))
+
+    def _note(self, block: FollowedBlock) -> None:
+        with self._lock:
+            for action in (each.action for each in block.actions):
+                if isinstance(action, ErasureApprove):  # It can also end with the records restored.
+                    self._owners.pop(owner_of(action.erasure), None)
+                elif isinstance(action, _WRITES) and owner_of(action.record) in self._owners:
+                    self._owners[owner_of(action.record)].changed.add(action.record)
+            self._height = max(self._height, block.height)
+            if block.height % BEHIND_BLOCKS_MAX == 0:
+                self._trim()
+
+    def _trim(self) -> None:
+        size = sum(each.size + len(each.changed) for each in self._owners.values())
+        while size > NOTED_MAX or len(self._owners) > OWNERS_MAX:
+            _, oldest = self._owners.popitem(last=False)
+            size -= oldest.size + len(oldest.changed)
+
+    def _look(
+        self, owner: bytes, groups: Sequence[GroupKey]
+    ) -> tuple[dict[GroupKey, bytes], list[bytes]]:
+        """Returns one record of each category and author, and the unindexed ones in `groups`."""
+        self._catch_up()
+        with self._lock:
+            if owner not in self._owners:
+                self._trim()
+            held = self._owners.setdefault(owner, _Holdings())
+            self._owners.move_to_end(owner)
+        with held.lock:
+            with self._lock:
+                changed, held.changed = held.changed, set()
+            # If this fails halfway, the next request starts over.
+            samples, held.samples = held.samples, None
+            with self._backend.store.snapshot() as snapshot:
+                state = DecodedState(snapshot)
+                records: Iterable[tuple[bytes, RecordEntry | None]]
+                if samples is None or any(
+                    _group(state, record, queries.record(state, record)) != group
+                    for group, record in samples.items()
+                    if record in changed
+                ):
+                    samples, held.unindexed, records = {}, {}, RECORD.scan(state, owner)
+                else:
+                    changed.update(*(held.unindexed.pop(each, ()) for each in groups))
+                    records = ((each, queries.record(state, each)) for each in changed)
+                while page := dict(islice(records, PAGE)):
+                    known = self._known(list(page))
+                    for record, entry in page.items():
+                        if entry is not None and (group := _group(state, record, entry)):
+                            samples.setdefault(group, record)
+                            if record not in known or known[record].version != entry.version:
+                                held.unindexed.setdefault(group, set()).add(record)
+            held.samples, held.size = samples, len(samples) + sum(map(len, held.unindexed.values()))
+            return dict(samples), [it for each in groups for it in held.unindexed.get(each, ())]
+
+
+def _group(state: DecodedState, record: bytes, entry: RecordEntry | None) -> GroupKey | None:
+    """Returns the owner, category and author of a record, unless it is retracted or erased."""
+    if entry is None or entry.content is None or is_record_erased(state, record):
+        return None
+    return GroupKey(owner_of(record), entry.content.category, author_of(record, entry))

@@ -1,0 +1,64 @@
+"""Measures a search by patient as the patient's record grows."""
+
+import os
+from pathlib import Path
+from typing import Final
+
+from chain.keys import Suite
+from client.api import Client
+from client.crypto.category import Recipient
+from client.transport import Request, Transport
+from client.wallets.wallet import card, new_wallet
+from testnet.bench.gateway import BASE, Member
+from testnet.bench.load import CONTENT
+from testnet.bench.machine import cpu_time_s
+from testnet.bench.measures import WAIT_S, pids_of
+from testnet.creation import Settings, make_testnet
+from testnet.network import await_ready, operating, start, stop_all
+
+ALLERGY: Final = b'{"resourceType":"AllergyIntolerance","code":{"text":"Penicillin"}}'
+TRANSACTION_RECORDS: Final = 500
+ROUNDS: Final = 5
+
+
+async def search_cpu_ms(path: Path, sizes: tuple[int, ...], searches: int) -> list[float]:
+    """Returns the node's CPU time, in ms, for a search over HTTP that finds the one allergy of a
+    patient with each of `sizes` records. The patients take turns, in `ROUNDS` rounds of `searches`
+    searches. Uses a network of one node in `path`."""
+    testnet = make_testnet(path, Settings(1))
+    name = testnet.nodes[0].name
+    try:
+        await await_ready(testnet, start(testnet, [name]), lambda _: None)
+        (pid,) = pids_of(testnet)
+        async with operating(testnet, name, WAIT_S) as transport:
+            member = Member.of(testnet, name)
+            requests = [await _admit(transport, member, size) for size in sizes]
+            spent_s = [0.0] * len(sizes)
+            for place, request in [*enumerate(requests)] * ROUNDS:
+                before_s = cpu_time_s(pid)
+                for _ in range(searches):
+                    found = await transport.call(request)
+                    assert b'"total":1,' in found.body, "the search must find the allergy"
+                spent_s[place] += cpu_time_s(pid) - before_s
+        return [1_000 * each / (ROUNDS * searches) for each in spent_s]
+    finally:
+        stop_all(testnet)
+
+
+async def _admit(transport: Transport, member: Member, size: int) -> Request:
+    """Writes and indexes `size` records of a new patient, and returns the search for their allergy.
+    The records skip FHIR validation, which would take most of the time."""
+    patient = new_wallet("patient", None, os.urandom, suite=Suite.X25519)
+    builder = member.builder(member.wallet)
+    ours = Recipient(member.wallet.author, member.wallet.organization_keys[0].public)
+    key = builder.register_patient(card(patient), patient.signing_key, ours)
+    builder.put(ALLERGY, key)
+    search = Request("GET", f"{BASE}/AllergyIntolerance", {"patient": patient.principal.hex()})
+    for written in range(1, size, TRANSACTION_RECORDS):
+        for _ in range(min(TRANSACTION_RECORDS, size - written)):
+            builder.put(CONTENT, key)
+        await Client(transport).commit(builder)
+        # A search indexes new records at once, whereas background indexing is throttled.
+        await transport.call(search)
+        builder = member.builder(member.wallet)
+    return search

@@ -1,0 +1,187 @@
+"""A list of a patient's records is complete or says that it is not, and costs what it finds."""
+
+from collections.abc import Iterator
+from itertools import product
+from typing import Any
+from unittest.mock import create_autospec
+
+import pytest
+
+from client.builder import Provision
+from gateway.fhir.http import everything
+from gateway.fhir.model.search.parameters import parameters_of
+from gateway.records.permissions import Permissions
+from ledger.schema.person import PatientMerge, PatientSeparate
+from tests.gateway.fhir.http.subjects import about, owner, to, write
+from tests.gateway.http.harness import Harness, Hospital, Reply, observation, patient
+
+NUMBER = "urn:hospital-a|Liz-2"
+DETAILS = (f"identifier={NUMBER}", "family=Newname", "given=Anna&{0}family=Newname")
+"""Search parameters that match only the surviving Patient. `{0}` is the start of the chain."""
+
+
+async def change(harness: Harness, action: Any, first: str, second: str, *more: Any) -> None:
+    """Merges or separates two patients, with every approval."""
+    submitter, staff = harness.a.gateway.submitter, harness.a.staff
+    builder, pseudonyms = submitter.builder(), [bytes.fromhex(owner(it)) for it in (first, second)]
+    case = builder.new_case(pseudonyms[0])
+    builder.add(action(case, staff["clinician"].principal, pseudonyms[1], *more))
+    builder.approve_change(case, staff["auditor"])
+    for each in map(harness.wallet, pseudonyms):
+        builder.approve_by(each.principal, each.signing_key)
+    await submitter.commit(builder)
+
+
+async def two_patients(harness: Harness) -> tuple[str, str]:
+    (old,) = await write(harness, patient("Liz"))
+    (new,) = await write(
+        harness, patient("Liz", "2", name=[{"family": "Newname", "given": ["Anna"]}])
+    )
+    for each in (old, new):
+        await harness.grant(harness.wallet(bytes.fromhex(owner(each))))
+    return old, new
+
+
+def ways(new: str) -> Iterator[tuple[str, str]]:
+    """Yields each path from the Patient `new` to an Observation with the code `{code}`, and the
+    text that its response has if it reaches the Observation `{id}`."""
+    links = [name for name, each in parameters_of("Observation").items() if each.compartment]
+    assert {"patient", "subject"} <= set(links)
+    ids = (new.removeprefix("Patient/"), owner(new))
+    details = (*DETAILS, *(f"_id={each}" for each in ids))
+    for link, detail in product(links, details):
+        for chain in (f"{link}.", f"{link}:Patient."):
+            yield f"/Observation?{chain}{detail.format(chain)}", "{id}"
+        found = f"/Patient?{detail.format('')}"
+        yield f"{found}&_has:Observation:{link}:code={{code}}", ids[0]
+        yield f"{found}&_revinclude=Observation:{link}", "{id}"
+    for link in links:
+        yield f"/Observation?{link}:identifier={NUMBER}", "{id}"
+        yield f"/Observation?{link}={new}&code={{code}}&_include=Observation:{link}", "Newname"
+    for each in ids:
+        yield f"/Patient?_id={each}&_revinclude=*", "{id}"
+        yield f"?_type=Observation,Condition&patient={each}", "{id}"
+        for rest in ("Observation", "*", "$everything"):
+            yield f"/Patient/{each}/{rest}", "{id}"
+    yield f"/Observation?encounter.patient.identifier={NUMBER}", "{id}"
+    yield f"/Encounter?patient.identifier={NUMBER}&_revinclude=Observation:encounter", "{id}"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("who", ["clinician", "service"])
+async def test_every_way_follows_a_merge_to_what_another_hospital_wrote(
+    harness: Harness, who: str
+) -> None:
+    old, new = await two_patients(harness)
+    for wallet in (harness.wallet(bytes.fromhex(owner(each))) for each in (old, new)):
+        builder = harness.builder(wallet)
+        builder.grant_consent(wallet.principal, harness.a.gateway.submitter.owner, Provision())
+        await harness.finish(builder)
+    await change(harness, PatientMerge, old, new)
+    visit = (await harness.b.post("/Encounter", about("Encounter", to(owner_of(old))))).document
+    wrong = []
+    for number, (path, expected) in enumerate(ways(new)):
+        # Each way gets a record that hospital A has never opened.
+        code, encounter = {"coding": [{"code": f"c{number}"}]}, to(f"Encounter/{visit['id']}")
+        written = observation(owner_of(old), code=code, encounter=encounter)
+        made = await harness.b.post("/Observation", written)
+        assert made.status == 201, made.body
+        harness.clock.now_s += 0.01  # Results are sorted newest first.
+        reply = await harness.a.get(path.format(code=f"c{number}"), who=who)
+        # A service does not log the patients whom it searches by name, so it cannot open records.
+        if who == "service" and "family" in path:
+            assert is_incomplete(reply), path
+            await harness.a.get(f"/{new}/$everything?_count=1", who=who)
+            reply = await harness.a.get(path.format(code=f"c{number}"), who=who)
+        is_found = expected.format(id=made.document["id"]) in str(reply.resources)
+        if not is_found or is_incomplete(reply):
+            wrong.append(path)
+    assert not wrong
+
+
+def owner_of(reference: str) -> str:
+    return f"Patient/{owner(reference)}"
+
+
+def is_incomplete(reply: Reply) -> bool:
+    return b"search.incomplete" in reply.body
+
+
+async def test_search_by_number_follows_a_merge_until_it_is_undone(harness: Harness) -> None:
+    old, new = await two_patients(harness)
+    sample = [{"system": "urn:lab", "value": "77"}]
+    await write(harness, observation(old, identifier=sample))
+    by_number = f"patient.identifier={NUMBER}"
+
+    async def total() -> int:
+        reply = await harness.a.get(f"/Observation?{by_number}")
+        assert not is_incomplete(reply)
+        return int(reply.document["total"])
+
+    assert await total() == 0
+    await change(harness, PatientMerge, old, new)
+    assert await total() == 1
+    condition = {"If-None-Exist": f"{by_number}&identifier=urn:lab|77"}
+    again = await harness.a.post("/Observation", observation(new), headers=condition)
+    assert again.status == 200, again.body
+    for kind, count in (("Consent", 2), ("Provenance", 3)):
+        assert (await harness.a.get(f"/{kind}?patient={new}")).document["total"] == count, kind
+    await change(harness, PatientSeparate, old, new, ())
+    assert await total() == 0
+    assert is_incomplete(await harness.b.get(f"/Observation?{by_number}")), "B knows no numbers"
+
+
+async def test_empty_parameters_are_ignored_except_in_conditions(harness: Harness) -> None:
+    liz, _ = await harness.liz()
+    query = f"patient={liz.hex()}&code=&date=&_count=&_sort=&_include="
+    for path in (f"/Observation?{query}", f"?_type=Observation&_type=&{query}"):
+        reply = await harness.a.get(path)
+        assert (reply.status, len(reply.resources)) == (200, 1), reply.body
+        assert "code" not in str(reply.link("self"))
+    assert len((await harness.a.get(f"/Patient/{liz.hex()}/$everything?_type=")).resources) == 2
+    assert (await harness.a.get("/Observation?patient=")).reason == "search.no_person"
+    deletion = await harness.a.delete(f"/Observation?patient={liz.hex()}&code=")
+    assert deletion.reason == "search.empty_value"
+    both = await harness.a.get(f"/Patient?_id={liz.hex()}&_revinclude=*")
+    assert [each["resourceType"] for each in both.resources] == ["Patient", "Observation"]
+
+
+async def pages(hospital: Hospital, path: str | None) -> list[list[str]]:
+    found = []
+    while path is not None:
+        reply = await hospital.get(path)
+        assert reply.status == 200, reply.body
+        found.append([each["id"] for each in reply.resources])
+        path = reply.link("next")
+    return found
+
+
+async def test_requests_examine_only_the_records_that_they_return(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pseudonym, wallet = await harness.liz()
+    liz = f"Patient/{pseudonym.hex()}"
+    await harness.grant(wallet)
+    (allergy, *_) = await write(
+        harness, about("AllergyIntolerance", to(liz)), *[observation(liz)] * 40
+    )
+    planned = create_autospec(Permissions._plan_in, side_effect=Permissions._plan_in)
+    monkeypatch.setattr(Permissions, "_plan_in", planned)
+    search = f"/AllergyIntolerance?patient={liz}"
+    for hospital in (harness.a, harness.b):
+        await hospital.get(search)
+        await write(harness, observation(liz))
+        for path in (search, f"/{liz}", f"/{liz}/$everything?_count=2"):
+            planned.reset_mock()
+            assert (await hospital.get(path)).status == 200
+            assert planned.call_count <= 10, path
+    # A category that is emptied and filled again is still searched.
+    assert (await harness.a.delete(f"/{allergy}")).status == 204
+    assert (await harness.b.get(search)).document["total"] == 0
+    await write(harness, about("AllergyIntolerance", to(liz)))
+    assert (await harness.b.get(search)).document["total"] == 1
+
+    monkeypatch.setattr(everything, "EVERYTHING_RECORDS_MAX", 20)
+    found = await pages(harness.b, f"/{liz}/$everything")
+    assert list(map(len, found)) == [20, 20, 5]
+    assert len({each for page in found for each in page}) == 45
