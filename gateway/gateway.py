@@ -111,11 +111,20 @@ class Gateway:
         self.category_rules = settings.category_rules
         self.record_index = RecordIndex(submitter, vault, self.keyring, self.time_zone)
         self.search_executor = FairExecutor()
-        self.known_patients = KnownPatients(submitter.backend, vault, settings.patient_systems)
+        self.known_patients = KnownPatients(
+            submitter.backend,
+            vault,
+            settings.patient_systems,
+            partial(self._height, PatientRepairs.name),
+        )
         self.repairs = PatientRepairs(submitter, vault, self.reader, self.writer)
         self.identity_feeds = settings.identity_feeds
         self.eraser = Eraser(
-            submitter, self.database, [self.record_index.forget], self._has_former_database
+            submitter,
+            self.database,
+            [self.record_index.forget],
+            self._has_former_database,
+            self.indexed,
         )
         self.eraser.add_forget_hook(self.key_rotator.expiry.forget)
         signed_in = EncryptedMap(self.database, STAFF_NAMESPACE)

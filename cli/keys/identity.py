@@ -59,8 +59,12 @@ def _details(listed: ListedChange) -> str:
         shown = fingerprint(GenesisPrincipal(entry.patients[0], "patient", *keys))
         is_contested = entry.withdrawal is not None and entry.status == "waiting"
         return f"{shown}, withdrawal requested" if is_contested else shown
-    moved = "into" if entry.kind == "merge" else f"{len(entry.records)} record(s) to"
-    return f"{moved} {entry.patients[1].hex()}"
+    moved = f"{len(entry.records)} record(s) to" if entry.kind == "separation" else "into"
+    corrected = (
+        f", name or birth date changed by {each.principal.hex()} at {format_time(each.signed_ms)}"
+        for each in entry.corrections
+    )
+    return f"{moved} {entry.patients[1].hex()}{''.join(corrected)}"
 
 
 @identity.command()

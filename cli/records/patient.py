@@ -78,6 +78,20 @@ async def merge(session: Session, patient: bytes, into: bytes) -> None:
 
 @patient.command()
 @click.argument("patient", type=PRINCIPAL_ID)
+@click.option("--into", type=PRINCIPAL_ID, required=True, help="The pseudonym on the card.")
+@personal_command
+async def join(session: Session, patient: bytes, into: bytes) -> None:
+    """Propose to join your hospital's patient to their record at another hospital.
+
+    The patient must have no keys at your hospital, and must permit you to read the other record.
+    All that your hospital wrote then moves there, and their record number leads there.
+    """
+    pair = {"patient": patient.hex(), "into": into.hex()}
+    print_proposal(await session.api.post_json(f"{_ROUTES}/join", pair))
+
+
+@patient.command()
+@click.argument("patient", type=PRINCIPAL_ID)
 @click.option(
     "--record",
     "records",

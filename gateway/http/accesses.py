@@ -131,8 +131,8 @@ async def list_flagged_accesses(call: Call) -> web.Response:
     *paginated(CHANGE_CURSOR_BYTES),
 )
 async def list_named_changes(call: Call) -> web.Response:
-    """Lists the first keys, key recoveries, merges and separations that this organization's staff
-    proposed, oldest first."""
+    """Lists the first keys, key recoveries, merges, separations and joins that this organization's
+    staff proposed, oldest first."""
     owner = organization_owner(_own_organization(call))
     names = await call.backend.in_thread(gateway_of(call).staff_names.current)
     from_ms, until_ms = call.arguments["from"], call.arguments["until"]

@@ -1,4 +1,4 @@
-"""Patient identity routes for hospital staff and systems: duplicates, merges and separations."""
+"""Routes for patient identities: duplicates, merges, separations and joins."""
 
 import logging
 from collections.abc import Iterator
@@ -62,7 +62,7 @@ class Duplicates(Record, frozen=True):
 
 
 class Merge(Record, frozen=True):
-    """A request to merge `patient` into `into`, the pseudonym that is used from then on."""
+    """A request to merge or join `patient` into `into`, the pseudonym that is used from then on."""
 
     patient: PrincipalId
     into: PrincipalId
@@ -78,7 +78,7 @@ class Separate(Record, frozen=True):
 
 
 class ProposedMerge(Record, frozen=True):
-    """The identity change for a merge. An `unconfirmed` one is already in effect."""
+    """The identity change for a merge or a join. An `unconfirmed` merge is already in effect."""
 
     change: CaseId
     status: ChangeStatus
@@ -98,8 +98,8 @@ def _identity_conflict(other: AnotherPerson) -> Problem:
     return Problem(
         409,
         CONTRADICTED,
-        "the listed fields contradict the hospital's Patient record, so these are two "
-        "different people",
+        "the listed fields contradict the hospital's Patient record, or are missing for a join, so "
+        "these may be two different people",
         field=", ".join(f"body.{each}" for each in other.elements),
         fix="correct these fields, either in the request or in the existing Patient",
     )
@@ -172,6 +172,29 @@ async def merge_patients(call: Call) -> web.Response:
             await gateway.reader.open(Requester(caller.principal, "TREAT"), records)
             await call.backend.in_thread(lambda: gateway.known_patients.check_mergeable(*pair))
         change = await gateway.repairs.merge(*pair, None if is_feed else caller.principal)
+    return _proposed(call, change)
+
+
+@PATIENT_ROUTES.route(
+    "POST /v1/gateway/patients/join",
+    fhir("u", "Patient"),
+    responds_with(ProposedMerge),
+    body=(Media(JSON, Merge),),
+    problems=(400, 404, 409, 410, 413, 415, 422, 503),
+)
+async def join_patients(call: Call) -> web.Response:
+    """Proposes to move this hospital's records about a patient to the pseudonym on their card.
+
+    The card's owner must permit the caller to read, and both Patients must have the same name and
+    birth date. A privacy officer must approve, and the patient agrees or has time to object.
+    """
+    body = from_document(Merge, await read_document(call.request))
+    repairs, caller = gateway_of(call).repairs, call.authenticated.principal
+    with _as_problems():
+        return _proposed(call, await repairs.join(body.patient, body.into, caller))
+
+
+def _proposed(call: Call, change: bytes) -> web.Response:
     entry = IDENTITY_CHANGE.get(decoded(call.backend.store.state), change)
     assert entry is not None, "a committed identity change is missing from the state"
     return call.reply(ProposedMerge(change, entry.status))

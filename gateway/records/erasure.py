@@ -6,7 +6,8 @@ Every step is idempotent, so the work is simply repeated after a crash.
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -56,9 +57,12 @@ class Eraser:
         database: Database,
         forget: Sequence[Forget],
         has_former_database: Callable[[], bool],
+        indexed: Callable[[], Awaitable[None]],
     ) -> None:
         """`submitter` confirms erasures on the chain, but not while `has_former_database` reports a
-        copy that they do not reach. `database` is purged after each erasure."""
+        copy that they do not reach. `database` is purged after each erasure. `indexed` waits
+        for the record index."""
+        self._indexed = indexed
         self._has_former_database = has_former_database
         self._database = database
         self._backend = submitter.backend
@@ -78,6 +82,10 @@ class Eraser:
             if entry is not None and entry.status == "erased":
                 await self._erase(erasure, entry)
         moved = [each.action for each in block.actions if isinstance(each.action, RecordMove)]
+        if moved:
+            # Otherwise a moved Patient's number would be unknown for a moment, and registered anew.
+            with suppress(Busy):
+                await self._indexed()
         for move in moved:
             await self._backend.in_thread(
                 partial(self.forget, owner_of(move.record), None, move.record)

@@ -6,7 +6,7 @@ The ledger determines which pseudonyms belong to the same person.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager
 from itertools import combinations
 from typing import Final, NamedTuple
@@ -22,10 +22,11 @@ from gateway.fhir.model.demographics import (
 )
 from gateway.keys.vault import Correction, Vault
 from gateway.turns import awaiting_turn
-from ledger.identity.persons import are_separated, same_person, survivor
+from ledger.identity.persons import are_separated, join_of, same_person, survivor
 from ledger.ids import owner_of
+from ledger.records.scopes import is_record_erased
 from ledger.state import DecodedState, decoded
-from node.backend import Backend
+from node.backend import Backend, Busy
 
 CONTRADICTED: Final = "patient.another_person"
 
@@ -52,7 +53,15 @@ class KnownPatients:
     """The hospital's patient matcher. `systems` are the identifier systems that identify people.
     Its synchronous methods are blocking."""
 
-    def __init__(self, backend: Backend, vault: Vault, systems: Iterable[str]) -> None:
+    def __init__(
+        self,
+        backend: Backend,
+        vault: Vault,
+        systems: Iterable[str],
+        moved_height: Callable[[], int],
+    ) -> None:
+        """`moved_height` returns the height of the last block whose moves have been done."""
+        self._moved_height = moved_height
         self._backend = backend
         self._vault = vault
         self._systems = frozenset(systems)
@@ -131,6 +140,15 @@ class KnownPatients:
         if not issued_by((number,), self._systems):
             return None
         return {patient for patient, _ in self._with_number(self._state(), number)}
+
+    def check_moved(self, state: DecodedState, record: bytes) -> None:
+        """Raises `Busy` while a join is moving `record` or other records of its patient, because a
+        write would find only some of them. A move that has failed does not hold up any writes."""
+        link = join_of(state, owner_of(record))
+        if link is not None:
+            done = self._backend.store.header(self._moved_height())
+            if not done or done.timestamp_ms < link.linked_ms or is_record_erased(state, record):
+                raise Busy("patient.moving", "the patient's records are being moved after a join")
 
     def check_mergeable(self, patient: bytes, other: bytes) -> None:
         """Raises `AnotherPerson` if the demographics show that these are two different people."""
@@ -223,6 +241,7 @@ class KnownPatients:
         self, state: DecodedState, number: str
     ) -> Iterator[tuple[bytes, Demographics]]:
         for record, person in self._vault.patients_with_number(number):
+            self.check_moved(state, record)
             yield survivor(state, owner_of(record)), person
 
     def _stored(self, record: bytes) -> Demographics:

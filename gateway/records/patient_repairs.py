@@ -1,40 +1,57 @@
-"""Proposes merges and separations of patients, and moves the records of a completed separation.
+"""Proposes merges, separations and joins of patients, and moves the records of completed ones.
 
 The ledger decides when a change takes effect (`ledger.identity.changes`). The records that a
 separation lists are then copied to the other person's pseudonym, with all versions, and the
 originals are erased. Choosing and moving them are both logged reads by the proposer. New IDs are
 derived from the old ones, so references stay valid even if a move is interrupted.
+
+A join moves all that this organization wrote, including what it later writes under the old ID.
 """
 
 import hmac
 import logging
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import pairwise
 from typing import Final, NamedTuple, TypeAlias
 
 from chain.errors import InvalidMessage, Rejected
 from client.fhir_json import Value, parse
 from gateway.errors import Denied, Unavailable
+from gateway.fhir.index.tables import SUFFIX_BYTES
+from gateway.fhir.model.demographics import proof_of, unproven
 from gateway.fhir.model.separation import StoredRecord, separate_records, with_new_ids
 from gateway.follower import FollowedBlock
 from gateway.keys.rights import IDENTITY_ACTIONS, changes_in
 from gateway.keys.vault import Vault
+from gateway.records.known_patients import AnotherPerson
 from gateway.records.permissions import Requester
 from gateway.records.reading import AuditedReader, Opened
 from gateway.records.writing import Destination, Draft, RecordWriter
 from gateway.submitter import NoQuorum, Submitter
 from gateway.turns import Turns
 from ledger import queries
+from ledger.access.decision import Actor
 from ledger.access.task_queries import identity_changes
 from ledger.actions import Action
-from ledger.identity.persons import are_separated, links_of, survivor
+from ledger.governance.succession import acting_for
+from ledger.identity.persons import are_separated, join_of, links_of, same_person, survivor
+from ledger.identity.proxies import check_registered
 from ledger.ids import counterpart, new_record_id, owner_of
 from ledger.records.legal_holds import is_held
+from ledger.records.moves import check_join
 from ledger.records.scopes import is_record_erased
-from ledger.schema.identity_change import IdentityChangeEntry
+from ledger.schema.identity_change import (
+    CORRECTIONS_MAX,
+    IDENTITY_CHANGE,
+    ChangeKind,
+    IdentityChangeEntry,
+    PatientJoin,
+    Signer,
+)
 from ledger.schema.person import MOVED_RECORDS_MAX, PatientMerge, PatientSeparate, RecordMove
-from ledger.schema.record import RECORD, RecordEntry
+from ledger.schema.record import RECORD, RecordAmend, RecordEntry, RecordPut
 from ledger.state import DecodedState, decoded
 from node.backend import Busy
 
@@ -65,10 +82,14 @@ class Separation(NamedTuple):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Record:
-    """One of this organization's records with all its versions, oldest first."""
+    """A record with all its versions, oldest first."""
 
     id: bytes
     versions: tuple[RecordEntry, ...]
+
+    @property
+    def retracted(self) -> bool:
+        return self.versions[-1].retracted
 
     def sealed(self) -> list[tuple[bytes, int]]:
         """Returns the ID and number of each version that has content."""
@@ -76,11 +97,11 @@ class _Record:
 
 
 class PatientRepairs:
-    """Proposes merges and separations for a staff member, the `actor`. It is also the block
+    """Proposes merges, separations and joins for a staff member, the `actor`. It is also the block
     consumer that moves records."""
 
     name = "moves"
-    kinds: frozenset[type[Action]] = IDENTITY_ACTIONS
+    kinds: frozenset[type[Action]] = IDENTITY_ACTIONS | {RecordPut, RecordAmend}
 
     def __init__(
         self, submitter: Submitter, vault: Vault, reader: AuditedReader, writer: RecordWriter
@@ -111,6 +132,60 @@ class PatientRepairs:
         change = self._submitter.builder().new_case(patient)
         await self._submitter.commit_actions(PatientMerge(change, actor, into))
         return change
+
+    async def join(self, patient: bytes, into: bytes, actor: bytes) -> bytes:
+        """Proposes to join `patient` to the card's pseudonym `into`, and returns the ID of the
+        change. Raises `AnotherPerson`, `Rejected`, `NoQuorum`, `Busy` or `ReadError`."""
+        in_thread, member = self._backend.in_thread, self._submitter.member
+        now_ms = self._submitter.next_block_ms()
+
+        def find() -> tuple[list[_Record], list[_Record]]:
+            state = decoded(self._backend.store.state)
+            check_join(state, Actor(actor, member), patient, into, now_ms)
+            # Any hospital can write a Patient, so only the one that gave out the card counts.
+            home = check_registered(state, into, "into").organization
+            theirs = self._records(into, {home, acting_for(state, home)})
+            ours = [one for each in same_person(state, patient) for one in self._records(each)]
+            return ours, [each for each in theirs if not each.retracted]
+
+        ours, theirs = await in_thread(find)
+        own = [one async for part in self._patients(actor, ours, required=True) for one in part]
+        card = await anext(self._patients(actor, theirs, required=False), [])
+        current = [it for each, it in own if owner_of(each.id) == patient and not each.retracted]
+        for one in current or [{}]:
+            differing = [unproven(one, other, now_ms) for _, other in card or [(None, {})]]
+            if all(differing):
+                raise AnotherPerson(min(differing, key=len))
+        for change, entry in await in_thread(lambda: self._changes(patient, "join")):
+            is_same = (entry.proposer.principal, entry.patients[1]) == (actor, into)
+            if is_same and entry.status in {"proposed", "waiting"}:
+                return change
+        corrections = await self._corrections(actor, [each for each, _ in own])
+        change = self._submitter.builder().new_case(patient)
+        await self._submitter.commit_actions(PatientJoin(change, actor, into, corrections))
+        return change
+
+    async def _patients(
+        self, actor: bytes, records: Sequence[_Record], *, required: bool
+    ) -> AsyncIterator[list[tuple[_Record, dict[str, Value]]]]:
+        """Reads `records` in batches, oldest first, and yields the Patients of each batch that has
+        any. Only the content shows a record's type. Raises `ReadError`."""
+        for chunk in _chunks(sorted(records, key=lambda each: each.versions[0].timestamp_ms)):
+            ids = {each.id: each for each in chunk}
+            last = [each.sealed()[-1] for each in chunk]
+            opened = await self._read(actor, last, ids if required else ())
+            if found := await self._backend.in_thread(partial(_patients_in, opened.values())):
+                yield [(ids[record], resource) for record, resource in found]
+
+    async def _corrections(self, actor: bytes, patients: Sequence[_Record]) -> tuple[Signer, ...]:
+        """Returns who changed the names or the birth date in these Patients, and when."""
+        opened = await self._read(actor, [one for each in patients for one in each.sealed()])
+        versions = sorted(opened.values(), key=lambda it: (it.entry.timestamp_ms, it.entry.version))
+        return tuple(
+            Signer(after.entry.actor, after.entry.timestamp_ms)
+            for before, after in pairwise(versions)
+            if proof_of(_resource(before.content)) != proof_of(_resource(after.content))
+        )[-CORRECTIONS_MAX:]
 
     async def separate(
         self, patient: bytes, other: bytes | None, chosen: Collection[bytes], actor: bytes
@@ -144,7 +219,9 @@ class PatientRepairs:
     ) -> tuple[bytes, bytes]:
         """Returns the IDs of the change and the other patient. A client that repeats its request
         gets the pending change, so that no further patient is registered."""
-        for change, entry in await self._backend.in_thread(lambda: self._separations(patient)):
+        for change, entry in await self._backend.in_thread(
+            lambda: self._changes(patient, "separation")
+        ):
             is_same = (entry.proposer.principal, entry.records) == (actor, records)
             if is_same and entry.status == "proposed" and other in {None, entry.patients[1]}:
                 return change, entry.patients[1]
@@ -155,16 +232,33 @@ class PatientRepairs:
         return change, proposal.other
 
     def wants(self, block: FollowedBlock) -> bool:
-        return any(type(each.action) in self.kinds for each in block.actions)
+        is_change = any(type(each.action) in IDENTITY_ACTIONS for each in block.actions)
+        return is_change or bool(self._late_joins(block))
+
+    def _late_joins(self, block: FollowedBlock) -> set[bytes]:
+        """Returns the joins of the patients whom this gateway has written about in `block`."""
+        state, own = decoded(self._backend.store.state), self._submitter.wallet.principal
+        owners = {
+            owner_of(each.action.record)
+            for each in block.actions
+            if each.sender == own and isinstance(each.action, RecordPut | RecordAmend)
+        }
+        return {link.change for each in owners if (link := join_of(state, each))}
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Moves the records that remain of this organization's separations completed in `block`."""
-        in_thread = self._backend.in_thread
-        changes = await in_thread(lambda: changes_in(decoded(self._backend.store.state), block))
-        for change, entry in changes.items():
-            if entry.status != "completed" or not entry.records:
+        """Moves the records that remain of the completed changes that `block` concerns."""
+        in_thread, state = self._backend.in_thread, decoded(self._backend.store.state)
+        changes = await in_thread(lambda: {*changes_in(state, block), *self._late_joins(block)})
+        for change in sorted(changes):
+            entry = IDENTITY_CHANGE.get(state, change)
+            if entry is None or entry.status != "completed":
                 continue
-            records, ids = await in_thread(partial(self._remaining, entry))
+            remaining = partial(self._remaining, entry)
+            if entry.kind == "join" and entry.organization == self._submitter.member:
+                remaining = partial(self._remaining_of_join, change, entry)
+            elif not entry.records:
+                continue
+            records, ids = await in_thread(remaining)
             for chunk in _chunks(records):
                 try:
                     await self._move(change, entry.proposer.principal, chunk, ids)
@@ -181,33 +275,55 @@ class PatientRepairs:
             return [], {}
         self._check_not_held(patient)
         secret = self._vault.derive_for_ids(IDS_KEY)
-        for _, each in self._separations(patient):
+        for _, each in self._changes(patient, "separation"):
             if each.patients[1] == other and each.status != "withdrawn":
                 listed.update(each.records)
         digests = {each: hmac.digest(secret, other + each, "sha256") for each in listed}
-        return records, {each: new_record_id(other, it[:16]) for each, it in digests.items()}
+        ids = {each: new_record_id(other, it[:16]) for each, it in digests.items()}
+        return records, ids | {patient: other}
 
-    def _separations(self, patient: bytes) -> list[tuple[bytes, IdentityChangeEntry]]:
+    def _remaining_of_join(
+        self, change: bytes, entry: IdentityChangeEntry
+    ) -> tuple[list[_Record], dict[bytes, bytes]]:
+        """Returns the records that a join still has to move, and the new IDs of all its records."""
+        state, (patient, into) = decoded(self._backend.store.state), entry.patients[:2]
+        link, owners = join_of(state, patient), same_person(state, patient)
+        if link is None or link.change != change:
+            return [], {}
+        secret, ids = self._vault.derive_for_ids(IDS_KEY), dict.fromkeys(owners, into)
+        records = [one for each in owners for one in self._records(each)]
+        with self._backend.store.snapshot() as snapshot:
+            for old in (it for each in owners for it, _ in RECORD.scan(snapshot, each)):
+                # A record's ID ends with the hash of its client-assigned id, which must go along.
+                fresh = hmac.digest(secret, into + old, "sha256")[: 16 - SUFFIX_BYTES]
+                ids[old] = new_record_id(into, fresh + old[-SUFFIX_BYTES:])
+        for each in {owner_of(record.id) for record in records}:
+            self._check_not_held(each)
+        # Writes by number wait as long as a Patient is left (`KnownPatients.check_moved`).
+        last = {record for each in owners for record, _ in self._vault.patients_of(each)}
+        return sorted(records, key=lambda each: each.id in last), ids
+
+    def _changes(self, patient: bytes, kind: ChangeKind) -> list[tuple[bytes, IdentityChangeEntry]]:
         with self._backend.store.snapshot() as state:
             found = identity_changes(state, patient, CHANGES_MAX)
         return [
             (change, entry)
             for _, change, entry in found
-            if entry.kind == "separation" and entry.patients[0] == patient
+            if entry.kind == kind and entry.patients[0] == patient
         ]
 
     def _check_not_held(self, patient: bytes) -> None:
         if is_held(decoded(self._backend.store.state), patient, None):
             raise Rejected("erasure.on_hold", "records")
 
-    def _records(self, patient: bytes) -> list[_Record]:
-        """Returns the records that this organization wrote about `patient`, except erased ones."""
+    def _records(self, patient: bytes, authors: Collection[str] = ()) -> list[_Record]:
+        """Returns the records about `patient` by `authors` or else by us, except erased ones."""
         with self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
             return [
                 _Record(record, queries.record_versions(state, record, VERSIONS_MAX))
                 for record, entry in RECORD.page(state, patient, RECORDS_MAX)
-                if entry.organization == self._submitter.member
+                if entry.organization in (authors or {self._submitter.member})
                 and not is_record_erased(state, record)
             ]
 
@@ -237,7 +353,7 @@ class PatientRepairs:
             return
         destinations = await self._backend.in_thread(
             lambda: {
-                it.name.category: self._destination(ids[it.record], it.record, it.name.category)
+                it.name: self._destination(ids[it.record], it.record, it.name.category)
                 for it in opened.values()
             }
         )
@@ -246,7 +362,7 @@ class PatientRepairs:
             for record in readable:
                 new, last = ids[record.id], record.versions[-1]
                 for version in (opened[each] for each in record.sealed()):
-                    destination = destinations[version.name.category]
+                    destination = destinations[version.name]
                     content = with_new_ids(version.content, ids)
                     if version.entry.version == 1:
                         draft.put(destination, content, new)
@@ -261,8 +377,7 @@ class PatientRepairs:
         await self._writer.write(list(dict.fromkeys(destinations.values())), compose, actor=actor)
 
     def _destination(self, new: bytes, old: bytes, category: bytes) -> Destination:
-        """Returns the category into which records from `category` move when two patients are
-        separated."""
+        """Returns the category into which records from `category` move."""
         patient, other = owner_of(old), owner_of(new)
         general = self._vault.current_key(patient)
         if general is not None and general.name.category == category:
@@ -280,6 +395,11 @@ def _chunks(records: Iterable[_Record]) -> Iterator[list[_Record]]:
         chunk.append(each)
     if chunk:
         yield chunk
+
+
+def _patients_in(opened: Iterable[Opened]) -> list[tuple[bytes, dict[str, Value]]]:
+    resources = ((each.record, _resource(each.content)) for each in opened)
+    return [(record, it) for record, it in resources if it.get("resourceType") == "Patient"]
 
 
 def _resource(content: bytes) -> dict[str, Value]:

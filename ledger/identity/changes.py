@@ -1,8 +1,8 @@
 """The one procedure for changing who a patient is (invariant 17 of docs/ledger.md, ADR 0040).
 
-One person proposes first keys, a key recovery, a merge or a separation, and a privacy officer
-approves. Those who hold the keys of the ids concerned then agree, or get time to object. Every step
-checks the grounds of the change again.
+One person proposes first keys, a key recovery, a merge, a separation or a join, and a privacy
+officer approves. Those who hold the keys of the ids concerned then agree, or get time to object.
+Every step checks the grounds of the change again.
 """
 
 from typing import Final
@@ -21,7 +21,7 @@ from ledger.identity import persons, recoveries
 from ledger.identity.patients import PROPOSER_KINDS, REGISTRAR_KINDS, check_hospital
 from ledger.identity.proxies import check_registered, is_active
 from ledger.ids import organization_owner, owner_of
-from ledger.records.moves import check_movable
+from ledger.records.moves import check_join, check_movable
 from ledger.request import Request, is_blocked
 from ledger.schema.care import CaseEntry
 from ledger.schema.consent import APPOINTMENT
@@ -37,6 +37,7 @@ from ledger.schema.identity_change import (
     IdentityChangeEntry,
     IdentityComplete,
     IdentityOverrule,
+    PatientJoin,
     Signer,
 )
 from ledger.schema.person import PatientMerge, PatientSeparate
@@ -89,6 +90,13 @@ def propose_separation(request: Request, action: PatientSeparate) -> None:
     _write(request, action.change, entry)
 
 
+def propose_join(request: Request, action: PatientJoin) -> None:
+    """Proposes a join. `corrections` are kept for the privacy officer."""
+    entry = _new(request, action.change, "join", action.actor, action.into)
+    _check_grounds(request, entry)
+    _write(request, action.change, replace(entry, corrections=action.corrections))
+
+
 def _new(
     request: Request, change: bytes, kind: ChangeKind, actor: bytes | None, *other: bytes
 ) -> IdentityChangeEntry:
@@ -97,7 +105,9 @@ def _new(
     # Once their hospital has separated two patients, other hospitals can move what they wrote.
     is_move = kind == "separation" and persons.are_separated(state, *named)
     if not (is_move and treats_patients(state, member)):
-        for patient in named:
+        # A join, and the separation that undoes it, need only the hospital of the joined id.
+        is_undo = kind == "separation" and persons.joined_to(state, named[1]) == named[0]
+        for patient in named[:1] if kind == "join" else other if is_undo else named:
             check_hospital(state, request.principal, patient)
     if named[0] in other:
         raise Rejected("patient.same", "change")
@@ -185,6 +195,9 @@ def _finish(request: Request, change: bytes, entry: IdentityChangeEntry) -> Iden
                 copy_denials(request, patient, entry.patients[1])
             _withdraw_unconfirmed(request, patient, entry.patients[1])
             persons.separate(request, change, entry)
+        case "join":
+            copy_denials(request, patient, entry.patients[1])
+            persons.join(request, change, entry)
         case "recovery":
             provisional = check_registered(request.state, patient, "change").provisional
             recoveries.set_keys(request, entry, provisional=provisional)
@@ -304,14 +317,22 @@ def _check_grounds(request: Request, entry: IdentityChangeEntry) -> None:
         is_settled = each in entry.agreed or entry.overruled_by is not None
         if not is_settled and OBJECTION.get(state, each, entry.kind) is not None:
             raise Rejected("identity.objected", "change")
+    _check_patients(state, entry, request.block.timestamp_ms)
+
+
+def _check_patients(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> None:
+    """Rejects a change that does not fit the keys and links that its patients now have."""
     match entry.kind:
         case "merge":
-            persons.check_merge(state, entry, request.block.timestamp_ms)
+            persons.check_merge(state, entry, at_ms)
         case "separation":
             persons.check_separation(state, entry)
+        case "join":
+            actor = Actor(entry.proposer.principal, entry.organization)
+            check_join(state, actor, entry.patients[0], entry.patients[1], at_ms)
         case _:
             first = entry.kind == "first_keys"
-            recoveries.check_keys(state, entry.patients[0], request.block.timestamp_ms, first=first)
+            recoveries.check_keys(state, entry.patients[0], at_ms, first=first)
     # An id that was merged in since then has had no notice of this change.
     if any(set(persons.same_person(state, each)) - set(entry.patients) for each in entry.patients):
         raise Rejected("identity.void", "change")

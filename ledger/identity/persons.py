@@ -29,6 +29,7 @@ def check_merge(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> N
     for each, field in ((patient, "change"), (into, "into")):
         if survivor(state, each) != each:
             raise Rejected("patient.merged_already", field)
+        check_not_joined(state, each, field)
     check_open(state, into, (), "into")
     if has_keys(state, patient) and not has_keys(state, into):
         raise Rejected("patient.merge_loses_keys", "into")
@@ -106,6 +107,8 @@ def check_separation(state: EntryReader, entry: IdentityChangeEntry) -> None:
         raise Rejected("patient.separated_already", "other")
     if survivor(state, patient) == survivor(state, other) not in {patient, other}:
         raise Rejected("patient.merged_already", "other")
+    if joined_to(state, other) != patient:
+        check_not_joined(state, other, "other")
 
 
 def separate(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
@@ -114,6 +117,31 @@ def separate(request: Request, change: bytes, entry: IdentityChangeEntry) -> Non
     for one, other in ((first, second), (second, first)):
         _link(request, one, other, "separated", change)
         end_epochs(request, one, ())
+
+
+def join(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
+    """Records where the first patient's records move. The second gets no link, so the first one's
+    hospital gains no power over them."""
+    patient, into = entry.patients[:2]
+    _link(request, patient, into, "joined", change)
+    _unlink(request, into, patient)  # An earlier join may have been undone.
+
+
+def join_of(state: EntryReader, patient: bytes) -> PatientLink | None:
+    """Returns the link of the join that covers `patient`, who may be a merged id, or None."""
+    links = links_of(state, survivor(state, patient))
+    return next((each for each in links if each.kind == "joined"), None)
+
+
+def joined_to(state: EntryReader, patient: bytes) -> bytes | None:
+    """Returns the id to which the hospital's records about `patient` move, or None."""
+    link = join_of(state, patient)
+    return None if link is None else link.other
+
+
+def check_not_joined(state: EntryReader, patient: bytes, field: str) -> None:
+    if join_of(state, patient) is not None:
+        raise Rejected("patient.joined", field)
 
 
 def links_of(state: EntryReader, patient: bytes) -> tuple[PatientLink, ...]:
@@ -154,7 +182,7 @@ def _unlink(request: Request, patient: bytes, other: bytes) -> None:
     """Removes any link to `other`, and ends the appointment that came with a merge."""
     links = links_of(request.state, patient)
     appointment = APPOINTMENT.get(request.state, patient, other)
-    was_merged = any(each.other == other and each.kind != "separated" for each in links)
+    was_merged = any(each.other == other and each.kind.startswith("replace") for each in links)
     if was_merged and appointment is not None and appointment.revoked_ms is None:
         ended = replace(appointment, revoked_ms=request.block.timestamp_ms)
         APPOINTMENT.put(request.state, patient, other, entry=ended)

@@ -18,6 +18,7 @@ from ledger.state import EntryReader
 
 def check_keys(state: EntryReader, patient: bytes, at_ms: int, *, first: bool) -> None:
     """Raises `Rejected` unless a patient can get their `first` keys, or else recover lost ones."""
+    persons.check_not_joined(state, patient, "change")
     if not first:
         if not persons.has_keys(state, patient):
             raise Rejected("patient.has_no_keys", "change")

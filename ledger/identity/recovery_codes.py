@@ -122,6 +122,19 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The patient has never had keys, so there is nothing to recover.",
             "Set up their first keys with medlock patient activate.",
         ),
+        "patient.join_has_keys": Explanation(
+            "Both patient ids have keys, and a join would leave one phone without its records.",
+            "Keep both records. If the first keys are still provisional, take them back first.",
+        ),
+        "patient.join_not_permitted": Explanation(
+            "The card's owner does not permit the proposer to read for treatment, or their first "
+            "keys are still provisional.",
+            "Ask the patient for access, and propose the join once they have permitted it.",
+        ),
+        "patient.joined": Explanation(
+            "This patient id was joined to the id on the patient's card, and is no longer used.",
+            "Use the id on the card, or undo the join with medlock patient separate.",
+        ),
         "patient.merge_loses_keys": Explanation(
             (
                 "The patient id being merged has keys but the one that would remain has none, so "
@@ -131,16 +144,16 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "record.move_not_logged": Explanation(
             "The cited access is not a read of this record by the person who proposed the "
-            "separation.",
+            "separation or join.",
             "Log that read first, and cite it.",
         ),
         "record.not_readable": Explanation(
-            "The person who proposes a separation must be permitted to read each record that it "
-            "moves.",
-            "Ask a clinician who may read these records to propose the separation.",
+            "The person who proposes a separation or join must be permitted to read each record "
+            "that it moves.",
+            "Ask a clinician who may read these records to propose the change.",
         ),
         "record.not_separated": Explanation(
-            "No completed separation assigns this record to that patient.",
+            "No completed separation or join assigns this record to that patient.",
             "Propose a separation that lists the record, and wait until it is complete.",
         ),
     }

@@ -1,14 +1,16 @@
-"""Rules for moving misfiled records after a separation (invariant 17 of docs/ledger.md). A move is
-a read of the record by the person who proposed the separation."""
+"""Rules for moving records after a separation or a join (invariant 17 of docs/ledger.md). A move is
+a read of the record by the person who proposed that change."""
 
 from collections.abc import Iterable
 
 from chain.errors import Rejected
-from ledger.access.decision import Actor, decide, is_restricted, target_of
-from ledger.identity.persons import are_separated
+from ledger.access.care_relationships import named_categories
+from ledger.access.decision import Actor, Target, decide, is_restricted, target_of
+from ledger.identity import persons
 from ledger.ids import owner_of
 from ledger.records.legal_holds import is_held
-from ledger.records.scopes import is_record_erased, set_tombstone
+from ledger.records.scopes import check_open, is_record_erased, set_tombstone
+from ledger.records.writers import ANY_CATEGORY
 from ledger.request import Request
 from ledger.schema.care import ERASED_RECORD, TombstoneEntry
 from ledger.schema.consent import ACCESS, AccessedContent
@@ -34,6 +36,39 @@ def check_movable(
             raise Rejected("record.not_readable", field)
 
 
+def check_join(state: EntryReader, actor: Actor, patient: bytes, into: bytes, at_ms: int) -> None:
+    """Raises `Rejected` unless `actor` can have the records about `patient` moved to `into`."""
+    for each, field in ((patient, "change"), (into, "into")):
+        check_open(state, each, (), field)
+        if persons.survivor(state, each) != each:
+            raise Rejected("patient.merged_already", field)
+    # Someone else can repeat a join, in case its proposer may no longer read what remains.
+    if persons.joined_to(state, patient) != into:
+        persons.check_not_joined(state, patient, "change")
+    # For an unknown author, only a permission counts, and not one signed with provisional keys.
+    categories = (ANY_CATEGORY, *sorted(named_categories(state, actor, into)))
+    targets = (Target(into, each, bytes(16), None, at_ms) for each in categories)
+    if not persons.has_keys(state, into) or not any(
+        decide(state, actor, each, "TREAT", at_ms).permit for each in targets
+    ):
+        raise Rejected("patient.join_not_permitted", "into")
+    for each in persons.same_person(state, patient):
+        if persons.has_keys(state, each):
+            raise Rejected("patient.join_has_keys", "change")
+        if is_held(state, each, None):
+            raise Rejected("erasure.on_hold", "change")
+    if persons.has_unconfirmed_merge(state, patient, at_ms):
+        raise Rejected("identity.unconfirmed", "change")
+
+
+def _assigns(state: EntryReader, change: bytes, entry: IdentityChangeEntry, record: bytes) -> bool:
+    """Returns True if the completed change still assigns `record` to its second patient."""
+    if entry.kind == "join":
+        link = persons.join_of(state, owner_of(record))
+        return link is not None and link.change == change
+    return record in entry.records and persons.are_separated(state, *entry.patients[:2])
+
+
 def move(request: Request, action: RecordMove) -> None:
     """Erases a record after its author has rewritten it for the right patient."""
     old, new = (_own(request, *each) for each in ((action.record, "record"), (action.to, "to")))
@@ -42,9 +77,8 @@ def move(request: Request, action: RecordMove) -> None:
     if (
         change is None
         or change.status != "completed"
-        or action.record not in change.records
         or change.patients[1] != other
-        or not are_separated(request.state, patient, other)
+        or not _assigns(request.state, action.change, change, action.record)
     ):
         raise Rejected("record.not_separated", "change")
     check_movable(request, change, (action.record,), "record")

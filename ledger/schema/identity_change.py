@@ -1,8 +1,9 @@
-"""Identity changes: first keys, key recoveries, merges and separations (ADR 0040).
+"""Identity changes: first keys, key recoveries, merges, separations and joins (ADR 0040).
 
-`patient.activate`, `recovery.open`, `patient.merge` and `patient.separate` only propose a change.
-In each of them, `change` is a new id that begins with the id of the patient, and `actor` is the
-clinician or administrator who proposes: the sender, or the colleague for whom a service signs.
+`patient.activate`, `recovery.open`, `patient.merge`, `patient.separate` and `patient.join` only
+propose a change. In each of them, `change` is a new id that begins with the id of the patient, and
+`actor` is the clinician or administrator who proposes: the sender, or the colleague for whom a
+service signs.
 """
 
 from typing import Annotated, Final, Literal, TypeAlias
@@ -17,6 +18,32 @@ from ledger.schema.fields import CaseId
 from ledger.schema.person import LINKS_MAX, MovedRecords, PatientMerge, PatientSeparate
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from ledger.schema.table import Table, binary, text, uint64
+
+CORRECTIONS_MAX: Final = 16
+
+
+class Signer(Record, frozen=True):
+    """The staff member who signed a step of an identity change or a correction, and when."""
+
+    principal: PrincipalId
+    signed_ms: Milliseconds
+
+
+Corrections = Annotated[tuple[Signer, ...], Meta(max_length=CORRECTIONS_MAX)]
+"""Who last changed the name or birth date in a hospital's Patient, and when, oldest first."""
+
+
+class PatientJoin(Record, frozen=True, tag="patient.join"):
+    """Proposes that the hospital's records about a patient without keys move to `into`, the id on
+    the same person's card, who must permit `actor` to read for treatment.
+
+    Sender: the gateway of the patient's hospital, after it has compared both ids' details.
+    """
+
+    change: CaseId
+    actor: PrincipalId
+    into: PrincipalId
+    corrections: Corrections
 
 
 class IdentityApprove(Record, frozen=True, tag="identity.approve"):
@@ -69,14 +96,14 @@ class IdentityComplete(Record, frozen=True, tag="identity.complete"):
 
 
 IdentityChangeAction: TypeAlias = (
-    IdentityApprove | IdentityCancel | IdentityOverrule | IdentityComplete
+    PatientJoin | IdentityApprove | IdentityCancel | IdentityOverrule | IdentityComplete
 )
 ChangeStep: TypeAlias = (
     PatientActivate | RecoveryOpen | PatientMerge | PatientSeparate | IdentityChangeAction
 )
 """The actions that propose or advance the identity change named in their `change` field."""
 
-ChangeKind = Literal["first_keys", "recovery", "merge", "separation"]
+ChangeKind = Literal["first_keys", "recovery", "merge", "separation", "join"]
 ChangeStatus = Literal["proposed", "waiting", "objected", "unconfirmed", "withdrawn", "completed"]
 """`proposed` needs approval, and `waiting` has it. Waiting first keys already work for the records
 of the patient's hospital. An `unconfirmed` merge by an admission feed is in effect, but no privacy
@@ -85,19 +112,12 @@ Patients = Annotated[tuple[PrincipalId, ...], Meta(max_length=2 * (LINKS_MAX + 1
 CHANGE_CURSOR_BYTES: Final = 8 + 32
 
 
-class Signer(Record, frozen=True):
-    """The staff member who signed a step of an identity change, and when."""
-
-    principal: PrincipalId
-    signed_ms: Milliseconds
-
-
 class IdentityChangeEntry(Record, frozen=True):
     """An identity change by the hospital `organization`.
 
-    `patients` lists the id that the proposal names first, then the other id of a merge or
-    separation, then all ids merged with them. `agreed` lists those whose holders have agreed. The
-    keys are the patient's new ones, and a separation moves `records` to the second id.
+    `patients` lists the id that the proposal names first, then the other id of a merge,
+    separation or join, then all ids merged with them. `agreed` lists those whose holders have
+    agreed. The keys are the patient's new ones, and a separation moves `records` to the second id.
 
     `due_ms` depends on the status: a proposal expires, a waiting period ends, an objected change
     can no longer be resumed, or the ids of a completed merge can get first keys. `objected_by` is
@@ -120,6 +140,7 @@ class IdentityChangeEntry(Record, frozen=True):
     overruled_by: MemberId | None = None
     ended_ms: Milliseconds | None = None
     withdrawal: Signer | None = None
+    corrections: Corrections = ()
 
 
 IDENTITY_CHANGE: Final = Table("identity-change/", IdentityChangeEntry, binary("change"))

@@ -34,6 +34,7 @@ class PatientSeparate(Record, frozen=True, tag="patient.separate"):
     The hospital must have written these records, and `actor` must be permitted to read them for
     treatment. If records move, the patient's denials are copied to `other`. A further separation
     of the same two patients can move more records, and any hospital that wrote some can propose it.
+    If `other` was joined to the patient, its hospital can undo the join in this way.
 
     Sender: an administrator, clinician or gateway of the hospital that registered both.
     """
@@ -45,10 +46,10 @@ class PatientSeparate(Record, frozen=True, tag="patient.separate"):
 
 
 class RecordMove(Record, frozen=True, tag="record.move"):
-    """Erases a record that the completed separation `change` assigns to the other patient.
+    """Erases a record that the completed separation or join `change` assigns to the other patient.
 
     Its author must first have rewritten all versions, up to `version`, under the id `to`. `access`
-    is a logged read of the record by the separation's proposer, who must still be permitted to
+    is a logged read of the record by the change's proposer, who must still be permitted to
     read it.
 
     Sender: the gateway of the author's organization.
@@ -66,12 +67,13 @@ PersonAction: TypeAlias = PatientMerge | PatientSeparate | RecordMove
 LINKS_MAX: Final = 16
 """The maximum number of other ids that one patient can be merged with or separated from."""
 
-LinkKind = Literal["replaced-by", "replaces", "separated"]
-"""How two patient ids are related. The first two values come from FHIR's Patient.link."""
+LinkKind = Literal["replaced-by", "replaces", "separated", "joined"]
+"""How two patient ids are related. The first two values come from FHIR's Patient.link. Only the id
+whose records move has a `joined` link."""
 
 
 class PatientLink(Record, frozen=True):
-    """A merge with or separation from the patient `other`, and the identity change behind it."""
+    """A merge, separation or join with the patient `other`, and the identity change behind it."""
 
     other: PrincipalId
     kind: LinkKind
@@ -81,7 +83,7 @@ class PatientLink(Record, frozen=True):
 
 
 class PatientLinksEntry(Record, frozen=True):
-    """A patient's merges and separations, sorted by the other patient's id. A patient who was
+    """A patient's links, sorted by the other patient's id. A patient who was
     merged into another has one `replaced-by` link and no `replaces` links."""
 
     links: Annotated[tuple[PatientLink, ...], Meta(max_length=LINKS_MAX)]
@@ -95,6 +97,6 @@ class MovedEntry(Record, frozen=True):
 
 
 PATIENT_LINKS: Final = Table("patient-links/", PatientLinksEntry, binary("patient"))
-"""Links between patients that were merged or separated."""
+"""Links between patients that were merged, separated or joined."""
 MOVED: Final = Table("moved-record/", MovedEntry, binary("record"))
 """The previous id of each moved record."""

@@ -64,6 +64,7 @@ BY_PERSONS = {
     *("emergency close", "emergency open", "emergency review", "erasure request"),
     *("proxy appoint", "proxy revoke", "recovery open", "recovery sheet"),
     *("identity approve", "identity overrule", "patient activate", "patient merge"),
+    "patient join",
     "patient separate",
 }
 """Commands for patients, proxies, clinicians and auditors, whose wallets a node does not have."""

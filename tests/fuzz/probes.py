@@ -108,6 +108,12 @@ def attempts(secret: Secret, own_id: bytes) -> list[Probe]:
         Probe(
             "POST", "/v1/gateway/patients/merge", {"patient": patient, "into": own_id.hex()}, plain
         ),
+        Probe(
+            "POST", "/v1/gateway/patients/join", {"patient": patient, "into": own_id.hex()}, plain
+        ),
+        Probe(
+            "POST", "/v1/gateway/patients/join", {"patient": own_id.hex(), "into": patient}, plain
+        ),
         Probe("POST", "/v1/gateway/patients/separate", separation | {"other": None}, plain),
         Probe("POST", "/v1/gateway/patients/separate", separation | {"other": own_id.hex()}, plain),
         Probe("PATCH", at, {"language": "en"}, {"Content-Type": "application/merge-patch+json"}),

@@ -339,10 +339,11 @@ def fhir_bodies(target: Target) -> dict[str, dict[str, Any]]:
 
 
 def person_bodies(target: Target) -> dict[str, dict[str, Any]]:
-    """Returns request bodies for the operations that merge and separate patients."""
+    """Returns request bodies for the operations that merge, join and separate patients."""
     (owner,), (other,) = target.known["owner"], target.known["other"]
     bodies = {
         "mergePatients": {"patient": other, "into": owner},
+        "joinPatients": {"patient": other, "into": owner},
         "separatePatients": {"patient": owner, "other": None, "records": []},
     }
     return {

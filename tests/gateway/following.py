@@ -52,7 +52,9 @@ class Consumers:
         self.failures = failures_of(self.hospital)
         self.key_granter = KeyGranter(submitter, keyring)
         self.key_rotator = KeyRotator(submitter, vault, keyring)
-        self.eraser = Eraser(submitter, vault.database, [vault.forget], lambda: False)
+        self.eraser = Eraser(
+            submitter, vault.database, [vault.forget], lambda: False, lambda: asyncio.sleep(0)
+        )
         wallets = DemoWallets(
             self.hospital.directory.parent / "patients", b"secret", submitter.random
         )

@@ -79,6 +79,7 @@ from tests.ledger.harness import (
     Harness,
     digest,
     first_keys,
+    join_proposal,
     key,
     merger,
     opening,
@@ -161,6 +162,9 @@ def _merges_and_moves(harness: Harness, blocks_before: int) -> list[list[Prepare
             harness.prepared("gateway-a", read, move),
             separate,
             harness.prepared("gateway-a", read, move),
+            harness.prepared("gateway-a", registration("guest")),
+            harness.prepared("bert", grant(consent_of("bert", "hospital-a"))),
+            harness.prepared("gateway-a", join_proposal("guest", "bert", "doctor-a")),
         ],
     ]
 

@@ -28,7 +28,7 @@ from ledger.ids import new_record_id, organization_owner, owner_of, restored_pri
 from ledger.prepare import Prepared, prepare
 from ledger.rules import attachments_of
 from ledger.schema.identity import PARAMETERS, SUSPENSION, PatientRegister, SuspensionEntry
-from ledger.schema.identity_change import ChangeStep, IdentityApprove
+from ledger.schema.identity_change import ChangeStep, IdentityApprove, PatientJoin
 from ledger.schema.person import PatientMerge, PatientSeparate
 from ledger.schema.policies import POLICIES, Policies
 from ledger.schema.record import CategoryOpen, RecordPut
@@ -304,6 +304,10 @@ def recovery(patient: str, phone: str, actor: str = "doctor-a") -> RecoveryOpen:
 def merger(patient: str, into: str, actor: str | None = "doctor-a", name: str = "") -> PatientMerge:
     change = new_change(patient, "merge", into, name)
     return PatientMerge(change, None if actor is None else person(actor), person(into))
+
+
+def join_proposal(patient: str, into: str, actor: str = "doctor-b", name: str = "") -> PatientJoin:
+    return PatientJoin(new_change(patient, "join", into, name), person(actor), person(into), ())
 
 
 def separation(

@@ -62,7 +62,7 @@ def test_scenario_covers_all_care_actions_and_both_outcomes() -> None:
         ["ok", "ok", "ok"],
         ["ok", "ok", "ok", "ok", "ok", "ok", "ok", "ok", "scope.erased"],
         ["ok", "ok"],
-        ["ok", "ok", "record.not_separated", "ok", "ok"],
+        ["ok", "ok", "record.not_separated", "ok", "ok", "ok", "ok", "ok"],
         ["ok"],
     ], "this list needs a row for each block of care_scenario, with a code for each transaction"
     kinds = {type(action) for block in blocks for each in block for action in each.actions}

@@ -44,6 +44,7 @@ export const SECTIONS = {
       emergency: { unlisted: true },
       plan: { unlisted: true },
       repair: { unlisted: true },
+      join: { unlisted: true },
     },
   },
   network: {

@@ -25,6 +25,8 @@ from gateway.fhir.model.search.query import Query, parse_query
 from gateway.gateway import Gateway
 from ledger import queries
 from ledger.ids import new_record_id
+from ledger.records.scopes import is_record_erased
+from ledger.state import decoded
 
 _LOOKUPS_MAX: Final = 1_024
 """The most client-assigned ids that one search may look up."""
@@ -79,8 +81,9 @@ def _suffix(gateway: Gateway, resource_type: str, own_id: str) -> bytes:
 
 
 def _is_current(gateway: Gateway, record: bytes) -> bool:
-    entry = queries.record(gateway.submitter.backend.store.state, record)
-    return entry is not None and not entry.retracted
+    state = decoded(gateway.submitter.backend.store.state)
+    entry = queries.record(state, record)
+    return entry is not None and not entry.retracted and not is_record_erased(state, record)
 
 
 def resolve_urls(context: RequestContext, entries: Sequence[Entry]) -> list[Entry]:

@@ -127,6 +127,30 @@ def _implies(detail: str, precise: Collection[str], vague: Collection[str]) -> b
     return not set(precise).isdisjoint(vague)
 
 
+def proof_of(resource: dict[str, Value]) -> tuple[frozenset[tuple[str, str]], str]:
+    """Returns a Patient's complete names, as family and given names, and complete birth date."""
+    names = set()
+    for each in _objects(resource.get("name")):
+        given = each.get("given")
+        words = "".join(map(_text, given)) if isinstance(given, list) else ""
+        names.add((_letters(_text(each.get("family"))), _letters(words)))
+    born = _text(resource.get("birthDate"))
+    return frozenset(filter(all, names)), born if len(born) == len("1970-01-01") else ""
+
+
+def unproven(one: dict[str, Value], other: dict[str, Value], at_ms: int) -> tuple[str, ...]:
+    """Returns the elements in which two hospitals' Patients contradict each other. They share no
+    patient number, so a name and the birth date must also be present in both, and equal."""
+    (names, born), (other_names, other_born) = proof_of(one), proof_of(other)
+    first, second = demographics_of(one, at_ms), demographics_of(other, at_ms)
+    found = set(contradictions(first, second) if first and second else ())
+    if names.isdisjoint(other_names):
+        found.add("name")
+    if not born or born != other_born:
+        found.add("birthDate")
+    return tuple(sorted(found))
+
+
 def issued_by(numbers: Iterable[str], systems: Collection[str]) -> frozenset[str]:
     """Returns the patient numbers whose issuer is one of the identifier `systems`."""
     return frozenset(each for each in numbers if each.rpartition("|")[0] in systems)

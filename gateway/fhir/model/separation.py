@@ -6,11 +6,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from client.fhir_json import Value
-from gateway.fhir.model.identity import pseudonym, record_id
+from gateway.fhir.model.identity import record_id
 from gateway.fhir.model.ownership import subjects
 from gateway.fhir.model.references import references
 from gateway.fhir.model.rewriting import split_suffix
-from ledger.ids import owner_of
 
 _ID: Final = re.compile(rb"(?<![0-9a-f])(?:[0-9a-f]{64}|[0-9a-f]{32})(?![0-9a-f])")
 """Matches a record id or pseudonym anywhere in a resource."""
@@ -90,11 +89,13 @@ def _decide(
 
 
 def with_new_ids(content: bytes, moved: Mapping[bytes, bytes]) -> bytes:
-    """Rewrites the record ids and pseudonyms in `content`. `moved` maps old record ids to new."""
-    ids = {record_id(old).encode(): record_id(new).encode() for old, new in moved.items()}
-    for old, new in moved.items():
-        ids[pseudonym(owner_of(old)).encode()] = pseudonym(owner_of(new)).encode()
-    return _ID.sub(lambda found: ids.get(found.group(), found.group()), content)
+    """Rewrites the record ids and pseudonyms in `content`. `moved` maps old ones to new."""
+
+    def replaced(found: re.Match[bytes]) -> bytes:
+        old = bytes.fromhex(found.group().decode())
+        return moved.get(old, old).hex().encode()
+
+    return _ID.sub(replaced, content)
 
 
 def _is_patient(records: StoredRecord) -> bool:

@@ -61,7 +61,7 @@ LISTING = {"readTypeHistory", "readSystemHistory"}
 """Routes that name no patient, and so are for services only."""
 NOT_READING = {
     *("getCapabilities", "createBinary", "validateResource", "createResource", "updateResource"),
-    *("deleteResource", "listDuplicates", "mergePatients", "separatePatients"),
+    *("deleteResource", "listDuplicates", "mergePatients", "joinPatients", "separatePatients"),
     *("readNote", "readReference", "getFhirSmartConfiguration"),
     *("updateResourceByCondition", "deleteResourceByCondition"),
     *("patchResource", "patchResourceByCondition"),

@@ -60,6 +60,7 @@ from ledger.schema.identity_change import (
     IdentityCancel,
     IdentityComplete,
     IdentityOverrule,
+    Signer,
 )
 from ledger.schema.person import RecordMove
 from ledger.schema.record import RecordAmend, RecordReseal, RecordRetract
@@ -126,6 +127,7 @@ from tests.ledger.harness import (
     GENERAL,
     digest,
     first_keys,
+    join_proposal,
     key,
     merger,
     opening,
@@ -384,6 +386,16 @@ def separate_patients(_: EdgeCaseHarness, run: str) -> Scenario:
     record = record_of(patient, "x-ray")
     yield by("hospital-a-service", put(record, f"old {run}"))
     yield example("hospital-a-service", separation(patient, other, record, actor=NURSE))
+
+
+def join_patients(_: EdgeCaseHarness, run: str) -> Scenario:
+    patient, step = registered(run)
+    guest = f"guest {run}"
+    yield step
+    yield by("hospital-b-service", registration(guest))
+    yield by(patient, grant(consent_of(patient, "hospital-b")))
+    join = join_proposal(guest, patient, "hospital-b-nurse")
+    yield example("hospital-b-service", replace(join, corrections=(Signer(join.actor, 1),)))
 
 
 def move_record(_: EdgeCaseHarness, run: str) -> Scenario:
@@ -984,6 +996,7 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     register,
     merge_patients,
     separate_patients,
+    join_patients,
     move_record,
     rotate_encryption_key,
     rotate_keys,

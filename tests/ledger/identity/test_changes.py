@@ -24,6 +24,7 @@ from tests.ledger.harness import (
     BLOCK_MS,
     Harness,
     first_keys,
+    join_proposal,
     key,
     merger,
     new_change,
@@ -38,6 +39,7 @@ PROPOSALS = {
     "recovery": recovery("anna", "phone"),
     "merge": merger("anna", "bert"),
     "separation": separation("anna", "bert"),
+    "join": join_proposal("bert", "anna", "doctor-a"),
 }
 PROOFS = {"first_keys": [("anna", key("anna"))], "recovery": [("anna", key("phone"))]}
 every_kind = pytest.mark.parametrize("change", get_args(ChangeKind), indirect=True)
@@ -51,8 +53,10 @@ class Change:
         self.harness, self.kind, self.id = harness, kind, b""
 
     def propose(self, sender: str = "doctor-a", actor: str | None = None, *signers: str) -> str:
-        change = new_change("anna", str(self.harness.height))
+        change = new_change("bert" if self.kind == "join" else "anna", str(self.harness.height))
         action = replace(PROPOSALS[self.kind], change=change, actor=person(actor or sender))
+        if self.kind == "join" and not actor and sender.startswith(("doctor", "nurse")):
+            sender = f"gateway-{sender[-1]}"  # Only a gateway sends a join.
         approvals = [*PROOFS.get(self.kind, ()), *((each, key(each)) for each in signers)]
         result = self.harness.submit(sender, action, approvals=approvals)
         self.id = change if result.ok else self.id
@@ -87,24 +91,29 @@ class Change:
 @pytest.fixture
 def change(harness: Harness, request: pytest.FixtureRequest) -> Change:
     kind = getattr(request, "param", "recovery")
-    harness.register("bert")
-    if kind == "first_keys":
-        harness.submit("gateway-a", registration("anna"))
-    else:
-        harness.register("anna")
+    without_keys = {"first_keys": "anna", "join": "bert"}.get(kind)
+    for name in ("bert", "anna"):
+        if name == without_keys:
+            harness.submit("gateway-a", registration(name))
+        else:
+            harness.register(name)
+    if kind == "join":
+        harness.submit("anna", grant(consent_of("anna", "hospital-a")))
     return Change(harness, kind)
 
 
 @every_kind
 def test_only_a_person_of_the_hospital_proposes(change: Change) -> None:
     assert change.propose("doctor-b") == "identity.not_hospital"
-    assert change.propose("auditor-a") == change.propose("bert") == "sender.wrong_kind"
-    assert change.propose("doctor-a", "nurse-a") == "identity.not_proposer"
+    patient = "anna" if change.kind == "join" else "bert"
+    assert change.propose("auditor-a") == change.propose(patient) == "sender.wrong_kind"
+    for_colleague = "sender.wrong_kind" if change.kind == "join" else "identity.not_proposer"
+    assert change.propose("doctor-a", "nurse-a") == for_colleague
     for actor in ("gateway-a", "auditor-a", "doctor-b", "bert", "nobody"):
         assert change.propose("gateway-a", actor) == "identity.not_proposer"
     assert change.propose("gateway-a", "doctor-a") == "ok"
     again = replace(PROPOSALS[change.kind], change=change.id)
-    assert change.harness.submit("doctor-a", again).code == "identity.exists"
+    assert change.harness.submit("gateway-a", again).code == "identity.exists"
 
 
 @every_kind
@@ -158,7 +167,7 @@ def test_change_needs_no_wait_once_every_key_holder_agrees(change: Change) -> No
     assert change.propose() == change.send(IdentityComplete, "anna") == "ok"
     assert change.status == "proposed"
     assert change.approve() == "ok"
-    if change.kind != "recovery":
+    if change.kind not in {"recovery", "join"}:
         assert change.status == "waiting"
         assert change.send(IdentityComplete, "bert") == "ok"
     assert change.status == "completed"
@@ -187,7 +196,8 @@ def test_the_other_patient_also_denies_and_objects(change: Change) -> None:
     assert (change.send(IdentityCancel, "bert"), change.status) == ("ok", "objected")
 
 
-@with_keys
+# Denying the hospital ends the permission that a join needs.
+@pytest.mark.parametrize("change", ["recovery", "merge", "separation"], indirect=True)
 def test_regulator_approves_if_the_patient_denies_the_hospital(change: Change) -> None:
     change.deny("hospital-a", purposes=("HRESCH",))
     change.start()

@@ -134,6 +134,13 @@ function Connect({ session, patient }) {
           ${withdrawal}
         </div>`
       }
+      ${
+        state === "none" &&
+        html`<div class="notice">
+          <p>${t("clinician.desk.card")}</p>
+          <a class="button secondary" href=${href("clinician/find")}>${t("clinician.desk.scan")}</a>
+        </div>`
+      }
       <section class="card">
         <h2>${state === "none" ? t("clinician.desk.first") : t("clinician.desk.lost")}</h2>
         <p>${state === "none" ? t("clinician.desk.first_how") : t("clinician.desk.lost_how")}</p>

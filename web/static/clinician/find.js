@@ -19,7 +19,8 @@ export default function Find({ session }) {
     if (known?.principal.kind !== "patient") throw new Problem("patient.unknown");
     // An outdated card must still work, because it may be all that an unconscious patient has.
     const warning = known.card_code !== card.code && { card: "old" };
-    location.assign(href("clinician/read", { patient: card.patient, ...warning }));
+    const away = known.principal.organization !== session.wallet.organization && { home: "other" };
+    location.assign(href("clinician/read", { patient: card.patient, ...warning, ...away }));
   }
 
   return html`<${Page} title=${t("clinician.find.title")} answer=${t("clinician.find.answer")}>

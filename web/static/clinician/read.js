@@ -58,7 +58,7 @@ function Read({ session, patient, query }) {
     <//>
     <div class="actions">
       ${link("emergency", resources ? "secondary" : "danger")}
-      ${resources && !isEmergency && [link("plan"), link("repair")]}
+      ${resources && !isEmergency && [link("plan"), link("repair"), query.home && link("join")]}
       ${resources === null && html`<${Button} kind="secondary" action=${load.reload}>${t("clinician.read.again")}<//>`}
     </div>
     ${

@@ -157,6 +157,12 @@ function Case({ session, item, title, by, children }) {
   </article>`;
 }
 
+/** @param {{principal: string, signed_ms: number}} signer */
+const correction = ({ principal, signed_ms }) =>
+  html`<p class="notice warning">
+    ${t("privacy.changes.corrected", { id: shortId(principal), when: dateTime(signed_ms) })}
+  </p>`;
+
 /** @param {CaseProps} props */
 function Change(props) {
   const { session, succeed, item } = props;
@@ -187,6 +193,7 @@ function Change(props) {
   return html`<${Case} ...${props} title=${t(`privacy.changes.kinds.${kind}`)}>
     <p><span class="badge">${t(`privacy.changes.statuses.${status}`)}</span></p>
     <p>${t("privacy.changes.by", values)} ${t(`privacy.changes.checks.${kind}`, values)}</p>
+    ${item.change.corrections.map(correction)}
     ${item.change.signing_key && html`<${Fingerprint} card=${{ ...item.change, id: patients[0] }} />`}
     ${hasSetKeys && html`<p>${t(`privacy.changes.${withdrawal ? "asked_back" : "take_back_how"}`, { name: withdrawal && shortId(withdrawal.principal) })}</p>`}
     <div class="actions">

@@ -66,4 +66,4 @@ def test_rewrites_references_and_nothing_else() -> None:
     old, new = SON.record, Q + b"new".ljust(16)
     text = f"Patient/{old.hex()} of {P.hex()}, not {FATHER.record.hex()} or {old.hex()}0"
     changed = f"Patient/{new.hex()} of {Q.hex()}, not {FATHER.record.hex()} or {old.hex()}0"
-    assert with_new_ids(text.encode(), {old: new}) == changed.encode()
+    assert with_new_ids(text.encode(), {old: new, P: Q}) == changed.encode()

@@ -1,0 +1,180 @@
+"""Hospital B joins its records about a person to the pseudonym on their card from hospital A."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from client.builder import Provision
+from gateway.epcis.service.supply import DEFAULTS
+from gateway.fhir.http.client_ids import ledger_id
+from gateway.records import patient_repairs
+from ledger.ids import emergency_summary, restricted_category
+from ledger.schema.care import HoldPlace
+from ledger.schema.record import RECORD
+from tests.gateway.http.harness import Harness, Hospital, hospital, observation, patient, settled
+from tests.gateway.http.patients import agree, approve, change_of, repair, repaired
+
+NO_KEYS = {"headers": {"Prefer": "no-demo-wallet"}}
+BY_NUMBER = "Patient?identifier=urn:hospital-a|Liz-b"
+RESTRICTED = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "R"}
+
+
+async def admitted(harness: Harness, number: str = "b", **more: Any) -> str:
+    """Registers Liz at hospital B, without keys. Returns the ID of her Patient there."""
+    resource = patient("Liz", number, id=f"p-{number}", **more)
+    resource = {name: value for name, value in resource.items() if value is not None}
+    reply = await harness.b.put(f"/Patient/p-{number}", resource, **NO_KEYS)
+    assert reply.status == 201, reply.body
+    return ledger_id(harness.b.gateway, "Patient", f"p-{number}")
+
+
+def result(name: str, subject: str = BY_NUMBER, **more: Any) -> Any:
+    return observation(subject, id=name, note=[{"text": name}], **more)
+
+
+async def written(site: Hospital, resource: Any) -> str:
+    reply = await site.put(f"/Observation/{resource['id']}", resource)
+    assert reply.status in {200, 201}, reply.body
+    return ledger_id(site.gateway, "Observation", resource["id"])
+
+
+async def results(site: Hospital, card: bytes) -> list[str]:
+    """Returns the names of B's results under the card's pseudonym, after checking each subject."""
+    found = (await site.get(f"/Observation?patient={card.hex()}")).resources
+    for each in found:
+        assert each["subject"]["reference"].startswith(f"Patient/{card.hex()}")
+        assert (await site.get(f"/{each['subject']['reference']}")).status == 200
+    return sorted(each["note"][0]["text"] for each in found if "note" in each)
+
+
+async def test_join_moves_everything_and_later_writes_follow(harness: Harness) -> None:
+    card, wallet = await harness.liz()
+    guest = await admitted(harness)
+    await written(harness.b, result("earlier", status="preliminary"))
+    earlier = await written(harness.b, result("earlier"))
+    await written(harness.b, result("secret", meta={"security": [RESTRICTED]}))
+    allergy = {"resourceType": "AllergyIntolerance", "patient": {"reference": "Patient/p-b"}}
+    active = "http://terminology.hl7.org/CodeSystem/allergyintolerance-clinical"
+    allergy["clinicalStatus"] = {"coding": [{"system": active, "code": "active"}]}
+    assert (await harness.b.post("/AllergyIntolerance", allergy)).status == 201
+    consent = await harness.grant(wallet)
+    pair = {"patient": guest[:32], "into": card.hex()}
+    change = (await repair(harness, "join", pair, hospital=harness.b)).document["change"]
+    assert harness.b.staff["clinician"].principal in {it.actor for it in harness.accesses(card)}
+    await written(harness.b, result("meanwhile"))
+    assert (await repaired(harness, "join", pair, harness.b)).document["change"] == change
+    await harness.revoke(wallet, consent)  # B still writes, and reads what it wrote.
+
+    await written(harness.b, result("later"))
+    await written(harness.b, result("late", f"Patient/{guest[:32]}"))
+    await harness.settled()
+    await harness.settled()
+    await written(harness.b, result("earlier", "Patient/p-b", status="amended"))
+    assert await results(harness.b, card) == ["earlier", "late", "later", "meanwhile", "secret"]
+    assert (await harness.b.get("/Observation/earlier/_history")).document["total"] == 3
+    assert (await harness.b.get(f"/Observation/{earlier}")).status == 410
+    records = RECORD.page(harness.solo.store.state, card, 99)
+    categories = {entry.content.category for _, entry in records if entry.content}
+    assert len(categories - {emergency_summary(card), restricted_category(card)}) == 1
+    assert len(categories) == 3
+
+    # Hospital A reads them only by the patient's permission, which omits restricted records.
+    path = f"/Patient/{card.hex()}/$everything"
+    assert (await harness.a.get(path)).document["total"] == 2
+    builder = harness.builder(wallet)
+    builder.grant_consent(card, harness.a.gateway.submitter.owner, Provision())
+    await harness.finish(builder)
+    assert (await harness.a.get(path)).document["total"] == 8
+
+    moved = ledger_id(harness.b.gateway, "Patient", "p-b")
+    undo = {"patient": card.hex(), "other": guest[:32], "records": [moved]}
+    assert (await repaired(harness, "separate", undo, harness.b)).status == 200
+    assert (await written(harness.b, result("undone")))[:32] == guest[:32]
+    assert not harness.b.gateway.failures.document()["count"]
+
+
+async def test_write_during_a_move_is_repeated_and_the_move_resumes_after_a_restart(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    card, wallet = await harness.liz()
+    guest = await admitted(harness)
+    for name in ("one", "two"):
+        await written(harness.b, result(name))
+    await harness.grant(wallet)
+    pair = {"patient": guest[:32], "into": card.hex()}
+    change = (await repair(harness, "join", pair, hospital=harness.b)).document["change"]
+    write, stuck = harness.b.gateway.writer.write, asyncio.Event()
+
+    async def once(*arguments: Any, **more: Any) -> None:
+        await write(*arguments, **more)
+        stuck.set()
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(patient_repairs, "_CHUNK_VERSIONS", 1)
+    monkeypatch.setattr(harness.b.gateway.writer, "write", once)
+    await approve(harness, change)
+    await agree(harness, change)
+    await stuck.wait()
+    for subject in (BY_NUMBER, "Patient/p-b"):
+        assert (await harness.b.put("/Observation/three", result("three", subject))).status == 503
+    assert (await harness.b.post("/Patient", patient("Liz", "b"))).status == 503
+    await harness.b.stop()
+    restart = (harness.hospitals, tmp_path, harness.solo, "hospital-b", harness.b.session, DEFAULTS)
+    async with hospital(*restart) as restarted:
+        for _ in range(2):
+            await settled(restarted)
+        await written(restarted, result("three"))
+        assert await results(restarted, card) == ["one", "three", "two"]
+
+
+async def test_join_rejects_a_relative_a_revoked_consent_a_hold_and_two_phones(
+    harness: Harness,
+) -> None:
+    card, wallet = await harness.liz()
+    consent = await harness.grant(wallet)
+
+    async def rejection(guest: str) -> tuple[int, str, str]:
+        pair = {"patient": guest[:32], "into": card.hex()}
+        reply = await repair(harness, "join", pair, hospital=harness.b)
+        return reply.status, reply.document.get("code"), reply.document.get("field")
+
+    twin = [{"family": "Liz", "given": ["Berta"]}]
+    # What hospital B itself writes under the card's pseudonym proves nothing.
+    planted = b'{"resourceType":"Patient","birthDate":"1970-05-17","name":[{"family":"Liz",'
+    await harness.b.gateway.writer.put(card, planted + b'"given":["Berta"]}]}')
+    for number, (details, field) in enumerate(
+        (
+            ({"name": twin}, "name, body.name.given"),
+            ({"name": [{"family": "Liz"}]}, "name"),
+            ({"birthDate": "1945-05-17"}, "birthDate"),
+            ({"birthDate": "1970"}, "birthDate"),
+            ({"birthDate": None}, "birthDate"),
+            ({"gender": "male"}, "gender"),
+        )
+    ):
+        relative = await admitted(harness, str(number), **details)
+        assert await rejection(relative) == (409, "patient.another_person", f"body.{field}")
+    with_phone = (await harness.b.post("/Patient", patient("Liz", "phone"))).document["id"]
+    assert (await rejection(with_phone))[:2] == (422, "patient.join_has_keys")
+    held, officer = await admitted(harness, "held"), harness.b.staff["administrator"]
+    hold = HoldPlace(harness.builder(officer).new_case(bytes.fromhex(held[:32])), None, None)
+    await harness.submit(officer, hold)
+    assert (await rejection(held))[:2] == (422, "erasure.on_hold")
+    await harness.revoke(wallet, consent)
+    assert (await rejection(await admitted(harness)))[:2] == (422, "patient.join_not_permitted")
+
+
+async def test_officer_sees_who_made_the_details_fit_the_card(harness: Harness) -> None:
+    card, wallet = await harness.liz()
+    guest = await admitted(harness, birthDate="1945-05-17")
+    for version, more in enumerate(({}, {"active": True}), 1):
+        corrected = patient("Liz", "b", id=guest, **more)
+        current = {"If-Match": f'W/"{version}"'}
+        assert (await harness.b.put(f"/Patient/{guest}", corrected, headers=current)).status == 200
+    await harness.grant(wallet)
+    pair = {"patient": guest[:32], "into": card.hex()}
+    change = (await repair(harness, "join", pair, hospital=harness.b)).document["change"]
+    (correction,) = change_of(harness, change).corrections
+    assert correction.principal == harness.b.staff["clinician"].principal
