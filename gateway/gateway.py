@@ -23,6 +23,7 @@ from gateway.failures import Failures
 from gateway.fair_executor import FairExecutor
 from gateway.fhir.model.categories import CategoryRules
 from gateway.follower import BlockConsumer, Follower
+from gateway.hl7v2.history import MessageHistory
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.key_grants import KeyGranter, run_standby
 from gateway.keys.keyring import Keyring
@@ -127,6 +128,8 @@ class Gateway:
             self.indexed,
         )
         self.eraser.add_forget_hook(self.key_rotator.expiry.forget)
+        self.message_history = MessageHistory(self.database)
+        self.eraser.add_forget_hook(self.message_history.forget)
         signed_in = EncryptedMap(self.database, STAFF_NAMESPACE)
         self.staff_names = StaffNames(folder.parent / STAFF_FILE, signed_in)
         self.staff_sessions: StaffSessions | None = None

@@ -69,7 +69,7 @@ class Converted:
     @property
     def resource(self) -> Resource:
         """The resource as it is created if none is stored."""
-        return _stamped(self, _merged(self, {}, self.changes))
+        return stamped(self, _merged(self, {}, self.changes))
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -125,7 +125,7 @@ def apply(
         return {}
     new = {name: each for name, each in converted.binaries.items() if name not in known}
     binaries = {name: _resolved(each, references) for name, each in new.items()}
-    return {converted.placeholder: _stamped(converted, after), **binaries}
+    return {converted.placeholder: stamped(converted, after), **binaries}
 
 
 def is_older(converted: Converted, stored: Resource) -> bool:
@@ -147,7 +147,14 @@ def _times(converted: Converted) -> dict[str, Moment]:
     return {EVENT_TIME: converted.event_time, MESSAGE_TIME: converted.message_time}
 
 
-def _stamped(converted: Converted, resource: Resource) -> Resource:
+def labeled(resource: Resource) -> Resource:
+    """Returns `resource` with the security label that puts it in the restricted category."""
+    meta = _object(resource.get("meta"))
+    return {**resource, "meta": {**meta, "security": _union(meta.get("security"), [RESTRICTED])}}
+
+
+def stamped(converted: Converted, resource: Resource) -> Resource:
+    """Returns `resource` with the times of `converted`."""
     times = _times(converted)
     extensions = objects_at(resource, ("extension",))
     kept: list[Value] = [each for _, each in extensions if each.get("url") not in times]
@@ -168,8 +175,7 @@ def _merged(converted: Converted, stored: Resource, changes: Resource) -> Resour
     if isinstance(period, dict) and any(violations("Period", period, "")):
         _change(merged, "period.start" if "period.end" in changes else "period.end", None)
     if converted.is_restricted:
-        labels = _union(_object(merged.get("meta")).get("security"), [RESTRICTED])
-        _change(merged, "meta.security", labels)
+        merged = labeled(merged)
     return {name: value for name, value in merged.items() if value not in (None, [], {})}
 
 

@@ -23,7 +23,7 @@ from client.crypto.category import CategoryKey, CategoryName
 from client.errors import Tampered
 from client.fhir_json import Value, parse
 from gateway.database import Rows, cursors
-from gateway.errors import ReadError, Unavailable
+from gateway.errors import ReadError, Retracted, Unavailable, Unreadable
 from gateway.fhir.index.index import Index, IndexedRecord, PastVersion
 from gateway.fhir.index.search import SEARCH_S_MAX
 from gateway.fhir.model.demographics import demographics_of
@@ -43,6 +43,7 @@ from gateway.records.index_status import FIRST_LIVE
 from gateway.records.inventory import Inventory
 from gateway.records.permissions import Permissions, Requester
 from gateway.records.permitted_periods import GroupKey
+from gateway.records.reading import Opened
 from gateway.records.record_index_view import View
 from gateway.records.visibility import Visibility
 from gateway.submitter import Submitter
@@ -200,6 +201,51 @@ class RecordIndex:
         """Returns the indexed record IDs that end in `suffix`, without checking permissions."""
         with self._reading() as rows:
             return self._index.with_suffix(rows, suffix)
+
+    def own_with_identifier(
+        self, resource_type: str, system: str, value: str, owner: bytes
+    ) -> list[bytes]:
+        """Returns this organization's records with an identifier, without checking permissions.
+        `owner` is empty for any. Raises `InvalidMessage` if the identifier cannot be indexed."""
+        identifier: Value = {"system": system, "value": value}
+        probe = extract({"resourceType": resource_type, "identifier": [identifier]})
+        if not probe.tokens.get("identifier"):
+            raise InvalidMessage("hl7v2.too_large", "identifier", "an identifier is too long")
+        with self._reading() as rows:
+            return self._index.with_identifier(rows, probe, owner)
+
+    async def open_own(
+        self, versions: Sequence[tuple[bytes, int | None]]
+    ) -> list[Opened | ReadError]:
+        """Decrypts each (record, version) of this organization, with None for the latest. This is
+        neither authorized nor logged, so the content must not reach anyone. Raises `Busy`."""
+        state, key_of = self._backend.store.state, cache(self._key)
+
+        def entry_of(record: bytes, version: int | None) -> RecordEntry:
+            last = queries.record(state, record)
+            entry = last if version is None else queries.record_version(state, record, version)
+            assert entry is not None, "the record version must exist"
+            assert entry.organization == self._submitter.member, "only the author reads unlogged"
+            return entry
+
+        def opened(record: bytes, entry: RecordEntry) -> Opened | ReadError:
+            if entry.retracted:
+                return Retracted()
+            if (key := key_of(name_of(record, entry))) is None:
+                return Unreadable("record.no_key")
+            try:
+                parts = self._contents.open(Sealed(record, entry, key))
+            except ReadError as error:
+                return error
+            return Opened(record, entry, key.name, *parts, None, None)
+
+        if not versions:
+            return []
+        found = await self._backend.in_thread(lambda: [(it[0], entry_of(*it)) for it in versions])
+        hashes = ciphertexts(entry for _, entry in found)
+        await self._backend.obtain(hashes, required=False)
+        with self._backend.reading(hashes):
+            return await self._backend.in_thread(lambda: [opened(*each) for each in found])
 
     def entries(self, records: Sequence[bytes], resource_type: str) -> dict[bytes, Entry]:
         """Returns the search values of those `records` that have this type, without checking

@@ -91,6 +91,18 @@ class Index:
         select = f"SELECT record FROM resource WHERE {SUFFIX} = ? AND author = ?"
         return [record for (record,) in rows.all(select, (suffix, self._organization))]
 
+    def with_identifier(self, rows: Rows, probe: Entry, owner: bytes) -> list[bytes]:
+        """Returns this organization's records that have the type and the one identifier of `probe`,
+        and whose id starts with `owner`."""
+        ((system, value),) = probe.tokens["identifier"]
+        term = (self.keys.value(probe.type, "identifier", value), self.keys.word(system))
+        found = rows.all(
+            "SELECT r.record FROM terms t CROSS JOIN resource r WHERE t.key = ? AND t.system = ?"
+            " AND r.id = t.id AND r.author = ? AND r.record BETWEEN ? AND ?",
+            (*term, self._organization, *records_of(owner)),
+        )
+        return sorted(record for (record,) in found)
+
     def entry(self, rows: Rows, number: int) -> Entry:
         """Returns the search values of the searchable resource with the row id `number`."""
         return self.unpack(rows.value("SELECT entry FROM entries WHERE id = ?", (number,)))

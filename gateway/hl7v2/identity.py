@@ -1,0 +1,185 @@
+"""Decides whom a message is about, and what it may change about their Patient (docs/hl7v2.md).
+
+The comparisons are those of FHIR writes. Functions that take a gateway block.
+"""
+
+from collections.abc import Sequence
+from itertools import combinations
+from typing import Final, NamedTuple
+
+from msgspec import structs
+
+from client.bundle import objects_at
+from gateway.fhir.model.demographics import Demographics, changes, demographics_of, format_number
+from gateway.fhir.model.names import Resource
+from gateway.gateway import Gateway
+from gateway.hl7v2.message import Problem, Rejected
+from gateway.hl7v2.resources import Converted, PatientNumber, Person
+from gateway.records.known_patients import CONTRADICTED, AnotherPerson
+from ledger.access.decision import target_of
+from ledger.identity.persons import are_separated, joined_to, same_person, survivor
+from ledger.ids import emergency_summary, owner_of
+from ledger.records.scopes import is_erased, is_record_erased, scope_of
+from ledger.state import DecodedState, decoded
+from node.backend import Busy
+
+OTHER_FAMILY_NAME: Final = Problem(
+    "hl7v2.other_family_name",
+    "the message was filed, but the Patient has another family name; check which one is right",
+    "PID",
+    5,
+)
+_FIELDS: Final = {"birthDate": 7, "gender": 8, "name": 5, "name.given": 5}
+
+
+class Known(NamedTuple):
+    """A known patient's Patient `record`. `is_retired` means that they were found by a number that
+    they no longer use."""
+
+    record: bytes
+    is_retired: bool
+
+
+def another_person(elements: Sequence[str]) -> Rejected:
+    """Returns the rejection for a message that contradicts a Patient in these `elements`."""
+    text = f"the message and a known patient conflict in {', '.join(elements) or 'their details'}; "
+    text += "check the patient number, or have staff correct the Patient and send the message again"
+    field = next((_FIELDS[each] for each in elements if each in _FIELDS), 3)
+    return Rejected(Problem(CONTRADICTED, text, "PID", field))
+
+
+def find_patient(
+    gateway: Gateway, numbers: Sequence[PatientNumber], pid: Converted
+) -> Known | None:
+    """Returns the patient who has or had `numbers`, or None. `pid` decides between patients who
+    share a number. Raises `Rejected` if it cannot, or if the numbers are those of two people."""
+    state = decoded(gateway.submitter.backend.store.state)
+    found: dict[bytes, Known] = {}
+    for number in numbers:
+        holders = {each.record: each for each in _holders(gateway, state, number)}
+        if len(holders) > 1:
+            holders = {it: holders[it] for it in holders if not differences(gateway, it, pid)}
+            pairs = combinations(map(owner_of, holders), 2)
+            if not holders or any(are_separated(state, *pair) for pair in pairs):
+                raise another_person(("identifier",))
+        if holders and (min(holders) not in found or not holders[min(holders)].is_retired):
+            found[min(holders)] = holders[min(holders)]
+    if len(found) > 1:
+        raise another_person(("identifier",))
+    return next(iter(found.values()), None)
+
+
+def _holders(gateway: Gateway, state: DecodedState, number: PatientNumber) -> list[Known]:
+    """Returns the patients who have `number` or, if there are none, those who had it."""
+    current, former = [], []
+    for record in _own_records(gateway, state, ("Patient", *number), (b"",)):
+        if (entry := gateway.vault.entry(record)) is None:
+            continue
+        if format_number(*number) in entry.person.numbers:
+            current.append(record)
+        elif format_number(*number) in entry.person.former:
+            former.append(record)
+    # The Patient in use comes last, so that a merged one with the same number does not replace it.
+    used = {each: _patient_in_use(gateway, state, each) for each in current or former}
+    found = [Known(to, not current or owner_of(to) != owner_of(it)) for it, to in used.items()]
+    return sorted(found, key=lambda each: not each.is_retired)
+
+
+def _patient_in_use(gateway: Gateway, state: DecodedState, record: bytes) -> bytes:
+    patient = survivor(state, owner_of(record))
+    entries = filter(
+        None, (gateway.vault.entry(it) for it, _ in gateway.vault.patients_of(patient))
+    )
+    usual = [each.record for each in entries if each.category != emergency_summary(patient)]
+    return record if record in usual or not usual else usual[0]
+
+
+def is_own(gateway: Gateway, record: bytes) -> bool:
+    """Returns whether the organization wrote `record`, and it is neither erased nor moved."""
+    state = decoded(gateway.submitter.backend.store.state)
+    target = target_of(state, record)
+    return (
+        target is not None
+        and target.author == gateway.submitter.owner
+        and not is_erased(scope_of(state, target.patient), target.category)
+        and not is_record_erased(state, record)
+    )
+
+
+def find_record(gateway: Gateway, converted: Converted, known: Known | None) -> bytes | None:
+    """Returns the record with the key of `converted`, or None. Raises `Rejected` if it belongs to
+    someone other than the patient `known`, who is None if they are new."""
+    state = decoded(gateway.submitter.backend.store.state)
+    ids = () if known is None else same_person(state, owner_of(known.record))
+    key = (converted.type, converted.key_system, converted.key)
+    found = _own_records(gateway, state, key, ids if converted.per_patient else (b"",))
+    own = [each for each in found if _person_of(state, each) in ids]
+    if found and not own:
+        text = f"the key of this {converted.type} belongs to another patient; check the patient "
+        text += "number and the number of the visit, order or document"
+        raise Rejected(Problem("hl7v2.key_of_another_patient", text))
+    return own[0] if own else None
+
+
+def _own_records(
+    gateway: Gateway, state: DecodedState, key: tuple[str, str, str], owners: Sequence[bytes]
+) -> list[bytes]:
+    """Returns the records of `owners` with the (type, system, value) `key`. `b""` is any owner."""
+    index = gateway.record_index
+    found = [record for owner in owners for record in index.own_with_identifier(*key, owner)]
+    for record in found:
+        gateway.known_patients.check_moved(state, record)
+        if not is_own(gateway, record):
+            raise Busy("gateway.behind", "the gateway is still erasing or moving these records")
+    return found
+
+
+def _person_of(state: DecodedState, record: bytes) -> bytes:
+    # A record that was written during a join is moved a little later than its Patient.
+    return survivor(state, joined_to(state, owner_of(record)) or owner_of(record))
+
+
+def differences(gateway: Gateway, record: bytes, pid: Converted) -> tuple[str, ...]:
+    """Returns the details in which `pid` contradicts the person of the Patient `record`."""
+    said = structs.replace(_details(pid.resource), numbers=())
+    try:
+        gateway.known_patients.check_matches_record(record, said)
+    except AnotherPerson as other:
+        return other.elements
+    return ()
+
+
+def check_correction(before: Resource, after: Resource) -> None:
+    """Raises `Rejected` if a message would change or delete more than one detail of a Patient."""
+    if len(changed := changes(_details(before), _details(after))) > 1:
+        raise another_person(changed)
+
+
+def renumbered(patient: Resource, person: Person) -> Resource:
+    """Returns `patient` with the person's numbers in use, and their prior numbers marked as old."""
+    found = {
+        (each.get("system"), each.get("value")): each
+        for resource in (person.patient.resource, patient)
+        for _, each in objects_at(resource, ("identifier",))
+    }
+    for system, value in (*person.prior, *person.numbers):
+        identifier = found.get((system, value), {"system": system, "value": value})
+        if (system, value) not in person.numbers:
+            found[system, value] = {**identifier, "use": "old"}
+        elif identifier.get("use") == "old":
+            found[system, value] = {**identifier, "use": "usual"}
+    before = [each for _, each in objects_at(patient, ("identifier",))]
+    is_same = all(each in before for each in found.values())
+    return patient if is_same else {**patient, "identifier": list(found.values())}
+
+
+def has_number(patient: Resource, number: PatientNumber) -> bool:
+    """Returns whether `patient` has or had `number`."""
+    details = _details(patient)
+    return format_number(*number) in (*details.numbers, *details.former)
+
+
+def _details(patient: Resource) -> Demographics:
+    details = demographics_of(patient, 0)
+    assert details is not None, "the resource must be a Patient"
+    return details

@@ -1,0 +1,351 @@
+"""Stores the content of HL7 v2 messages through the FHIR write path (docs/hl7v2.md).
+
+The intake finds and opens its organization's earlier versions as the record index does, without
+a log entry. Nothing of their content may reach an acknowledgment.
+"""
+
+import hmac
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final, NamedTuple, TypeVar
+
+from chain import errors
+from client import fhir_json
+from client.bundle import objects_at
+from client.crypto.sealing import Random, seeded
+from client.wire import IDEMPOTENCY_HEADER
+from gateway.errors import ReadError, Retracted
+from gateway.fhir.http.errors import to_problem
+from gateway.fhir.http.negotiation import Prefer
+from gateway.fhir.http.search_results import ATTEMPTS_MAX
+from gateway.fhir.http.transactions import LOST_RACE, TransactionWriter
+from gateway.fhir.model.bundles import Entry, Request
+from gateway.fhir.model.identity import record_id, to_record
+from gateway.fhir.model.names import Resource
+from gateway.fhir.model.outcome import FhirProblem
+from gateway.fhir.model.validation import validate
+from gateway.gateway import Gateway
+from gateway.hl7v2 import identity
+from gateway.hl7v2.conversion import convert
+from gateway.hl7v2.identity import Known
+from gateway.hl7v2.message import Message, Problem, Rejected
+from gateway.hl7v2.resources import Conversion, Converted, Person, apply, is_older, labeled, stamped
+from gateway.records.known_patients import CONTRADICTED, AnotherPerson
+from gateway.records.permissions import Permissions, Requester
+from gateway.records.reading import Opened
+from gateway.records.writing import STALE_KEYS
+from gateway.submitter import NoQuorum
+from gateway.turns import Turns
+from ledger.access.decision import is_restricted
+from ledger.identity.persons import has_keys, survivor
+from ledger.ids import owner_of
+from ledger.state import StateReader, decoded
+from node.backend import Busy
+from node.operator.hl7_senders import Sender
+
+T = TypeVar("T")
+MERGE_PROPOSED: Final = Problem(
+    "hl7v2.merge_proposed",
+    "a patient has keys, so the merge takes effect only after a privacy officer has approved it",
+    "MRG",
+    1,
+)
+_CHANGED: Final = LOST_RACE | STALE_KEYS | {"record.other_version", "transaction.expired"}
+"""The codes that mean that another write came between the lookup and the commit."""
+
+
+class Intake:
+    """Accepts the messages of all senders. Use it from the node's event loop."""
+
+    def __init__(self, gateway: Gateway) -> None:
+        self._gateway = gateway
+        self._turns: defaultdict[str, Turns] = defaultdict(Turns)
+
+    async def accept(self, sender: Sender, data: bytes, message: Message) -> tuple[Problem, ...]:
+        """Stores `message`, which was parsed from `data`, and returns its warnings once it is
+        committed. A sender's messages are handled one at a time.
+
+        Raises `Rejected`, or `Busy` if the gateway is unavailable, such as without a quorum or a
+        database. After `Busy`, the message may have been stored, and must be sent again.
+        """
+        gateway, submitter = self._gateway, self._gateway.submitter
+        in_thread, key = submitter.backend.in_thread, gateway.vault.derive_for_ids(b"hl7v2")
+        async with self._turns[sender.name]:
+            conversion = await in_thread(lambda: convert(message, sender, gateway.time_zone))
+            digest = hmac.digest(key, sender.name.encode() + b" " + data, "sha256")
+            history, now_ms = gateway.message_history, submitter.clock.wall_ms()
+            if not conversion.persons or await in_thread(lambda: history.has(digest, now_ms)):
+                return conversion.warnings
+            feed, warnings, events = _Feed(gateway, digest), [*conversion.warnings], {}
+            for person in conversion.persons:
+                filing = await _file(partial(_Filing, feed, sender, conversion, person))
+                warnings += filing.warnings
+                events |= filing.events
+            await in_thread(lambda: history.add(digest, now_ms, events))
+        return tuple(warnings)
+
+
+async def _file(new_filing: Callable[[], "_Filing"]) -> "_Filing":
+    """Runs a filing, and starts over if a concurrent write has changed what it found."""
+    for _ in range(ATTEMPTS_MAX):
+        filing = new_filing()
+        try:
+            if await filing.run():
+                return filing
+        except AnotherPerson as other:
+            raise identity.another_person(other.elements) from None
+        except (FhirProblem, errors.Rejected, errors.InvalidMessage, ReadError, NoQuorum) as error:
+            problem = to_problem(error)
+            issue = problem.issues[0]
+            if problem.status >= 500 or not filing.feed.gateway.submitter.may_send():
+                raise Busy(issue.reason, issue.text) from None
+            if issue.reason not in _CHANGED and not await filing.was_overtaken():
+                segment = "PID" if issue.reason == CONTRADICTED else ""
+                raise Rejected(Problem(issue.reason, issue.text, segment)) from None
+    raise Busy("gateway.busy", "other writes keep changing this patient's records")
+
+
+@dataclass(frozen=True, slots=True)
+class _Feed:
+    """Implements `Caller` for the message whose keyed hash is `digest`."""
+
+    gateway: Gateway
+    digest: bytes
+    base = ""
+    prefer = Prefer(None, lenient=False, demo_wallet=False)
+    is_service = True
+
+    @property
+    def requester(self) -> Requester:
+        return Requester(self.gateway.submitter.wallet.principal, "TREAT")
+
+    @property
+    def headers(self) -> Mapping[str, str]:
+        return {IDEMPOTENCY_HEADER: self.digest.hex()}
+
+    def may(self, permissions: str, resource_type: str) -> bool:  # noqa: ARG002
+        """Returns False, so that the writer neither compares versions nor turns a new Patient into
+        an update. The intake decides both."""
+        return False
+
+    def permissions(self, state: StateReader) -> Permissions:
+        submitter = self.gateway.submitter
+        return Permissions(state, self.requester, submitter.member, submitter.next_block_ms())
+
+    def random_for(self, entry: Entry, owner: bytes = b"") -> Random:
+        """Returns the same ids for a repeated message, because its first transaction may still be
+        on its way. The ledger then accepts only one of the two."""
+        named = fhir_json.canonical([entry.full_url, (entry.resource or {}).get("identifier")])
+        return seeded(hmac.digest(self.digest, named + owner, "sha256"))
+
+    async def in_thread(self, work: Callable[[], T]) -> T:
+        return await self.gateway.submitter.backend.in_thread(work)
+
+    async def read(
+        self, versions: Sequence[tuple[bytes, int | None]]
+    ) -> Sequence[Opened | ReadError]:
+        return await self.gateway.record_index.open_own(versions)
+
+
+class _Stored(NamedTuple):
+    record: bytes
+    version: int
+    resource: Resource
+
+
+class _Filing:
+    """One attempt to store what a message says about one person."""
+
+    def __init__(self, feed: _Feed, sender: Sender, conversion: Conversion, person: Person) -> None:
+        self.feed, self._gateway = feed, feed.gateway
+        self._sender, self._conversion, self._person = sender, conversion, person
+        self._state = decoded(self._gateway.submitter.backend.store.state)
+        self._found: tuple[Known | None, Known | None, dict[str, bytes]] | None = None
+        self._stored: dict[str, _Stored] = {}
+        """The stored resources that the message concerns, by placeholder."""
+        self.warnings: list[Problem] = []
+        self.events: dict[bytes, Converted] = {}
+        """What the message says about each record for which it is the latest."""
+
+    async def run(self) -> bool:
+        """Returns False if someone else has registered the patient meanwhile."""
+        if not self._gateway.submitter.backend.can_commit():
+            raise NoQuorum(submitted=False)  # The node may not even know what is stored.
+        await self._gateway.indexed()
+        known, other, records = self._found = await self.feed.in_thread(self._look_up)
+        await self._open(records)
+        await self._open(await self.feed.in_thread(self._results_to_restrict))
+        entries, latest = await self.feed.in_thread(lambda: self._entries(known))
+        if known is not None and other is not None:
+            await self._merge(owner_of(other.record), owner_of(known.record))
+        ids = {name: each.record for name, each in self._stored.items()}
+        if entries:
+            writer = await self.feed.in_thread(lambda: TransactionWriter(self.feed, entries))
+            for result in await writer.execute():
+                if result.step.action == "keep":
+                    return False
+                ids[str(result.step.entry.full_url)] = bytes.fromhex(str(result.fhir_id))
+        self.events = {ids[it.placeholder]: it for it in latest if it.placeholder in ids}
+        return True
+
+    async def was_overtaken(self) -> bool:
+        """Returns whether a registration, move or deletion has changed what the lookup found."""
+        await self._gateway.indexed()
+        return self._found is not None and self._found != await self.feed.in_thread(self._look_up)
+
+    def _look_up(self) -> tuple[Known | None, Known | None, dict[str, bytes]]:
+        """Returns the patient, another patient to merge into them, and records by placeholder."""
+        person, gateway = self._person, self._gateway
+        known = identity.find_patient(gateway, person.numbers, person.patient)
+        other = identity.find_patient(gateway, person.prior, person.patient)
+        if other is not None and (known is None or known.record == other.record):
+            known, other = known or other, None
+        if other is not None and self._conversion.event != "ADT^A40":
+            raise identity.another_person(("identifier",))
+        records = {} if known is None else {person.patient.placeholder: known.record}
+        for each in self._conversion.resources:
+            if (record := identity.find_record(gateway, each, known)) is not None:
+                records[each.placeholder] = record
+        return known, other, records
+
+    async def _open(self, records: Mapping[str, bytes]) -> None:
+        outcomes = await self.feed.read([(each, None) for each in records.values()])
+
+        def keep() -> None:
+            for name, each in zip(records, outcomes, strict=True):
+                if isinstance(each, Opened):
+                    resource = fhir_json.parse(each.content)
+                    assert isinstance(resource, dict), "an indexed record must be a resource"
+                    self._stored[name] = _Stored(each.record, each.entry.version, resource)
+                elif name == self._person.patient.placeholder or not isinstance(each, Retracted):
+                    raise each
+
+        if records:
+            await self.feed.in_thread(keep)
+
+    def _restricted_reports(self) -> list[Converted]:
+        return [
+            it
+            for it in self._conversion.resources
+            if it.is_restricted or self._is_hidden(it.placeholder)
+        ]
+
+    def _is_hidden(self, name: str) -> bool:
+        return name in self._stored and is_restricted(self._state, self._stored[name].record)
+
+    def _results_to_restrict(self) -> dict[str, bytes]:
+        """Returns the stored results of restricted reports, by reference, unless the message has
+        them too."""
+        reports = (self._stored.get(each.placeholder) for each in self._restricted_reports())
+        results = {it for each in reports if each for it in _results(each.resource)}
+        taken = {each.record for each in self._stored.values()}
+        found = {each: to_record(each.rpartition("/")[2]) for each in sorted(results)}
+        return {
+            name: record
+            for name, record in found.items()
+            if record and record not in taken and identity.is_own(self._gateway, record)
+        }
+
+    def _entries(self, known: Known | None) -> tuple[list[Entry], list[Converted]]:
+        """Returns the writes, and the resources for which the message is not late."""
+        pid, stored = self._person.patient, self._stored
+        references = {
+            name: f"{each.resource['resourceType']}/{record_id(each.record)}"
+            for name, each in stored.items()
+        }
+        writes, latest = self._patient_writes(known)
+        for each in self._conversion.resources:
+            before = self._before(each)
+            # A record from before a merge keeps the Patient that it was filed under.
+            subjects = objects_at(before or {}, ("subject", "patient"))
+            named = next((it["reference"] for _, it in subjects if "reference" in it), None)
+            own = {pid.placeholder: str(named)} if named else {}
+            writes |= apply(each, before, references | own)
+            latest += [] if is_older(each, before or {}) else [each]
+        # Even a late message restricts, so that the order of messages does not decide who can read.
+        reports = self._restricted_reports()
+        hidden = {each.placeholder for each in reports}
+        hidden |= {name for each in reports for name in _results(each.changes)}
+        hidden |= {name for name in stored if not name.startswith("urn:")}
+        for name in sorted(hidden):
+            if not self._is_hidden(name):
+                writes[name] = labeled(writes.get(name) or stored[name].resource)
+        return [self._entry(index, *each) for index, each in enumerate(writes.items())], latest
+
+    def _before(self, converted: Converted) -> Resource | None:
+        if (stored := self._stored.get(converted.placeholder)) is None:
+            return None
+        history = self._gateway.message_history
+        return history.with_latest_time(stored.record, stored.resource, converted)
+
+    def _patient_writes(self, known: Known | None) -> tuple[dict[str, Resource], list[Converted]]:
+        """Returns the new version of the Patient, if any, and the PID if it is the latest word."""
+        person, is_master = self._person, self._sender.master
+        pid, before = person.patient, self._before(person.patient)
+        if person.prior and not is_master:
+            text = "only a master may merge patients or change their numbers; set master = true"
+            raise Rejected(Problem("hl7v2.not_master", text, "MRG"))
+        if known is None or before is None:
+            patient = identity.renumbered(pid.resource, person)
+            if not is_master:  # Without a time, it yields even to the master's earlier messages.
+                del patient["extension"]
+            return {pid.placeholder: patient}, [pid] if is_master else []
+        differing = identity.differences(self._gateway, known.record, pid)
+        if not is_master or (known.is_retired and differing):
+            if differing not in {(), ("name",)}:
+                raise identity.another_person(differing)
+            self.warnings += [identity.OTHER_FAMILY_NAME] if differing else []
+            return {}, []
+        if len(differing) > 1:
+            raise identity.another_person(differing)
+        if known.is_retired:  # The number stays with the Patient that was merged into this one.
+            pid = replace(pid, changes={**pid.changes, "identifier": []})
+        is_late = is_older(pid, before)
+        after = apply(pid, before, {}).get(pid.placeholder, before)
+        if self._renumbers(before, is_late=is_late):
+            after = identity.renumbered(after, person)
+            after = after if is_late or after == before else stamped(pid, after)
+        identity.check_correction(before, after)
+        return {} if after == before else {pid.placeholder: after}, [] if is_late else [pid]
+
+    def _renumbers(self, patient: Resource, *, is_late: bool) -> bool:
+        """Returns whether the message changes the numbers of one Patient, as opposed to merging
+        two. A late message does so only if it brings a number that the patient has never had."""
+        person, numbers = self._person, (*self._person.numbers, *self._person.prior)
+        held = [identity.has_number(patient, each) for each in numbers]
+        elsewhere = (
+            identity.find_patient(self._gateway, [number], person.patient)
+            for number, is_held in zip(numbers, held, strict=True)
+            if not is_held
+        )
+        return bool(person.prior) and not any(elsewhere) and not (is_late and all(held))
+
+    def _entry(self, index: int, name: str, resource: Resource) -> Entry:
+        if (invalid := validate(resource)) is not None:
+            raise invalid
+        kind, stored = str(resource["resourceType"]), self._stored.get(name)
+        if stored is None:
+            return Entry(index, name, resource, Request("POST", kind))
+        update = Request(
+            "PUT",
+            kind,
+            record_id(stored.record),
+            if_match=stored.version,
+            correction=kind == "Patient",
+        )
+        return Entry(index, name, resource, update)
+
+    async def _merge(self, patient: bytes, into: bytes) -> None:
+        gateway, state = self._gateway, self._state
+        await self.feed.in_thread(lambda: gateway.known_patients.check_mergeable(patient, into))
+        if has_keys(state, patient) and not has_keys(state, into):
+            patient, into = into, patient  # The patient's phone must go on opening new records.
+        await gateway.repairs.merge(patient, into, None)
+        if survivor(decoded(gateway.submitter.backend.store.state), patient) == patient:
+            self.warnings.append(MERGE_PROPOSED)
+
+
+def _results(report: Resource) -> list[str]:
+    return [str(each.get("reference")) for _, each in objects_at(report, ("result",))]

@@ -1,0 +1,144 @@
+"""Sends HL7 v2 messages to a hospital's intake, and reads what it has stored."""
+
+import json
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from shutil import rmtree
+from typing import Any
+
+from gateway.epcis.service.supply import DEFAULTS
+from gateway.hl7v2.history import KEPT_MS
+from gateway.hl7v2.intake import Intake
+from gateway.hl7v2.message import Rejected, parse
+from gateway.records.reading import Opened
+from ledger.access.decision import is_restricted
+from ledger.identity.persons import survivor
+from ledger.records.scopes import is_record_erased
+from ledger.schema.consent import ACCESS
+from ledger.schema.record import RECORD
+from ledger.state import DecodedState, decoded
+from node.operator.hl7_senders import Sender
+from tests.gateway.harness import Hospitals
+from tests.gateway.http.harness import Harness, hospital, served
+
+MRN = "urn:hospital-a"
+ADT = Sender("admissions", master=True, numbers={"": MRN}, placeholder_names=("Trauma",))
+LAB = Sender("laboratory", numbers={"": MRN})
+
+
+def pid(number: str = "1", name: str = "Ames^Anna", born: str = "19700517", sex: str = "F") -> str:
+    return f"PID|1||{number}||{name}||{born}|{sex}"
+
+
+def at(minute: int) -> str:
+    return f"20230301{minute // 60:02}{minute % 60:02}00"
+
+
+def message(event: str, minute: int, *segments: str) -> bytes:
+    header = f"MSH|^~\\&|APP||||{at(minute)}||{event}|1|P|2.5"
+    return "\r".join((header, *segments)).encode()
+
+
+def adt(
+    trigger: str, minute: int, person: str, visit: str = "", *more: str, ward: str = ""
+) -> bytes:
+    return message(f"ADT^{trigger}", minute, person, f"PV1|1|I|{ward}{'|' * 16}{visit}", *more)
+
+
+def merge(minute: int, person: str, prior: str, trigger: str = "A40") -> bytes:
+    return message(f"ADT^{trigger}", minute, person, f"MRG|{prior}")
+
+
+def oru(minute: int, person: str, order: str, *, secret: bool = False, **values: object) -> bytes:
+    """Returns a final report with a result for each of `values`."""
+    results = (f"OBX|1|ST|{code}^^L||{value}||||||F" for code, value in values.items())
+    orc = f"ORC|RE{'|' * 27}{'R' if secret else ''}"
+    return message("ORU^R01", minute, person, orc, f"OBR|1||{order}|PANEL^^L{'|' * 21}F", *results)
+
+
+@dataclass
+class Ward:
+    """Hospital A with an intake."""
+
+    harness: Harness
+    path: Path
+    running: AsyncExitStack
+    intake: Intake = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.intake = Intake(self.harness.a.gateway)
+
+    async def send(self, data: bytes, sender: Sender | None = None) -> str:
+        """Returns the acknowledgment code, followed by the codes of the error or the warnings."""
+        sender = sender or (LAB if b"|ORU^" in data else ADT)
+        try:
+            warnings = await self.intake.accept(sender, data, parse(data))
+        except Rejected as rejection:
+            return f"{rejection.acknowledgment} {rejection.problem.code}"
+        return " ".join(("AA", *(each.code for each in warnings)))
+
+    async def accept(self, *messages: bytes) -> None:
+        for each in messages:
+            assert await self.send(each) == "AA", each
+
+    async def restart(self, *, lose_database: bool = False) -> None:
+        harness, old = self.harness, self.harness.a
+        await old.stop()
+        if lose_database:
+            rmtree(self.path / old.member)
+        again = hospital(
+            harness.hospitals, self.path, harness.solo, old.member, old.session, DEFAULTS
+        )
+        harness.a = await self.running.enter_async_context(again)
+        self.intake = Intake(harness.a.gateway)
+
+    def expire_hashes(self) -> None:
+        self.harness.clock.now_s += KEPT_MS / 1_000 + 1
+        for each in (self.harness.a, self.harness.b):
+            each.tokens.clear()
+
+    @property
+    def state(self) -> DecodedState:
+        return decoded(self.harness.solo.store.state)
+
+    @property
+    def height(self) -> int:
+        tip = self.harness.solo.store.tip()
+        assert tip is not None
+        return tip.header.height
+
+    @property
+    def accesses(self) -> int:
+        return len(list(self.harness.solo.store.state.scan(ACCESS.prefix)))
+
+    def versions(self) -> dict[bytes, int]:
+        """Returns the current version of each record on the chain that is not erased."""
+        found = RECORD.page(self.state, b"", 100_000)
+        return {it: entry.version for it, entry in found if not is_record_erased(self.state, it)}
+
+    async def stored(self, *kinds: str) -> list[Any]:
+        """Returns the chain's resources of these types, without logging a read. Each also has its
+        `id`, its `person`, and whether it is `restricted`."""
+        wanted = [(record, None) for record in self.versions()]
+        resources = [
+            json.loads(each.content)
+            | {
+                "id": each.record.hex(),
+                "person": survivor(self.state, each.record[:16]),
+                "restricted": is_restricted(self.state, each.record),
+            }
+            for each in await self.harness.a.gateway.record_index.open_own(wanted)
+            if isinstance(each, Opened)
+        ]
+        return [each for each in resources if each["resourceType"] in kinds]
+
+    async def people(self, *kinds: str) -> set[bytes]:
+        return {each["person"] for each in await self.stored(*kinds)}
+
+
+@asynccontextmanager
+async def open_ward(hospitals: Hospitals, path: Path) -> AsyncIterator[Ward]:
+    async with served(hospitals, path) as harness, AsyncExitStack() as running:
+        yield Ward(harness, path, running)

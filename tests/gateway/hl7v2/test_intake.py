@@ -1,0 +1,345 @@
+"""The intake files each message once, under the right person, whatever arrives before or after."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from json import dumps
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from client.builder import Provision
+from gateway.database import DatabaseProblem
+from gateway.hl7v2.message import parse
+from gateway.records import index_status
+from ledger.access import patient_queries
+from ledger.access.task_queries import identity_changes_open
+from ledger.ids import new_case_id
+from ledger.schema.care import ErasureApprove, ErasureRequest
+from node.backend import Busy
+from tests.gateway.harness import Hospitals
+from tests.gateway.hl7v2.feeds import ADT, LAB, MRN, Ward, adt, merge, message, open_ward, oru, pid
+from tests.gateway.http.harness import patient
+from tests.gateway.http.patients import agree, approve, repaired
+from tests.support import samples
+from tests.support.waiting import async_until
+
+ANOTHER = "AE patient.another_person"
+SAMPLES = samples.DATA / "hl7v2"
+
+
+@pytest.fixture
+async def ward(hospitals: Hospitals, tmp_path: Path) -> AsyncIterator[Ward]:
+    async with open_ward(hospitals, tmp_path) as ward:
+        yield ward
+
+
+async def with_keys(ward: Ward, number: str = "1") -> bytes:
+    """Registers the patient of `pid(number)` by FHIR, which gives them a demo wallet."""
+    resource = patient("Ames", identifier=[{"system": MRN, "value": number}])
+    return bytes.fromhex((await ward.harness.a.post("/Patient", resource)).document["id"])[:16]
+
+
+async def values(ward: Ward) -> list[str]:
+    return sorted(each["valueString"] for each in await ward.stored("Observation"))
+
+
+async def test_message_costs_one_block_and_another_hospital_reads_it_by_consent(ward: Ward) -> None:
+    anna, harness = await with_keys(ward), ward.harness
+    await harness.settled()
+    for each in (
+        adt("A01", 1, pid(), "V1", ward="East"),
+        adt("A02", 2, pid(), "V1", ward="West"),
+        oru(3, pid(), "O1", K="high"),
+        adt("A01", 4, pid("2", "Bell^Bo"), "V2", "AL1|1|DA|PEN^Penicillin"),
+    ):
+        before = ward.height
+        await ward.accept(each)
+        await harness.settled()
+        assert ward.height == before + 1
+    await ward.accept(oru(5, pid(), "O2", secret=True, HIV="positive"))
+    assert ward.accesses == 0
+    search = f"/Observation?patient={anna.hex()}"
+    assert not (await harness.b.get(search)).resources
+    await harness.grant(harness.wallet(anna))
+    assert [it["valueString"] for it in (await harness.b.get(search)).resources] == ["high"]
+
+
+async def test_only_the_master_corrects_and_only_one_detail(ward: Ward) -> None:
+    await ward.accept(oru(9, pid(name="Ames", born=""), "O0", K="0"), adt("A01", 1, pid(), "V1"))
+    married = pid(name="Bell^Anna")
+    assert await ward.send(oru(10, married, "O1", K="1")) == "AA hl7v2.other_family_name"
+    for other in (pid(name="Ames^Berta"), pid(born="19700518"), pid(sex="M")):
+        assert await ward.send(oru(11, other, "O2", K="2")) == ANOTHER
+    for other in (pid(name="Bell^Anna", sex="M"), pid(name="Bell^Anna", born='""')):
+        assert await ward.send(adt("A08", 12, other, "V9")) == ANOTHER
+    (stored,) = await ward.stored("Patient")
+    assert (stored["name"][0]["family"], stored["birthDate"]) == ("Ames", "1970-05-17")
+    await ward.accept(adt("A31", 13, married), adt("A31", 2, pid()))
+    (stored,) = await ward.stored("Patient")
+    assert stored["name"][0]["family"] == "Bell"
+    assert (await values(ward), len(await ward.stored("Encounter"))) == (["0", "1"], 1)
+
+
+async def test_no_message_turns_one_known_patient_into_another(ward: Ward) -> None:
+    twin = "Ames^Berta"
+    await ward.accept(adt("A01", 1, pid(), "V1"), adt("A01", 1, pid("2", twin), "V2"))
+    await ward.accept(oru(2, pid(), "O1", K="1"))
+    before = ward.versions()
+    for each in (
+        adt("A31", 3, pid("1", twin)),
+        adt("A31", 3, pid("1~2")),
+        merge(3, pid(), "2"),
+        merge(3, pid(), "2", "A47"),
+        merge(3, pid("3", twin), "1", "A47"),
+    ):
+        assert await ward.send(each) == ANOTHER, each
+    for each in (adt("A02", 3, pid("2", twin), "V1"), oru(3, pid("3", "Cole^Cy"), "O1", K="2")):
+        assert await ward.send(each) == "AE hl7v2.key_of_another_patient"
+    assert await ward.send(merge(3, pid(), "9"), LAB) == "AE hl7v2.not_master"
+    assert ward.versions() == before
+
+
+async def test_placeholder_gets_its_real_details_and_keeps_them(ward: Ward) -> None:
+    unknown = pid(name="Trauma^Alpha", born="19000101")
+    await ward.accept(adt("A01", 1, unknown, "V1"), oru(2, pid(), "O1", K="1"))
+    await ward.accept(adt("A31", 3, pid()), adt("A02", 4, unknown, "V1"))
+    (stored,) = await ward.stored("Patient")
+    assert (stored["name"][0]["family"], stored["birthDate"]) == ("Ames", "1970-05-17")
+
+
+async def test_merge_files_both_numbers_and_earlier_visits_with_one_person(ward: Ward) -> None:
+    allergy = "AL1|1|DA|PEN^Penicillin"
+    await ward.accept(adt("A01", 1, pid("1"), "V1", allergy), adt("A28", 2, pid("2")))
+    await ward.accept(merge(3, pid("2"), "1"))
+    before = ward.versions()
+    await ward.accept(merge(4, pid("2"), "1"), adt("A01", 5, pid("2"), "V1", allergy))
+    assert ward.versions() == before
+    await ward.accept(adt("A03", 6, pid("1"), "V1"), oru(7, pid("1"), "O1", K="1"))
+    assert await ward.send(adt("A01", 8, pid("1", "Ames^Berta"), "V2")) == ANOTHER
+    (person,) = await ward.people("Patient")
+    visit, _, result = [
+        each
+        for kind in ("Encounter", "AllergyIntolerance", "Observation")
+        for each in await ward.stored(kind)
+    ]
+    assert (visit["status"], result["id"][:32]) == ("finished", person.hex())
+    assert ward.accesses == 0
+
+
+@pytest.mark.parametrize(("survivor", "prior"), [("1", "2"), ("2", "1")])
+async def test_merge_of_a_patient_with_keys_waits_for_the_officer(
+    ward: Ward, survivor: str, prior: str
+) -> None:
+    anna = await with_keys(ward)
+    await ward.accept(adt("A28", 1, pid("2")))
+    for minute in (2, 3):
+        assert await ward.send(merge(minute, pid(survivor), prior)) == "AA hl7v2.merge_proposed"
+    ((_, change, _),) = identity_changes_open(ward.state, "hospital-a", 9)
+    await ward.accept(oru(4, pid("2"), "O1", K="1"))
+    assert anna not in await ward.people("Observation")
+    await approve(ward.harness, change.hex())
+    await agree(ward.harness, change.hex())
+    await ward.accept(merge(5, pid(survivor), prior), oru(6, pid("2"), "O1", K="2", N="3"))
+    assert (await ward.people("Patient", "Observation"), await values(ward)) == ({anna}, ["2", "3"])
+
+
+@pytest.mark.parametrize(
+    ("trigger", "known"), [("A47", "1"), ("A40", "1"), ("A40", "2"), ("A47", "")]
+)
+async def test_new_number_keeps_the_other_as_old(ward: Ward, trigger: str, known: str) -> None:
+    async def numbers() -> dict[str, bool]:
+        (stored,) = await ward.stored("Patient")
+        return {each["value"]: each.get("use") == "old" for each in stored["identifier"]}
+
+    await ward.accept(*(adt("A28", 5, pid(each)) for each in known))
+    await ward.accept(merge(2, pid("2"), "1", trigger), oru(3, pid("1"), "O1", K="1"))
+    await ward.accept(adt("A31", 6, pid("1")))
+    assert await ward.send(adt("A31", 7, pid("1", "Ames^Berta"))) == ANOTHER
+    assert await numbers() == {"1": True, "2": False}
+    await ward.accept(merge(8, pid("1"), "2", "A47"), merge(4, pid("2"), "1", "A47"))
+    assert await numbers() == {"1": False, "2": True}
+
+
+async def test_late_message_does_not_undo_one_that_made_no_version(ward: Ward) -> None:
+    await ward.accept(adt("A01", 1, pid(), "V1", ward="East"))
+    before = ward.height
+    await ward.accept(
+        adt("A02", 3, pid(), "V1", ward="East"), adt("A02", 2, pid(), "V1", ward="West")
+    )
+    assert ward.height == before
+
+
+async def test_resending_changes_nothing_even_after_the_hash_has_expired(ward: Ward) -> None:
+    same_second = [oru(2, pid(), "O1", K=value) for value in ("first", "second")]
+    sent = [adt("A01", 1, pid(), "V1"), *same_second, adt("A03", 3, pid(), "V1")]
+    await ward.accept(*sent)
+    (visit,) = (await ward.harness.a.get("/Encounter", who="service")).resources
+    edited = await ward.harness.a.put(f"/Encounter/{visit['id']}", visit | {"status": "cancelled"})
+    assert edited.status == 200
+    before = ward.versions()
+    await ward.accept(*sent)
+    ward.expire_hashes()
+    await ward.accept(*reversed(sent), adt("A31", 4, pid()))
+    assert (ward.versions(), await values(ward)) == (before, ["second"])
+    with ward.harness.a.gateway.database.reading() as rows:
+        assert rows.value("SELECT count(*) FROM hl7_message") == 2
+
+
+@pytest.mark.parametrize("marked", [0, 1, 2])
+async def test_one_restricted_message_restricts_the_whole_report(ward: Ward, marked: int) -> None:
+    reports = [
+        (2, {"A": "1", "B": "2"}),
+        (3, {"A": "3"}),
+        (1, {"A": "0"}),
+        (4, {"A": "4", "C": "5"}),
+    ]
+    for index, (minute, results) in enumerate(reports):
+        await ward.accept(oru(minute, pid(), "O1", secret=index == marked, **results))
+        stored = await ward.stored("DiagnosticReport", "Observation")
+        assert {each["restricted"] for each in stored} == {index >= marked}
+    assert (await values(ward), ward.accesses) == (["2", "4", "5"], 0)
+
+
+async def test_restricting_a_document_restricts_its_content(ward: Ward) -> None:
+    def document(minute: int, mark: str, text: str) -> bytes:
+        txa = f"TXA|1|DS{'|' * 10}D1{'|' * 5}AU|{mark}"
+        return message("MDM^T02", minute, pid(), txa, f"OBX|1|TX|NOTE||{text}||||||F")
+
+    await ward.accept(document(1, "", "one"), document(2, "R", "two"), document(3, "", "three"))
+    stored = await ward.stored("DocumentReference", "Binary")
+    assert ([each["restricted"] for each in stored], ward.accesses) == ([True] * 4, 0)
+
+
+async def test_patient_who_denies_the_hospital_is_still_treated(ward: Ward) -> None:
+    anna, harness = await with_keys(ward), ward.harness
+    await ward.accept(oru(1, pid(), "O1", secret=True, K="1"))
+    builder = harness.builder(harness.wallet(anna))
+    builder.grant_consent(anna, harness.a.gateway.submitter.owner, Provision("deny"))
+    await harness.finish(builder)
+    await ward.accept(oru(2, pid(), "O1", K="2"), adt("A01", 3, pid(name="Bell^Anna"), "V1"))
+    assert (await values(ward), ward.accesses) == (["2"], 0)
+
+
+async def test_erased_patient_stays_erased_and_new_care_gets_a_new_pseudonym(ward: Ward) -> None:
+    anna, harness, admission = await with_keys(ward), ward.harness, adt("A01", 1, pid(), "V1")
+    await ward.accept(admission)
+    case = new_case_id(anna, bytes(16))
+    await harness.submit(harness.wallet(anna), ErasureRequest(case, None, None))
+    while (entry := patient_queries.erasure(ward.state, case)) and entry.status != "erased":
+        await harness.submit(harness.a.staff["administrator"], ErasureApprove(case))
+    await harness.settled()
+    with harness.a.gateway.database.reading() as rows:
+        assert rows.value("SELECT count(*) FROM hl7_event") == 0
+    await ward.accept(admission)
+    assert not await ward.people("Patient")
+    await ward.accept(adt("A03", 2, pid(), "V1"))
+    (person,) = await ward.people("Patient", "Encounter")
+    assert person != anna
+
+
+async def test_moved_visit_belongs_to_the_other_person(ward: Ward) -> None:
+    await ward.accept(adt("A01", 1, pid(), "V1"))
+    (visit,) = await ward.stored("Encounter")
+    body = {"patient": visit["id"][:32], "other": None, "records": [visit["id"]]}
+    assert (await repaired(ward.harness, "separate", body)).status == 200
+    assert await ward.send(adt("A03", 2, pid(), "V1")) == "AE hl7v2.key_of_another_patient"
+
+
+async def test_two_senders_register_one_number_at_once(ward: Ward) -> None:
+    stub = oru(5, pid(name="Bell"), "O1", K="1")
+    answers = await asyncio.gather(ward.send(stub), ward.send(adt("A01", 1, pid(), "V1")))
+    assert all(each.startswith("AA") for each in answers), answers
+    (stored,) = await ward.stored("Patient")
+    assert (stored["name"][0]["family"], stored["name"][0]["given"]) == ("Ames", ["Anna"])
+    assert await ward.people("Encounter", "Observation") == {stored["person"]}
+
+
+async def test_transaction_that_commits_after_a_restart_is_not_doubled(ward: Ward) -> None:
+    solo, admission = ward.harness.a.solo, adt("A01", 1, pid(), "V1")
+    await ward.harness.settled()
+    solo.autocommit, submitted = False, len(solo.groups)
+    first = asyncio.create_task(ward.send(admission))
+    await async_until(lambda: len(solo.groups) > submitted)
+    first.cancel()
+    await asyncio.gather(first, return_exceptions=True)
+    await ward.restart()
+    await ward.accept(admission)  # Its transaction is in the same block as the first.
+    assert len(ward.versions()) == 2
+
+
+async def test_is_unavailable_until_it_knows_what_is_stored(
+    ward: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    admission, discharge = adt("A01", 1, pid(), "V1"), adt("A03", 2, pid(), "V1")
+    with monkeypatch.context() as patch:
+        full = Mock(side_effect=DatabaseProblem("database.full"))
+        patch.setattr(ward.harness.a.gateway.message_history, "add", full)
+        with pytest.raises(Busy):
+            await ward.send(admission)
+    before = ward.versions()
+    ward.harness.a.solo.is_ready = False
+    with pytest.raises(Busy, match="no_quorum"):
+        await ward.send(admission)
+    with monkeypatch.context() as patch:
+        patch.setattr(index_status, "WAIT_S", 0.02)
+        patch.setattr(index_status.IndexStatus, "start", lambda _: asyncio.Event().wait())
+        await ward.restart(lose_database=True)
+        with pytest.raises(Busy, match="behind"):
+            await ward.send(discharge)
+    await ward.restart(lose_database=True)
+    await ward.accept(admission)
+    assert (ward.versions(), len(before)) == (before, 2)
+
+
+def sample(path: Path) -> tuple[bytes, Any]:
+    """Returns a sample message, and a master who accepts the authorities of its patient numbers."""
+    data = path.read_bytes()
+    lists = [(each, 3 if each.name == "PID" else 1) for each in parse(data).all("PID", "MRG")]
+    names = {it.component(4, 1) for each, field in lists for it in each.repetitions(field)}
+    return data, replace(ADT, numbers=dict.fromkeys(names, MRN))
+
+
+@pytest.mark.long
+async def test_each_sample_is_accepted_alone_and_its_results_are_found(
+    hospitals: Hospitals, tmp_path: Path
+) -> None:
+    paths = sorted(samples.require(SAMPLES).glob("*/*.hl7"))
+    assert paths
+    for path in paths:
+        data, sender = sample(path)
+        (folder := tmp_path / path.stem).mkdir()
+        async with open_ward(hospitals, folder) as ward:
+            answer = await ward.send(data, sender)
+            assert answer[:2] == ("AR" if path.name.startswith("DFT") else "AA"), (path, answer)
+            before = ward.height
+            await ward.restart(lose_database=True)
+            assert ((await ward.send(data, sender))[:2], ward.height) == (answer[:2], before), path
+            if b"|ORU^" in data:
+                await check_results(ward, data)
+
+
+async def check_results(ward: Ward, data: bytes) -> None:
+    (person,) = await ward.people("Patient")
+    everything = await ward.harness.a.get(f"/Patient/{person.hex()}/$everything?_count=1000")
+    found = everything.body.decode()
+    for obx in parse(data).all("OBX"):
+        for value in obx.repetitions(5):
+            text = value.component(2 if obx.value(2) == "SN" else 1)
+            assert dumps(text, ensure_ascii=False)[1:-1] in found, (obx.sequence, text)
+
+
+@pytest.mark.parametrize("order", ["1212", "2121"])
+async def test_preliminary_and_final_reports_end_the_same_in_any_order(
+    ward: Ward, order: str
+) -> None:
+    for each in order:
+        data, sender = sample(samples.require(SAMPLES) / "microsoft" / f"LAB-ORU-{each}.hl7")
+        assert (await ward.send(data, sender)).startswith("AA")
+        ward.expire_hashes()
+    results, reports = await ward.stored("Observation"), await ward.stored("DiagnosticReport")
+    assert [each["status"] for each in results] == ["final"] * 10
+    listed = sorted(it["reference"] for each in reports for it in each["result"])
+    assert (len(reports), listed) == (2, sorted(f"Observation/{it['id']}" for it in results))
