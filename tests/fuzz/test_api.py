@@ -283,6 +283,11 @@ def test_every_operation_succeeds_for_some_role(target: Target) -> None:
         queries[f"{verb}ResourceByCondition"] = f"?_id={known['id'][1]}"
     for name in ("findDocuments", "findDocumentsByPost"):
         queries[name] = f"?patient={known['owner'][0]}"
+    numbered = b'{"resourceType":"Patient","identifier":[{"system":"urn:kept","value":"1"}]}'
+    body = {"data": numbered, "type": "application/fhir+json"}
+    assert status(target, "POST", "/fhir/R4/Patient", body, "service") == 201
+    for name in ("findSummary", "findSummaryByPost"):
+        queries[name] = "?identifier=urn:kept%7C1"
     missing = []
     operations = [result.ok() for result in target.schema.get_all_operations()]
     # Delete last, and delete children before their parents.

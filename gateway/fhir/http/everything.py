@@ -99,7 +99,11 @@ async def _page(
     context: RequestContext, parameters: _Parameters, position: Position | None
 ) -> _Page:
     for _ in range(ATTEMPTS_MAX):
-        opened = await _opened(context, parameters) if position is None else {}
+        opened = (
+            await open_patient(context, parameters.owner, parameters.count)
+            if position is None
+            else {}
+        )
         logged = await context.logged([parameters.owner])
         found, is_whole = await context.in_search_thread(
             partial(_records, logged, parameters, position)
@@ -113,18 +117,18 @@ async def _page(
     raise Unavailable("access.unsettled", "the patient's consents changed during the read")
 
 
-async def _opened(context: RequestContext, parameters: _Parameters) -> dict[bytes, Opened]:
+async def open_patient(context: RequestContext, patient: bytes, count: int) -> dict[bytes, Opened]:
     """Decrypts and indexes every record of the patient that the caller may see, including those
     under merged pseudonyms. Logs one access per category and author. If the records need several
-    pages, it decrypts only those that are not indexed yet."""
+    pages of `count`, it decrypts only those that are not indexed yet."""
 
     def needed(owner: bytes) -> tuple[bytes, ...] | None:
         with context.call.backend.store.snapshot() as state:
-            is_long = len(RECORD.page(state, owner, parameters.count + 1)) > parameters.count
+            is_long = len(RECORD.page(state, owner, count + 1)) > count
         return context.missing(owner) if is_long else None
 
     reader, covering = context.gateway.reader, context.gateway.record_index.inventory.covering
-    persons = await pseudonyms(context, [parameters.owner])
+    persons = await pseudonyms(context, [patient])
     opened: list[Opened] = []
     denied: list[Denied] = []
     for each in persons:

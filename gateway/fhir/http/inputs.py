@@ -119,7 +119,10 @@ def _as_query_value(value: Value) -> str:
             return text
         case Number() | bool():
             return canonical(value).decode()
-        case {"system": str(system), "code": str(code)}:
+        case {"system": str(system), "code": str(code)} | {
+            "system": str(system),
+            "value": str(code),
+        }:
             return f"{system}|{code}"
         case {"coding": list(codings)}:
             return ",".join(map(_as_query_value, codings))

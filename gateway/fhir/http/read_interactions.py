@@ -6,6 +6,7 @@ from typing import Final, Literal
 
 from gateway.fhir.http import everything, history, operations, reads, searches
 from gateway.fhir.http.context import RequestContext, Resource
+from gateway.fhir.summary.operation import summary
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +61,15 @@ READ_INTERACTIONS: Final = (
             everything.everything,
             "rs",
             "Patient",
+        )
+    ),
+    *(
+        each
+        for path, name in (("/Patient/{id}", "readSummary"), ("/Patient", "findSummary"))
+        for each in _operation(
+            ReadInteraction(
+                f"{path}/$summary", name, "Get a patient summary (IPS)", summary, "rs", "Patient"
+            )
         )
     ),
     *_operation(

@@ -13,6 +13,7 @@ FORMATS: Final = ("application/fhir+json", "json")
 _SECURITY: Final = "http://terminology.hl7.org/CodeSystem/restful-security-service"
 _OAUTH_URIS: Final = "http://fhir-registry.smarthealthit.org/StructureDefinition/oauth-uris"
 _EVERYTHING: Final = "http://hl7.org/fhir/OperationDefinition/Patient-everything"
+_SUMMARY: Final = "http://hl7.org/fhir/uv/ips/OperationDefinition/summary"
 _DOCREF: Final = "http://hl7.org/fhir/us/core/OperationDefinition/docref"
 _VALIDATE: Final = "http://hl7.org/fhir/OperationDefinition/Resource-validate"
 
@@ -129,6 +130,7 @@ def _operations(name: str, support: Support) -> list[Value]:
         operations.append({"name": "validate", "definition": _VALIDATE})
     if name == "Patient":
         operations.append({"name": "everything", "definition": _EVERYTHING})
+        operations.append({"name": "summary", "definition": _SUMMARY})
     if name == "DocumentReference":
         operations.append({"name": "docref", "definition": _DOCREF})
     return operations

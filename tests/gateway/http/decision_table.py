@@ -83,7 +83,9 @@ class Table:
 
 async def decision_table(harness: Harness) -> Table:
     """Registers Liz with a record of each type."""
-    reply = await harness.a.post("", transaction(*resources(MARK)))
+    person, *others = resources(MARK)
+    number = {"identifier": [{"system": "urn:hospital-a", "value": "Liz-1"}]}
+    reply = await harness.a.post("", transaction(person | number, *others))
     assert reply.status == 200, reply.body
     liz = bytes.fromhex(reply.document["entry"][0]["response"]["location"].split("/")[1][:32])
     wallet = harness.wallet(liz)

@@ -118,6 +118,9 @@ async def test_fhir_shows_a_merge_and_finds_both_records(harness: Harness) -> No
         (await harness.a.post("/Observation", observation(f"Patient/{each}"))).document["id"]
         for each in (first, second)
     ]
+    for each in (first, second):
+        _, subject, _, *results = (await harness.a.get(f"/Patient/{each}/$summary")).resources
+        assert (subject["id"], {it["id"] for it in results}) == (second, set(observations))
     replaced = (await harness.a.get(f"/Patient/{first}")).document
     assert replaced["link"] == [
         {"other": {"reference": f"Patient/{second[:32]}"}, "type": "replaced-by"}

@@ -25,6 +25,7 @@ READS = {
     "history-type": ("GET {type}/_history?_since=2000-01-01T00:00:00Z",),
     "search-type": ("GET {type}?_id={id}", "GET {type}/?_id={id}", "POST {type}/_search?_id={id}"),
     "everything": ("GET Patient/{id}/$everything", "POST Patient/{id}/$everything"),
+    "summary": ("GET Patient/{id}/$summary", "POST Patient/{id}/$summary"),
     "docref": ("GET {type}/$docref?patient={liz}", "POST {type}/$docref?patient={liz}"),
     "search-system": ("GET ?_id={id}", "POST _search?_type=Goal,{type}&_id={id}"),
     "history-system": ("GET _history",),

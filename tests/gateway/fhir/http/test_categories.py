@@ -112,6 +112,11 @@ async def test_allergies_and_active_medication_reach_the_emergency_summary(
     assert sorted(f"{it['resourceType']}/{it['id']}" for it in seen.resources) == sorted(
         written[:4]
     )
+    summary = await harness.b.get(f"/Patient/{pseudonym.hex()}/$summary", headers=EMERGENCY)
+    composition, unnamed, _, *entries = summary.resources
+    assert sorted(f"{it['resourceType']}/{it['id']}" for it in entries) == sorted(written[:4])
+    assert (len(unnamed), unnamed["identifier"][0]["value"]) == (2, pseudonym.hex())
+    assert all("only part of" in each["text"]["div"] for each in composition["section"])
     await harness.grant(wallet)
     found = [
         f"{it['resourceType']}/{it['id']}" for it in (await harness.b.get(everything)).resources

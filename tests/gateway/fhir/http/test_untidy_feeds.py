@@ -1,6 +1,5 @@
 """Stubs, twins, reused numbers and corrections from feeds never mix two people's records."""
 
-
 from tests.gateway.http.feeds import CORRECTION, Feed, by, named, requesting, stub
 from tests.gateway.http.harness import Harness, observation, transaction
 from tests.gateway.http.patients import POLICY, ROUTES, repaired

@@ -1,0 +1,169 @@
+"""Selects the records for a summary. They are authorized and logged as for `$everything`."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Final
+from uuid import UUID
+
+from gateway.errors import Unavailable
+from gateway.fhir.http.client_ids import parse_search
+from gateway.fhir.http.context import RequestContext, Resource
+from gateway.fhir.http.errors import unknown
+from gateway.fhir.http.everything import open_patient
+from gateway.fhir.http.inputs import Inputs
+from gateway.fhir.http.reads import resolved_id
+from gateway.fhir.http.resources import Parties, resource_of
+from gateway.fhir.http.search_results import ATTEMPTS_MAX, find, pseudonyms, read_page
+from gateway.fhir.model.identity import record_id, to_owner
+from gateway.fhir.model.names import PRINCIPAL
+from gateway.fhir.model.outcome import problem
+from gateway.fhir.model.ownership import SHAREABLE_TYPES
+from gateway.fhir.model.search.extract import referenced_records
+from gateway.fhir.model.search.query import decode_pairs
+from gateway.fhir.summary.document import PROFILES, SECTIONS, Section, Summary
+from gateway.records.reading import Opened
+from ledger import queries
+from ledger.identity.persons import survivor
+from ledger.ids import owner_of, restricted_category
+from ledger.state import decoded
+
+MATCHES_MAX: Final = 200
+"""The most entries that each search of a section contributes."""
+SUPPORTING_MAX: Final = 1_000
+"""The most Medications, Practitioners and similar resources that are added for the entries."""
+_Selection = dict[Section, tuple[list[bytes], list[str]]]
+
+
+async def summary(context: RequestContext) -> Resource:
+    """Handles `Patient/{id}/$summary` and `Patient/$summary?identifier=…` by GET or POST."""
+    owner = await _patient(context)
+    for _ in range(ATTEMPTS_MAX):
+        opened = await open_patient(context, owner, MATCHES_MAX)
+        persons, logged = await pseudonyms(context, [owner]), await context.logged([owner])
+        patients, selected = await context.in_search_thread(partial(_select, logged, persons))
+        records = [*patients, *(each for found, _ in selected.values() for each in found)]
+        read = await read_page(context, records, opened, is_continued=True)
+        if read is None:
+            continue
+        entries = {each: read[each] for each in records if each in read}
+        if not entries:
+            context.omitted.raise_if_unavailable()
+        wanted = await context.in_search_thread(partial(_supporting, logged, persons, entries))
+        more = await read_page(context, wanted, read, is_continued=True)
+        if more is not None:
+            entries |= {each: more[each] for each in wanted if each in more}
+            subjects = [entries.pop(each) for each in patients if each in entries]
+            work = partial(_document, context, persons, subjects, entries, selected)
+            return await context.in_thread(work)
+    raise Unavailable("access.unsettled", "the patient's consents changed during the read")
+
+
+async def _patient(context: RequestContext) -> bytes:
+    """Returns the pseudonym of the patient whom the URL or the `identifier` parameter names."""
+    fhir_id = context.call.arguments.get("id")
+    values = (
+        await Inputs.of(context, ["profile"] if fhir_id else ["profile", "identifier"])
+    ).values
+    if values.get("profile", PROFILES[0]).partition("|")[0] not in PROFILES:
+        text = "only the IPS profile is supported"
+        raise problem(400, "fhir.profile", text, "http.profile", code="not-supported")
+    if fhir_id is not None:
+        if (owner := to_owner(await resolved_id(context, "Patient", fhir_id))) is None:
+            raise unknown()
+        return owner
+    number = values.get("identifier", "")
+    if not all(number.partition("|")):
+        text = "expected the identifier parameter, as system|value"
+        raise problem(400, "fhir.wrong_parameter", text, "http.identifier", code="required")
+    query = await context.in_thread(
+        partial(parse_search, context, "Patient", [("identifier", number)])
+    )
+    found = (await find(context, query, None)).found
+    state = decoded(context.call.backend.store.state)
+    owners = await context.in_thread(
+        lambda: {survivor(state, owner_of(it)) for it in found.matches}
+    )
+    if not owners:
+        raise unknown("http.identifier")
+    if len(owners) > 1 or found.next is not None:
+        text, fix = "several patients have this identifier", "name the patient by id"
+        raise problem(412, "condition.several", text, "http.identifier", fix=fix)
+    return owners.pop()
+
+
+def _select(context: RequestContext, persons: Sequence[bytes]) -> tuple[list[bytes], _Selection]:
+    """Returns the person's Patient records, and each section's records and notes."""
+    named = ("patient", ",".join(f"Patient/{each.hex()}" for each in persons))
+    selected: _Selection = {each: ([], []) for each in SECTIONS}
+    with context.view() as view:
+        is_whole = all(map(view.permissions.covers_whole_record, persons))
+        for section, (records, notes) in selected.items():
+            if not is_whole:
+                notes.append("the reader may see only part of this patient's record")
+            for kind, _, criteria in (each.partition("?") for each in section.searches):
+                if not context.may("r", kind):
+                    notes.append(f"the reader's access token does not cover {kind} resources")
+                    continue
+                query = parse_search(context, kind, [named, *decode_pairs(criteria)])
+                found = view.find(replace(query, count=MATCHES_MAX, total="none"))
+                records.extend(found.matches)
+                if found.next is not None:
+                    notes.append(f"there are older {kind} resources than those listed here")
+        patients = [it for each in persons for it in view.everything(each, None, ("Patient",))]
+    return patients[:MATCHES_MAX], selected
+
+
+def _supporting(
+    context: RequestContext, persons: Sequence[bytes], entries: Mapping[bytes, Opened]
+) -> list[bytes]:
+    """Returns the visible drugs, devices, staff and organizations that `entries` refer to."""
+    named = (it for each in entries.values() for it in referenced_records(resource_of(each)))
+    with context.view() as view:
+        return [
+            each
+            for each in list(dict.fromkeys(map(bytes.fromhex, named)))[:SUPPORTING_MAX]
+            if owner_of(each) in persons
+            or queries.organization_of_owner(view.state, owner_of(each))
+            if (kind := view.visible_type(each)) in SHAREABLE_TYPES and context.may("r", kind)
+        ]
+
+
+def _document(
+    context: RequestContext,
+    persons: Sequence[bytes],
+    patients: Sequence[Opened],
+    entries: Mapping[bytes, Opened],
+    selected: _Selection,
+) -> Resource:
+    submitter = context.gateway.submitter
+    state = decoded(submitter.backend.store.state)
+    person = survivor(state, persons[0])
+
+    def preference(patient: Opened) -> tuple[bool, ...]:
+        author = patient.entry.organization
+        return author is not None, owner_of(patient.record) == person, author == submitter.member
+
+    subject = sorted(patients, key=preference, reverse=True)[:1]
+    unnamed: Resource = {
+        "resourceType": "Patient",
+        "identifier": [{"system": PRINCIPAL, "value": person.hex()}],
+    }
+    warnings = [each.text for each in context.warnings()]
+    sections = {
+        section: (
+            [record_id(each) for each in records if each in entries],
+            list(dict.fromkeys([*notes, *warnings])),
+        )
+        for section, (records, notes) in selected.items()
+    }
+    restricted = set(map(restricted_category, persons))
+    content = Summary(
+        resource_of(subject[0]) if subject else unnamed,
+        persons,
+        {record_id(record): resource_of(each) for record, each in entries.items()},
+        sections,
+        any(each.name.category in restricted for each in (*subject, *entries.values())),
+    )
+    author, unique = Parties(state).member(submitter.member), submitter.random(16)
+    return content.document(author, submitter.clock.wall_ms(), UUID(bytes=unique, version=4))

@@ -1,0 +1,150 @@
+"""`Patient/$summary` returns a complete document of what the caller may read, or says otherwise."""
+
+from typing import Any
+
+import pytest
+
+from client.bundle import objects_at
+from client.fhir_json import parse
+from client.wallets.wallet import recipient
+from gateway.fhir.model.references import references
+from gateway.fhir.model.validation import validate
+from gateway.fhir.summary import operation
+from tests.gateway.http.harness import Harness, Reply, observation, patient, synthea, transaction
+from tests.support.samples import FHIR
+
+CLINICAL = "http://terminology.hl7.org/CodeSystem/condition-clinical"
+VERIFICATION = "http://terminology.hl7.org/CodeSystem/condition-ver-status"
+RESTRICTED = {"meta": {"security": [{"code": "R"}]}}
+REQUIRED = ["Problems", "Allergies and intolerances", "Medications"]
+
+
+def sections(reply: Reply) -> dict[str, Any]:
+    """Checks that `reply` is a valid document without outside references. Returns its sections."""
+    assert reply.status == 200, reply.body
+    entries = reply.document["entry"]
+    bundle = parse(reply.body)
+    assert isinstance(bundle, dict)
+    for _, resource in objects_at(bundle, ("entry.resource",)):
+        assert (error := validate(resource)) is None, error.issues
+    used = {text for _, text in references(bundle) if not text.startswith("#")}
+    assert used == {each["fullUrl"] for each in entries[1:]}
+    found = {each["title"]: each for each in entries[0]["resource"]["section"]}
+    assert list(found)[:3] == REQUIRED
+    return found
+
+
+def texts(reply: Reply) -> dict[str, str]:
+    return {title: each["text"]["div"] for title, each in sections(reply).items()}
+
+
+def about(pseudonym: bytes, kind: str, **more: Any) -> dict[str, Any]:
+    return {"resourceType": kind, "subject": {"reference": f"Patient/{pseudonym.hex()}"}, **more}
+
+
+@pytest.mark.skipif(not FHIR.exists(), reason="the sample records are not here")
+@pytest.mark.parametrize(
+    "name",
+    [
+        "Liz_Conn",
+        pytest.param("Buster_Hoeger", marks=pytest.mark.slow),
+        pytest.param("Clemente_Kreiger", marks=pytest.mark.slow),
+    ],
+)
+async def test_synthea_patients_give_valid_documents(harness: Harness, name: str) -> None:
+    for each in ("hospitalInformation", "practitionerInformation", name):
+        stored = await harness.a.post("", synthea(f"{each}.json"), who="service")
+        assert stored.status == 200, stored.body
+    place = stored.document["entry"][0]["response"]["location"].partition("/_history")[0]
+    found = sections(await harness.a.get(f"/{place}/$summary"))
+    assert found["Immunizations"]["entry"]
+
+
+async def test_summary_covers_both_hospitals_but_nothing_hidden_or_withdrawn(
+    harness: Harness,
+) -> None:
+    liz, wallet = await harness.liz()
+    path = f"/Patient/{liz.hex()}/$summary"
+    refuted = {"coding": [{"system": VERIFICATION, "code": "refuted"}]}
+    drug = {"resourceType": "Medication", "code": {"text": "Warfarin"}}
+    order = about(liz, "MedicationRequest", status="active", intent="order")
+    written = transaction(
+        drug,
+        order | {"medicationReference": {"reference": transaction(drug)["entry"][0]["fullUrl"]}},
+        order | {"status": "stopped", "medicationCodeableConcept": {"text": "Withdrawn"}},
+        about(liz, "Condition", code={"text": "Withdrawn"}, verificationStatus=refuted),
+        about(liz, "Observation", code={"text": "Withdrawn"}, status="entered-in-error"),
+        about(liz, "Condition", code={"text": "<script>Asthma\x85"}),
+    )
+    assert (await harness.a.post("", written)).status == 200
+    assert (await harness.b.get(path)).status == 403
+    await harness.b.post("/Observation", observation(f"Patient/{liz.hex()}"))
+    await harness.grant(wallet)
+    await harness.settled()
+    reply = await harness.b.get(path)
+    before = texts(reply)
+    assert b"Withdrawn" not in reply.body
+    assert "&lt;script&gt;Asthma" in before["Problems"]
+    assert "Warfarin" in before["Medications"]
+    assert [before["Results"].count(f"<td>hospital-{it}</td>") for it in "ab"] == [1, 1]
+    assert sections(reply)[REQUIRED[1]]["emptyReason"]["coding"][0]["code"] == "unavailable"
+
+    await harness.a.post("/Condition", about(liz, "Condition", code={"text": "HIV"}, **RESTRICTED))
+    after = await harness.b.get(path)
+    assert (texts(after), after.resources[0]["confidentiality"]) == (before, "N")
+    assert len(after.resources) == len(reply.resources)
+    own = await harness.a.get(path)
+    assert ("HIV" in texts(own)["Problems"], own.resources[0]["confidentiality"]) == (True, "R")
+    narrow = await harness.a.get(path, scope="system/Patient.rs")
+    assert "does not cover Condition" in texts(narrow)["Problems"]
+    assert [each["resourceType"] for each in narrow.resources[1:]] == ["Patient", "Organization"]
+
+
+async def test_long_record_gives_a_bounded_summary_that_says_so(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(operation, "MATCHES_MAX", 2)
+    liz, _ = await harness.liz()
+
+    def condition(status: str) -> dict[str, Any]:
+        coded = {"coding": [{"system": CLINICAL, "code": status}]}
+        return about(liz, "Condition", clinicalStatus=coded)
+
+    await harness.a.post("/Condition", condition("active"))
+    pulse = observation(f"Patient/{liz.hex()}", category=[{"coding": [{"code": "vital-signs"}]}])
+    await harness.a.post("", transaction(*[condition("resolved"), pulse] * 3))
+    found = texts(await harness.a.get(f"/Patient/{liz.hex()}/$summary"))
+    assert [found["Problems"].count(it) for it in ("active", "resolved", "older")] == [1, 2, 1]
+    assert [found["Results"].count(it) for it in ("170.1 cm", "older")] == [1, 0]
+
+
+async def test_finds_the_patient_by_identifier(harness: Harness) -> None:
+    await harness.liz()
+    number = {"name": "identifier", "valueIdentifier": patient("Liz")["identifier"][0]}
+    for reply in (
+        await harness.a.get("/Patient/$summary?identifier=urn:hospital-a|Liz-1"),
+        await harness.a.post(
+            "/Patient/$summary", {"resourceType": "Parameters", "parameter": [number]}
+        ),
+    ):
+        assert "170.1 cm" in texts(reply)["Results"]
+        assert reply.resources[1]["name"][0]["family"] == "Liz"
+    await harness.a.post("/Patient", patient("Ann"))
+    for query, status in (
+        ("", 400),
+        ("identifier=urn:hospital-a|", 400),
+        ("identifier=urn:hospital-a|Liz-1&profile=urn:other", 400),
+        ("identifier=urn:hospital-a|Nobody-1", 404),
+        ("identifier=urn:hospital-a|Liz-1,urn:hospital-a|Ann-1", 412),
+    ):
+        assert (await harness.a.get(f"/Patient/$summary?{query}")).status == status, query
+    assert (await harness.a.get(f"/Patient/{'1' * 32}/$summary")).status == 404
+
+
+async def test_says_so_if_a_record_does_not_open(harness: Harness) -> None:
+    liz, wallet = await harness.liz()
+    builder = harness.builder(harness.a.staff["service"])
+    builder.put(b"{}", builder.open_category(liz, (recipient(wallet),)))
+    await harness.finish(builder)
+    found = texts(await harness.a.get(f"/Patient/{liz.hex()}/$summary"))
+    assert all("1 record(s) omitted" in each for each in found.values())
