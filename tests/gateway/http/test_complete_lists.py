@@ -146,6 +146,27 @@ async def test_empty_parameters_are_ignored_except_in_conditions(harness: Harnes
     assert [each["resourceType"] for each in both.resources] == ["Patient", "Observation"]
 
 
+async def test_search_logs_the_whole_category_if_its_consent_is_replaced_meanwhile(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    liz, wallet = await harness.liz()
+    consent, count = await harness.grant(wallet), f"/Observation?patient={liz.hex()}&_summary=count"
+    await harness.b.get(count, who="service")
+    logger = harness.b.gateway.reader.access_logger
+
+    async def replace_consent(claims: Any) -> Any:
+        monkeypatch.undo()
+        await harness.revoke(wallet, consent)
+        await harness.grant(wallet)
+        return await logger.log(claims)
+
+    monkeypatch.setattr(logger, "log", replace_consent)
+    assert (await harness.b.get(count)).document["total"] == 1
+    last = harness.accesses(liz)[-1]
+    assert (last.actor, last.records) == (harness.b.staff["clinician"].principal, ())
+    assert last.cited != consent
+
+
 async def pages(hospital: Hospital, path: str | None) -> list[list[str]]:
     found = []
     while path is not None:
@@ -180,8 +201,12 @@ async def test_requests_examine_only_the_records_that_they_return(
     assert (await harness.b.get(search)).document["total"] == 0
     await write(harness, about("AllergyIntolerance", to(liz)))
     assert (await harness.b.get(search)).document["total"] == 1
+    # So is a record whose block has left the node's memory.
+    monkeypatch.setattr(harness.b.solo, "fresh", lambda _: None)
+    await write(harness, about("AllergyIntolerance", to(liz)))
+    assert (await harness.b.get(search)).document["total"] == 2
 
     monkeypatch.setattr(everything, "EVERYTHING_RECORDS_MAX", 20)
     found = await pages(harness.b, f"/{liz}/$everything")
-    assert list(map(len, found)) == [20, 20, 5]
-    assert len({each for page in found for each in page}) == 45
+    assert list(map(len, found)) == [20, 20, 6]
+    assert len({each for page in found for each in page}) == 46
