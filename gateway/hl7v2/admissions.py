@@ -43,7 +43,8 @@ def person(builder: Builder, group: Message, *, is_merge: bool) -> Person:
         elements["name"] = builder.each(pid, 5, datatypes.human_name)
         elements["birthDate"] = builder.one(pid, 7, datatypes.date)
     patient = builder.converted("Patient", key_of(str(pid.sequence)), elements, defaults=defaults)
-    return Person(numbers, prior, check_valid(patient, pid))
+    check_valid(patient, pid)
+    return Person(numbers, prior, patient)
 
 
 def _numbers(builder: Builder, segment: Segment, position: int) -> tuple[PatientNumber, ...]:
@@ -74,9 +75,8 @@ def add_admission(builder: Builder, message: Message) -> None:
     elif trigger not in _WITHOUT_VISIT:
         text = "the visit was left out because it has no number; send PV1-19 or PID-18"
         builder.warn(message.first("PV1"), 19, "hl7v2.left_out", text)
-    reactions: dict[str, list[Element]] = {}
     for segment in message.all("AL1", "IAM"):
-        _add_allergy(builder, segment, reactions)
+        _add_allergy(builder, segment)
     visit_key = key_of(visit)
     for segment in message.all("DG1"):
         _add_condition(builder, segment, visit_key, encounter)
@@ -103,22 +103,21 @@ def _add_encounter(builder: Builder, pv1: Segment, trigger: str, visit: str) -> 
     return builder.add(Message([pv1]), "Encounter", visit, elements, defaults=defaults)
 
 
-def _add_allergy(builder: Builder, segment: Segment, reactions: dict[str, list[Element]]) -> None:
-    """Adds an allergy. `reactions` collects those of all segments with the same allergen."""
-    allergen = datatypes.identity(segment.field(3))
+def _add_allergy(builder: Builder, segment: Segment) -> None:
+    allergen = datatypes.qualified_identity(segment.field(3))
     if not allergen:
         builder.warn(segment, 3, "hl7v2.left_out", "the allergy was left out; send its allergen")
         return
     severity = builder.code(segment, 4, codes.ALLERGY_SEVERITIES | {"U": None})
     signs = builder.each(segment, 5, lambda field: {"text": field.text()})
-    reaction = {"manifestation": signs, "severity": severity if signs[:1] != [DELETED] else None}
-    reactions.setdefault(allergen, []).extend([reaction] if signs else [])
+    has_sign = signs and segment.value(5)
+    reaction = {"manifestation": signs, "severity": severity if has_sign else None}
     elements = {
         "patient": builder.patient,
-        "code": builder.concept(segment, 3),
+        "code": builder.to_concept(segment.field(3)),
         "category": [builder.code(segment, 2, codes.ALLERGY_CATEGORIES)],
-        "criticality": "high" if severity == "severe" else severity and DELETED,
-        "reaction": reactions[allergen],
+        "criticality": severity and {"severe": "high", "mild": "low"}.get(severity, DELETED),
+        "reaction": [reaction],
     }
     action, status = (segment.value(6), segment.value(17)) if segment.name == "IAM" else ("", "")
     verification = codes.ALLERGY_VERIFICATIONS.get("E" if action == "D" else status)
@@ -133,7 +132,7 @@ def _add_allergy(builder: Builder, segment: Segment, reactions: dict[str, list[E
 
 
 def _add_condition(builder: Builder, dg1: Segment, visit: str, encounter: Element | None) -> None:
-    name = datatypes.identity(dg1.field(3)) or dg1.text(4).strip()
+    name = datatypes.qualified_identity(dg1.field(3)) or dg1.text(4).strip()
     if not name:
         builder.warn(dg1, 3, "hl7v2.left_out", "the diagnosis was left out; send its code or text")
         return

@@ -28,10 +28,10 @@ class Builder:
     def __init__(self, message: Message, sender: Sender, zone: tzinfo) -> None:
         self.sender = sender
         self.warnings: list[Problem] = []
-        self.resources: dict[str, Converted] = {}
         self.patient: Element = {}
         """The reference to the message's Patient."""
         self._zone = zone
+        self._added: dict[str, tuple[Converted, Segment]] = {}
         self._counts: Counter[str] = Counter()
         sent = self.moment(message.header, 7)
         event_time = self.moment(message.first("EVN"), 2) or sent
@@ -85,8 +85,8 @@ class Builder:
         if not datatypes.has_clock(segment.field(position)):
             return self.one(segment, position, datatypes.date)
         found = self.moment(segment, position)
-        if found and found.earliest != found.latest:
-            text = "the local time occurs twice and was read as the first; send its UTC offset"
+        if found and found.earliest.utcoffset() != found.latest.utcoffset():
+            text = "the clocks changed at this time, so the earlier UTC offset was used; send one"
             self.warn(segment, position, "hl7v2.ambiguous_time", text)
         return found and found.earliest.isoformat()
 
@@ -131,10 +131,7 @@ class Builder:
     def add(
         self, source: Message, kind: str, key: str, elements: Element, **options: Any
     ) -> Element:
-        """Adds the resource that the segments `source` describe, and returns a reference to it.
-
-        If the message has the same key twice, the later elements win.
-        """
+        """Adds the resource that the segments `source` describe, and returns a reference to it."""
         key = key_of(kind, key)
         own = {"system": KEY_SYSTEM + self.sender.name, "value": key}
         elements = {**elements, "identifier": [own, *elements.get("identifier", ())]}
@@ -143,15 +140,30 @@ class Builder:
         is_marked = options.pop("is_restricted", False) or is_restricted(source.segments)
         restricted = self._is_restricted or in_visit or is_marked
         new = self.converted(kind, key, elements, is_restricted=restricted, **options)
-        if earlier := self.resources.get(key):
-            restricted |= earlier.is_restricted
-            new = replace(new, changes=earlier.changes | new.changes, is_restricted=restricted)
-        self.resources[key] = check_valid(new, source.header)
+        if key in self._added:
+            new = _combined(self._added[key][0], new)
+        self._added[key] = new, source.header
         self._counts["entries"] += 1 + len(new.binaries)
         if self._counts["entries"] >= RESOURCES_MAX:  # The Patient is one more.
             text = f"the message yields over {RESOURCES_MAX} resources; send it in several parts"
             raise Rejected(Problem("hl7v2.too_large", text))
         return {"reference": new.placeholder}
+
+    def resources(self) -> tuple[Converted, ...]:
+        """Returns what was added. Raises `Rejected` if any of it is not valid."""
+        return tuple(check_valid(*each) for each in self._added.values())
+
+
+def _combined(first: Converted, second: Converted) -> Converted:
+    """Combines two segments with one key. The second wins, but all reactions are kept."""
+    changes = {name: it for name, it in first.changes.items() if name != "verificationStatus"}
+    changes |= second.changes
+    earlier, later = first.changes.get("reaction"), second.changes.get("reaction")
+    if isinstance(earlier, list) and isinstance(later, list):
+        changes["reaction"] = earlier + later
+    return replace(
+        first, changes=changes, is_restricted=first.is_restricted or second.is_restricted
+    )
 
 
 def key_of(*parts: str) -> str:

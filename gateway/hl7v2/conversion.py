@@ -55,7 +55,7 @@ def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
     if event in _MAPPERS:
         builder.patient = {"reference": persons[0].patient.placeholder}
         _MAPPERS[event](builder, message)
-    return Conversion(event, persons, tuple(builder.resources.values()), tuple(builder.warnings))
+    return Conversion(event, persons, builder.resources(), tuple(builder.warnings))
 
 
 def _persons(builder: Builder, message: Message, event: str) -> tuple[Person, ...]:

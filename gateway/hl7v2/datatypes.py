@@ -22,6 +22,8 @@ _TIME: Final = re.compile(
 )
 _NUMBER: Final = re.compile(r"(?:\+|(-))?(?=\.?\d)0*(\d*)(?:(\.\d+)|\.)?", re.ASCII)
 _DAY: Final = len("YYYYMMDD")
+_SPANS_S: Final = {8: 86_400, 10: 3_600, 12: 60}
+"""How long a time with this many digits lasts, in seconds."""
 
 
 def moment(field: Field, zone: tzinfo) -> Moment:
@@ -34,9 +36,9 @@ def moment(field: Field, zone: tzinfo) -> Moment:
     if sign:
         zone = timezone(timedelta(hours=int(sign + hours), minutes=int(sign + minutes)))
     first, second = (_with_offset(local.replace(tzinfo=zone, fold=fold)) for fold in (0, 1))
-    if len(digits) == _DAY:
-        return Moment(first, first + timedelta(days=1, microseconds=-1))
-    return Moment(first, max(first, second))
+    span = timedelta(seconds=_SPANS_S.get(len(digits), 0))
+    last = max(first, second) + max(span - timedelta(microseconds=1), timedelta())
+    return Moment(first, last.astimezone(second.tzinfo))
 
 
 def _with_offset(time: datetime) -> datetime:
@@ -118,6 +120,13 @@ def identity(field: Field) -> str:
     return next(filter(None, map(field.component, (1, 4, 2, 5, 9))), "")
 
 
+def qualified_identity(field: Field) -> str:
+    """Returns `identity` with the code's system, or else its text. Without a system, many senders
+    use one code for all free text."""
+    name = identity(field)
+    return name and f"{name}|{field.component(3) or field.component(2).casefold()}"
+
+
 def words(field: Field) -> str:
     """Returns all components and subcomponents, separated by spaces."""
     parts = re.split(
@@ -156,11 +165,14 @@ def human_name(field: Field) -> Element:
 
 
 def address(field: Field) -> Element:
-    street = " ".join(filter(None, (field.component(1, 2), field.component(1, 3))))
+    street = field.component(1, 1)
+    street = " ".join(
+        [street, *(it for n in (2, 3) if (it := field.component(1, n)) not in street)]
+    )
     names = ("city", "state", "postalCode", "country")
     return {
         "use": codes.ADDRESS_USES.get(field.component(7)),
-        "line": [field.component(1, 1) or street, field.component(2)],
+        "line": [street.strip(), field.component(2)],
         **{name: field.component(position) for position, name in enumerate(names, 3)},
     }
 

@@ -10,6 +10,8 @@ from gateway.hl7v2.results import add_observations
 
 _UNKNOWN_AMOUNT: Final = "999"
 _TIMINGS_MAX: Final = 100
+_AMOUNTS: Final = {23: "Rate", 25: "Strength"}
+"""The further amounts in RXE, each of which is followed by its unit."""
 _TIMING_DETAILS: Final = {2: "Quantity", 4: "Times", 5: "Interval", 6: "Duration", 10: "Condition"}
 
 
@@ -37,7 +39,7 @@ def _add_vaccination(builder: Builder, group: Message, options: Element) -> None
     elements = {
         "status": status,
         "statusReason": builder.concept(rxa, 18),
-        "vaccineCode": builder.concept(rxa, 5),
+        "vaccineCode": builder.to_concept(rxa.field(5)),
         "patient": builder.patient,
         "occurrenceDateTime": builder.time(rxa, 3) or day,
         "primarySource": builder.one(rxa, 9, lambda field: field.component() == "00"),
@@ -94,7 +96,8 @@ def _add_prescription(builder: Builder, order: Message) -> None:
         ),
         "note": [{"text": each} for each in (comment(order.split("OBX")[0]), *ingredients)],
     }
-    defaults = {"status": "active", "medicationCodeableConcept": {"text": "Unnamed"}}
+    requested = datatypes.label(order.first("RXO").field(1)) or "Unnamed"
+    defaults = {"status": "active", "medicationCodeableConcept": {"text": requested}}
     if isinstance(authored := builder.time(orc, 9), str):  # Later messages have their own time.
         defaults["authoredOn"] = authored
     key = builder.numbered(number, orc.value(2, 2))
@@ -125,8 +128,9 @@ def _dosages(builder: Builder, encoded: Message, orc: Segment) -> list[Element]:
         )
         amount = " to ".join(filter(None, (rxe.text(3), rxe.text(4))))
         details.append({"text": f"Dose: {amount} {datatypes.label(unit)}"})
-    if rxe.value(23):
-        details.append({"text": f"Rate: {rxe.text(23)} {datatypes.label(rxe.field(24))}"})
+    for position, name in _AMOUNTS.items():
+        if amount := rxe.text(position):
+            details.append({"text": f"{name}: {amount} {datatypes.label(rxe.field(position + 1))}"})
     # Instructions are coded values, but most senders put free text there.
     instructions = rxe.text(7, lines=True).lstrip(rxe.encoding.component)
     route = builder.concept(encoded.first("RXR"), 1)

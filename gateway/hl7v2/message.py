@@ -18,6 +18,7 @@ CHARSETS: Final = {
     **{f"8859/{part}": f"iso8859-{part}" for part in (*range(1, 10), 15)},
 }
 """The Python codec for each supported character set of HL7 table 0211."""
+MESSAGE_BYTES_MAX: Final = 8 << 20
 SEGMENTS_MAX: Final = 10_000
 DELIMITERS_MAX: Final = 500_000
 REPETITIONS_MAX: Final = 100
@@ -64,7 +65,9 @@ class Encoding:
 
     def __init__(self, delimiters: str = "|^~\\&", codec: str = "ascii") -> None:
         self.delimiters = delimiters
-        self.field, self.component, self.repetition, self.escape, self.subcomponent = delimiters
+        self.field, self.component, self.repetition, self.escape, self.subcomponent = list(
+            delimiters
+        )
         self._codec = codec
         self._meanings = dict(zip("FSRET", delimiters, strict=True))
         self._meanings |= {".br": "\n", ".sp": "\n", "H": "", "N": ""}
@@ -210,8 +213,8 @@ def parse(data: bytes, charset: str = "UTF-8") -> Message:
         text = "the message does not start with MSH and five different delimiters, such as |^~\\&"
         raise Rejected(header.problem("hl7v2.malformed", text), "AR")
     delimiters = header.encoding.delimiters
-    if sum(map(data.count, delimiters.encode())) > DELIMITERS_MAX:
-        text = f"the message has over {DELIMITERS_MAX} delimiters; send it in several parts"
+    if len(data) > MESSAGE_BYTES_MAX or sum(map(data.count, delimiters.encode())) > DELIMITERS_MAX:
+        text = f"the message has over 8 MiB or {DELIMITERS_MAX} delimiters; send it in parts"
         raise Rejected(Problem("hl7v2.too_large", text))
     codec = CHARSETS.get((header.value(18) or charset).upper(), "")
     content = _decoded(data, codec)

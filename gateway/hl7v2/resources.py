@@ -26,8 +26,8 @@ _ATTACHMENTS: Final = ("content.attachment", "presentedForm")
 
 
 class Moment(NamedTuple):
-    """The first and last instant that a time can mean. They differ for a date without a time, and
-    for a local time in the hour that repeats when the clocks go back."""
+    """The first and last instant that a time can mean. They differ for a time without seconds. If
+    the clocks changed at that local time, so do their UTC offsets."""
 
     earliest: datetime
     latest: datetime
@@ -164,19 +164,28 @@ def stamped(converted: Converted, resource: Resource) -> Resource:
 
 def _merged(converted: Converted, stored: Resource, changes: Resource) -> Resource:
     merged = {"resourceType": converted.type, **converted.defaults, **stored}
-    values = {name: value for name, value in changes.items() if name.startswith("value")}
-    if any(stored.get(name) != value for name, value in values.items()):
+    if _value(changes) not in ({}, _value(stored)):
         merged.pop("interpretation", None)  # The flag of the earlier value would be misleading.
+    statuses = objects_at(stored, ("verificationStatus.coding",))
+    if any(each.get("code") == "entered-in-error" for _, each in statuses):
+        del merged["verificationStatus"]  # An allergy or diagnosis that is sent again is valid.
+    if changes.get("deceasedBoolean") and "deceasedDateTime" in stored.keys() - changes.keys():
+        changes = {name: each for name, each in changes.items() if name != "deceasedBoolean"}
     for path, value in changes.items():
         _change(merged, path, value)
     for name, value in converted.defaults.items():  # A required element cannot be deleted.
-        merged[name] = merged.get(name) or value
+        if merged.get(name) in (None, "unknown"):
+            merged[name] = value
     period = merged.get("period")
     if isinstance(period, dict) and any(violations("Period", period, "")):
         _change(merged, "period.start" if "period.end" in changes else "period.end", None)
     if converted.is_restricted:
         merged = labeled(merged)
     return {name: value for name, value in merged.items() if value not in (None, [], {})}
+
+
+def _value(resource: Resource) -> Resource:
+    return {name: each for name, each in resource.items() if name.startswith("value")}
 
 
 def _change(resource: Resource, path: str, value: Value) -> None:

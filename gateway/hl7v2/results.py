@@ -52,7 +52,7 @@ def _add_report(
     # The susceptibility reports of one culture differ only in their parent result.
     parent = (obr.field(26).component(1, 1), obr.value(26, 2))
     key = builder.numbered(number[1], identity(obr.field(4)), *parent)
-    options = {"event_time": builder.moment(obr, 22), "is_restricted": restricted}
+    options: Element = {"event_time": builder.moment(obr, 22), "is_restricted": restricted}
     code = builder.concept(obr, 4)
     shared = {"effectiveDateTime": builder.time(obr, 7), "issued": builder.instant(obr, 22)}
     files = _Files(builder, key)
@@ -73,7 +73,9 @@ def _add_report(
         "conclusion": comment(Message(comments)),
         "presentedForm": files.attachments,
     }
-    options |= {"defaults": _DEFAULTS, "binaries": files.binaries}
+    is_final = {each.value(11) for each in group.all("OBX")} == {"F"}
+    defaults = _DEFAULTS | {"status": "final" if is_final else "unknown"}
+    options |= {"defaults": defaults, "binaries": files.binaries}
     builder.add(group, "DiagnosticReport", key, elements, **options)
 
 
@@ -185,7 +187,7 @@ def add_document(builder: Builder, message: Message) -> None:
     files = _Files(builder, key)
     lines = []
     for result in message.groups("OBX"):
-        if not files.add(result.header):
+        if not files.add(result.header) and result.header.value(11) not in _WITHDRAWN:
             unit = datatypes.label(result.header.field(6))
             lines.append(f"{_text(result)} {unit}" if unit else _text(result))
         lines += [each.text(3, lines=True) for each in result.all("NTE")]

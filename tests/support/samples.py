@@ -18,6 +18,7 @@ DATA: Final = Path(
 ).absolute()
 FHIR: Final = DATA / "fhir"
 EPCIS: Final = DATA / "epcis"
+HL7V2: Final = DATA / "hl7v2"
 MISSING: Final = "test data not found"
 _REQUIRED: Final = bool(os.environ.get(REQUIRE_VARIABLE))
 

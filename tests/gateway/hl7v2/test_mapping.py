@@ -1,0 +1,403 @@
+"""Tests the HL7 v2 parser and the mapping to FHIR, which are pure functions."""
+
+import base64
+import random
+import re
+import tracemalloc
+from dataclasses import replace
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from client.fhir_json import Number, canonical
+from gateway.fhir.model.labels import is_labeled
+from gateway.fhir.model.validation import validate
+from gateway.hl7v2.conversion import convert
+from gateway.hl7v2.message import Rejected, parse, read_header
+from gateway.hl7v2.resources import Conversion, apply
+from node.operator.hl7_senders import NEVER_IGNORED, Sender
+from tests.support import samples
+
+MRN = "urn:example:mrn"
+SENDER = Sender("lab", numbers={"HOSP": MRN}, placeholder_names=("Trauma",), ignore=("SIU",))
+PID = "PID|1||7^^^HOSP^MR||Doe^Ann||19800101|F"
+OBR = "OBR|1||F1|CBC^Blood count"
+TXA = "TXA|1|DS||||||||||D1"
+PDF = "OBX|1|ED|REP^Report||^AP^PDF^Base64^JVBERg=="
+
+
+def segment(name: str, **fields: str) -> str:
+    """Returns a segment with the given fields, such as `f5="text"`."""
+    last = max(int(each[1:]) for each in fields)
+    return "|".join([name, *(fields.get(f"f{each}", "") for each in range(1, last + 1))])
+
+
+def frame(event: str, *segments: str, at: str = "20240301100000", pid: str = PID) -> bytes:
+    return "\r".join((f"MSH|^~\\&|||||{at}||{event}|1|P|2.5", pid, *segments)).encode()
+
+
+def converted(data: bytes, sender: Sender = SENDER) -> Conversion:
+    return convert(parse(data, sender.charset), sender, ZoneInfo("Europe/Berlin"))
+
+
+class Store:
+    """Applies messages to resources in memory, and validates everything that is written."""
+
+    def __init__(self, *messages: bytes, sender: Sender = SENDER) -> None:
+        self.resources: dict[str, Any] = {}
+        self.sender = sender
+        for each in messages:
+            self.send(each)
+
+    def send(self, data: bytes) -> list[str]:
+        """Returns the types of the resources that the message writes."""
+        conversion = converted(data, self.sender)
+        written = []
+        for each in (*(it.patient for it in conversion.persons), *conversion.resources):
+            for name, resource in apply(each, self.resources.get(each.placeholder), {}).items():
+                assert validate(resource) is None
+                self.resources[name] = resource
+                written.append(str(resource["resourceType"]))
+        return written
+
+    def all(self, kind: str) -> list[Any]:
+        return [each for each in self.resources.values() if each["resourceType"] == kind]
+
+    def one(self, kind: str) -> Any:
+        (found,) = self.all(kind)
+        return found
+
+
+@pytest.fixture(scope="module")
+def real() -> dict[str, bytes]:
+    files = sorted(samples.require(samples.HL7V2).glob("*/*.hl7"))
+    return {each.stem: each.read_bytes() for each in files}
+
+
+def sender_of(data: bytes) -> Sender:
+    patients = parse(data).all("PID", "MRG")
+    numbers = [each.field(3 if each.name == "PID" else 1) for each in patients]
+    return replace(SENDER, numbers={each.component(4, 1): MRN for each in numbers})
+
+
+def test_every_sample_converts_keeps_its_values_and_changes_nothing_when_repeated(
+    real: dict[str, bytes],
+) -> None:
+    assert len(real) == 26
+    for name, data in real.items():
+        store = Store(sender=sender_of(data))
+        if name.startswith("DFT"):
+            with pytest.raises(Rejected) as caught:
+                store.send(data)
+            assert caught.value.acknowledgment == "AR"
+            continue
+        assert "Patient" in store.send(data)
+        assert store.send(data) == []
+        texts = [base64.b64decode(each["data"]).decode() for each in store.all("Binary")]
+        values = [
+            value
+            for each in store.all("Observation")
+            for element, value in each.items()
+            if element.startswith("value")
+        ]
+        texts += [each if isinstance(each, str) else canonical(each).decode() for each in values]
+        found = "\n".join(texts)
+        for kind, raw in re.findall(r"OBX\|\d*\|(\w*)\|[^|]*\|[^|]*\|([^|\r\n]*)", data.decode()):
+            sent = raw.split("^")[:2] if kind in {"CE", "CWE", "SN"} else raw.split("\\.br\\")
+            if kind == "DT":
+                sent = [f"{raw[:4]}-{raw[4:6]}-{raw[6:]}"]
+            assert all(each in found for each in sent), (name, raw)
+
+
+def test_a_preliminary_and_a_final_report_end_alike_in_any_order(real: dict[str, bytes]) -> None:
+    first, final = real["LAB-ORU-1"], real["LAB-ORU-2"]
+    one = Store(first, final, first, sender=sender_of(first))
+    other = Store(final, first, final, sender=sender_of(first))
+    assert [each["status"] for each in one.all("Observation")] == ["final"] * 10
+    assert len(one.all("DiagnosticReport")) == 2
+    for name, resource in one.resources.items():
+        assert resource | {"extension": 0} == other.resources[name] | {"extension": 0}
+
+
+def amount(text: str) -> dict[str, Any]:
+    return {"value": Number(text)}
+
+
+@pytest.mark.parametrize(
+    ("kind", "sent", "expected"),
+    [
+        ("NM", "4.10", amount("4.10")),
+        ("NM", "+007.50", amount("7.50")),
+        ("NM", "-.5", amount("-0.5")),
+        ("NM", "0", amount("0")),
+        ("SN", "<=^0.10", amount("0.10") | {"comparator": "<="}),
+        ("SN", "^1^-^2.0", {"low": amount("1"), "high": amount("2.0")}),
+        ("SN", "^1^:^128", {"numerator": amount("1"), "denominator": amount("128")}),
+        ("DTM", "202407011200", "2024-07-01T12:00:00+02:00"),
+        ("TX", "a\\F\\b\\.br\\ c~d\\X41\\\\E\\F\\E\\", "a|b\n c\ndA\\F\\"),
+        *(("NM", each, each) for each in ("1,5", "1e3", "<5", "1~2", "1^2", ".", "٣", "9" * 70)),
+        *(("SN", each, each) for each in ("<>^1", "^2^+", "^2^-^1", ">^1^:^8", "^1^-^2^3")),
+        *(("DT", each, each) for each in ("20240230", "2024010125", "20240101^x")),
+        *(
+            ("ST", each, each)
+            for each in ("1\\2 tablet", "head & neck^", "~5", "\\.sp99999999\\", "\\X00\\", "a\nb")
+        ),
+        ("ED", "^AP^PDF^Base64^no!", "^AP^PDF^Base64^no!"),
+    ],
+)
+def test_a_value_is_never_changed(kind: str, sent: str, expected: object) -> None:
+    result = Store(frame("ORU^R01", OBR, f"OBX|1|{kind}|K||{sent}|")).one("Observation")
+    assert [value for name, value in result.items() if name.startswith("value")] == [expected]
+
+
+def test_results_are_updated_by_key_and_stay_listed() -> None:
+    sodium, potassium = "OBX|1|NM|NA||140|mmol/L||H|||P", "OBX|2|NM|K||4.0"
+    store = Store(frame("ORU^R01", OBR, sodium, potassium, "OBX|3|TX|T||a", "OBX|4|TX|T|| b"))
+    store.send(frame("ORU^R01", OBR, "OBX|9|NM|NA||lysed|mmol/L|||||C", at="20240301110000"))
+    store.send(frame("ORU^R01", OBR, sodium, "OBX|2|NM|CL||99", at="20240301090000"))
+    first, _, text, _ = store.all("Observation")
+    assert (first["valueString"], first["status"]) == ("lysed", "corrected")
+    assert first["note"] == [{"text": "Unit: mmol/L"}]
+    assert not {"valueQuantity", "interpretation"} & first.keys()
+    assert text["valueString"] == "a\n b"
+    assert len(store.one("DiagnosticReport")["result"]) == 4
+
+
+def test_a_deleted_value_takes_its_flag_along() -> None:
+    sent = (frame("ORU^R01", OBR, f"OBX|1|NM|NA||{each}") for each in ("160|||H", '""'))
+    assert not {"valueQuantity", "interpretation"} & Store(*sent).one("Observation").keys()
+
+
+@pytest.mark.parametrize(
+    ("stored_at", "sent_at", "is_applied"),
+    [
+        ("20240301100000", "20240301095959", False),
+        ("20240301100000+0000", "20240301103000", False),
+        ("20240301100030", "202403011000", True),
+        ("20240301100000", "20240301", True),
+        ("20241027025000", "20241027021000", True),  # The clocks went back in between.
+        ("20241027031000", "20241027025000", False),
+    ],
+)
+def test_only_a_message_that_is_surely_older_is_skipped(
+    stored_at: str, sent_at: str, is_applied: bool
+) -> None:
+    store = Store(frame("ORU^R01", OBR, "OBX|1|NM|K||1", at=stored_at))
+    assert bool(store.send(frame("ORU^R01", OBR, "OBX|1|NM|K||2", at=sent_at))) == is_applied
+
+
+def test_a_visit_follows_its_events() -> None:
+    def event(trigger: str, hour: int, **fields: str) -> list[str]:
+        visit = segment("PV1", f19="V1", **fields)
+        return store.send(frame(f"ADT^{trigger}", f"EVN||20240301{hour}0000", visit))
+
+    store = Store()
+    event("A01", 10, f2="I", f3="ICU^1", f44="20240301")
+    assert event("A08", 11) == []
+    event("A03", 12, f45="20240302")
+    assert event("A01", 10, f2="E") == []
+    event("A08", 13, f3='""')
+    visit = store.one("Encounter")
+    assert (visit["status"], visit["class"]["code"]) == ("finished", "IMP")
+    assert visit["period"] == {"start": "2024-03-01", "end": "2024-03-02"}
+    assert "location" not in visit
+    event("A13", 14)
+    visit = store.one("Encounter")
+    assert (visit["status"], visit["period"]) == ("in-progress", {"start": "2024-03-01"})
+
+
+def test_an_empty_field_keeps_a_detail_and_a_null_deletes_it() -> None:
+    def update(**fields: str) -> Any:
+        store.send(frame("ADT^A31", pid=segment("PID", f3="7^^^HOSP", **fields)))
+        return store.one("Patient")
+
+    store = Store()
+    update(f5="Doe^Ann", f11="1&Elm St^^Ulm", f13="111", f14="222", f29="20240101")
+    patient = update(f13='""', f30="Y")
+    assert patient["address"] == [{"line": ["1 Elm St"], "city": "Ulm"}]
+    assert [each["value"] for each in patient["telecom"]] == ["222"]
+    assert patient["deceasedDateTime"] == "2024-01-01"
+    assert update(f5="Trauma^One", f7="19000101") == patient
+    assert "address" not in update(f11='""')
+
+
+@pytest.mark.parametrize("fields", [{"f5": "TRAUMA^One"}, {"f5": "Doe^One", "f31": "Y"}])
+def test_an_unidentified_patient_has_no_invented_details(fields: dict[str, str]) -> None:
+    pid = segment("PID", f3="1^^^HOSP^SS~2^^^OTHER^MR~3^^^HOSP&1.2^PI", f7="19000101", **fields)
+    (person,) = converted(frame("ADT^A28", pid=pid)).persons
+    patient: Any = person.patient.resource
+    assert person.numbers == ((MRN, "3"),)
+    assert (list(patient["name"][0]), patient.get("birthDate")) == (["text"], None)
+
+
+def test_allergies_are_neither_lost_nor_doubled() -> None:
+    penicillin = "|DA|P^Penicillin^L"
+    free_text = ("AL1|3||0^Latex", "AL1|4||0^Kiwi")
+    listed = frame("ADT^A31", f"AL1|1{penicillin}||Rash", f"AL1|2{penicillin}||Hives", *free_text)
+    store = Store(listed, frame("ADT^A60", f"IAM|1{penicillin}|||D"))
+    assert "clinicalStatus" not in store.all("AllergyIntolerance")[0]
+    store.send(listed)
+    first, _, _ = store.all("AllergyIntolerance")
+    assert (len(first["reaction"]), first.get("verificationStatus")) == (2, None)
+
+
+def test_a_binary_is_written_only_when_its_content_is_new() -> None:
+    store = Store(frame("MDM^T02", TXA, PDF, "OBX|2|TX|T||Dear colleague"))
+    assert [each["contentType"][:10] for each in store.all("Binary")] == [
+        "applicatio",
+        "text/plain",
+    ]
+    edited = frame("MDM^T08", TXA, PDF, "OBX|2|TX|T||Dear Ann")
+    assert store.send(edited) == ["DocumentReference", "Binary"]
+    assert Store().send(frame("ORU^R01", OBR, PDF)) == ["Patient", "DiagnosticReport", "Binary"]
+
+
+def test_a_prescription_keeps_its_dose_until_it_is_stopped() -> None:
+    drug = segment("RXE", f1="1^BID", f2="A^Aspirin", f3="1-2", f5="tablet", f25="81", f26="mg")
+    store = Store(frame("RDE^O11", "ORC|NW|P1", drug), frame("RDE^O11", "ORC|DC|P1"))
+    order = store.one("MedicationRequest")
+    assert (order["status"], order["medicationCodeableConcept"]["text"]) == ("stopped", "Aspirin")
+    details = [each["text"] for each in order["dosageInstruction"][0]["additionalInstruction"]]
+    assert details == ["Timing: 1 BID", "Dose: 1-2 tablet", "Strength: 81 mg"]
+
+
+SECRET_ORDER = segment("ORC", f2="P1", f28="V")
+RESULT = "OBX|1|NM|K||1"
+VISIT = (segment("PV1", f19="V1"), "AL1|1||P", "DG1|1||X")
+
+
+@pytest.mark.parametrize(
+    ("data", "expected"),
+    [
+        (frame("ORU^R01", SECRET_ORDER, OBR, RESULT, "ORC|RE", OBR, RESULT), "RR--"),
+        (frame("ORU^R01", segment("ORC", f28="U"), OBR, RESULT), "--"),
+        (frame("ORU^R01", "ARV|1|A|HIV", OBR, RESULT), "RR"),
+        (frame("RDE^O11", SECRET_ORDER, "RXE||A", RESULT), "RR"),
+        (frame("VXU^V04", SECRET_ORDER, "RXA|0|1|20240101||V", RESULT), "RR"),
+        (frame("MDM^T02", f"{TXA}||||||r", PDF), "R"),
+        (frame("MDM^T02", SECRET_ORDER, TXA, PDF), "R"),
+        (frame("ADT^A01", *VISIT, segment("DG1", f3="Y", f18="Y")), "---R"),
+        (frame("ADT^A01", *VISIT, segment("PV2", f22="Y")), "R-R"),
+    ],
+    ids=range(9),
+)
+def test_what_a_message_restricts_gets_a_security_label(data: bytes, expected: str) -> None:
+    conversion = converted(data)
+    labels = [is_labeled(each.resource, ()) for each in conversion.resources]
+    assert "".join("R" if each else "-" for each in labels) == expected
+    assert not is_labeled(conversion.persons[0].patient.resource, ())
+
+
+@pytest.mark.parametrize(
+    ("time", "code"),
+    [
+        ("20241027023000", "ambiguous_time"),
+        ("20240331023000", "ambiguous_time"),
+        ("20240231100000", "left_out"),
+        ("20240301100000+2500", "left_out"),
+    ],
+)
+def test_a_doubtful_time_gets_a_warning(time: str, code: str) -> None:
+    (warning,) = converted(frame("ORU^R01", f"{OBR}|||{time}")).warnings
+    assert (warning.code, warning.segment, warning.field) == (f"hl7v2.{code}", "OBR", 7)
+
+
+VALID = frame("ORU^R01", OBR, RESULT)
+REJECTED = {
+    "AR malformed": [b"", b"PID|1", VALID.replace(b"^~", b"^^", 1), VALID.replace(b"|", b"a")],
+    "AE malformed": [VALID + b"\rsecond line of a text"],
+    "AE charset": [VALID + b"\xe4", VALID + b"\x00", VALID.replace(b"2.5", b"2.5||||||EBCDIC")],
+    "AE several_messages": [VALID + joint + VALID for joint in (b"\r", b"\n", b"")],
+    "AE several_patients": [VALID + joint + PID.encode() for joint in (b"\r", b"\n", b"\r\n ")],
+    "AE too_large": [
+        frame("ORU^R01", OBR, *[RESULT] * 999),
+        frame("ADT^A28", pid=PID + "~F" * 100),
+    ],
+    "AE invalid": [frame("ORU^R01", OBR, "OBX|1|TX|K||" + "x" * (1 << 20) + "x")],
+    "AE no_patient_number": [
+        VALID.replace(b"HOSP", b""),
+        frame("ADT^A40"),
+        frame("ADT^A01", pid=""),
+    ],
+    "AE no_time": [frame("ADT^A28", at="20241301")],
+    "AE no_key": [frame("ORU^R01", "OBR|1"), frame("MDM^T02", PDF), frame("RDE^O11", "RXE||A")],
+    "AE no_content": [frame("MDM^T02", TXA)],
+    "AR unsupported_type": [frame("ADT^A20")],
+    "AR unsupported_version": [VALID.replace(b"2.5", b"2.2")],
+}
+
+
+@pytest.mark.parametrize("expected", REJECTED)
+def test_a_faulty_message_is_rejected(expected: str) -> None:
+    for data in REJECTED[expected]:
+        assert read_header(data).name == "MSH"
+        with pytest.raises(Rejected) as caught:
+            converted(data)
+        code = caught.value.problem.code.removeprefix("hl7v2.")
+        assert f"{caught.value.acknowledgment} {code}" == expected
+
+
+def test_an_event_that_moves_records_cannot_be_ignored() -> None:
+    sender = replace(SENDER, ignore=("ADT",))
+    assert converted(frame("ADT^A20"), sender) == Conversion("ADT^A20")
+    for event in NEVER_IGNORED:
+        with pytest.raises(Rejected) as caught:
+            converted(frame(event), sender)
+        assert "use `medlock " in caught.value.problem.text
+
+
+def test_other_delimiters_and_character_sets_give_the_same_resources() -> None:
+    data = frame("ORU^R01", OBR, "OBX|1|TX|K||ä\\.br\\b~c")
+    other = data.decode().translate(str.maketrans("|^~\\&", "*[]$-")).encode("latin-1")
+    latin = replace(SENDER, charset="8859/1")
+    assert Store(other, sender=latin).resources == Store(data).resources
+
+
+@pytest.mark.parametrize("filler", [b"|", b"^", b"~", b"\\F\\", b"\rZZZ", b"\r", b"\n"])
+def test_a_flood_of_delimiters_takes_bounded_memory(filler: bytes) -> None:
+    data = VALID + filler * (8_000_000 // len(filler)) + b"x"
+    tracemalloc.start()
+    try:
+        with pytest.raises(Rejected):
+            converted(data)
+        assert tracemalloc.get_traced_memory()[1] < 6 * len(data)
+    finally:
+        tracemalloc.stop()
+
+
+def test_repeating_a_key_does_not_repeat_the_validation(monkeypatch: pytest.MonkeyPatch) -> None:
+    validated: list[object] = []
+    monkeypatch.setattr("gateway.hl7v2.builder.validate", validated.append)
+    converted(frame("ADT^A31", *["AL1|1||P||Rash"] * 50))
+    assert len(validated) == 2
+
+
+ODD_VALUES = (
+    *("", '""', " ", "^", "~", "&", "^^^&~", "\\", "\\X0D\\", "\\XFF\\", "\xa0", "\u2003a\u2003b"),
+    *("0", "-1", "D", "Y", "E", "ED", "SN", "NM", "CWE", "TS", "^1^-^0", "a  b^^UCUM", '^""'),
+    *("18000101000000", "89991231235959.9-1459", "2024", "20241027023000", "secret", "x^secret"),
+)
+
+
+@pytest.mark.parametrize("rounds", [4, pytest.param(100, marks=pytest.mark.long)])
+def test_damaged_samples_convert_or_are_rejected_without_revealing_a_value(
+    real: dict[str, bytes], rounds: int
+) -> None:
+    for data in real.values():
+        store = Store(sender=sender_of(data))
+        for _ in range(rounds):
+            lines = [each.split("|") for each in data.decode("utf-8-sig").splitlines() if each]
+            for _ in range(random.choice((3, 30))):
+                fields = random.choice(lines[1:])
+                fields += [""] * (46 - len(fields))
+                fields[random.randrange(1, random.choice((8, 46)))] = random.choice(ODD_VALUES)
+            lines.insert(random.randint(1, len(lines)), random.choice(lines[1:]))
+            damaged = "\r".join(map("|".join, lines)).encode()
+            try:
+                problems = converted(damaged, store.sender).warnings
+                store.send(damaged)
+            except Rejected as error:
+                problems = (error.problem,)
+            assert "hl7v2.invalid" not in [each.code for each in problems]
+            assert "secret" not in repr(problems)
