@@ -115,24 +115,28 @@ class KnownPatients:
         same = sorted({patient for patient, elements in differing if not elements})
         if not same:
             raise AnotherPerson(sorted({each for _, elements in differing for each in elements}))
-        for one, other in combinations(same, 2):
-            if are_separated(state, one, other) or _differences(details[one], details[other]):
+        for pair in combinations(same, 2):
+            if are_separated(state, *pair) or _differences(details[pair[0]], details[pair[1]]):
                 raise AnotherPerson(("identifier",))
         # Several matches are duplicates that staff can merge. Always pick the same one.
         return same[0]
 
     def records_of(self, person: Demographics) -> list[bytes]:
         """Returns the sorted IDs of the Patient records of the known patient who matches
-        `person`."""
-        patient = self.recognize(person)
-        return sorted(
-            {
-                record
-                for number in self.numbers(person)
-                for record, other in self._vault.patients_with_number(number)
-                if owner_of(record) == patient and not contradictions(person, other)
-            }
-        )
+        `person`. Records under a merged pseudonym come last, and count only if `person` lacks known
+        details, so that no incomplete Patient is created under the surviving pseudonym."""
+        patient, state = self.recognize(person), self._state()
+        if patient is None:
+            return []
+        is_incomplete = any(changes(each, person) for each in self._details(state, patient))
+        owners = same_person(state, patient) if is_incomplete else (patient,)
+        found = {
+            record
+            for number in self.numbers(person)
+            for record, other in self._vault.patients_with_number(number)
+            if owner_of(record) in owners and not contradictions(person, other)
+        }
+        return sorted(found, key=lambda each: (owner_of(each) != patient, each))
 
     def holders(self, number: str) -> set[bytes] | None:
         """Returns the pseudonyms with this patient number, or None if its issuer is not
@@ -223,12 +227,12 @@ class KnownPatients:
                     differs = contradictions(first, second)
                     found[pair] = min(found.get(pair, differs), differs, key=len)
         alike = dict.fromkeys(
-            (min(pair), max(pair))
+            (min(ids), max(ids))
             for entries in self._vault.similar_patients()
             for one, other in combinations(entries, 2)
             if one.person.sex and one.person.sex == other.person.sex
-            if len(pair := {survivor(state, owner_of(each.record)) for each in (one, other)}) == 2
-            and not are_separated(state, *pair)
+            if len(ids := {survivor(state, owner_of(each.record)) for each in (one, other)}) == 2
+            and not are_separated(state, *ids)
         )
         numbered = [Duplicate(*pair, True, differs) for pair, differs in sorted(found.items())]
         likely = [Duplicate(*pair, False, ()) for pair in sorted(alike) if pair not in found]

@@ -17,6 +17,7 @@ from client.api import Client
 from client.errors import ApiError
 from client.fhir_json import canonical, parse
 from client.transport import Request, Response
+from tests.gateway.http.feeds import CORRECTION, Feed, by, named, requesting, stub
 from tests.gateway.http.harness import Harness, Hospital, observation, patient, transaction
 from tests.gateway.http.patients import duplicates, repaired
 
@@ -231,6 +232,11 @@ class History:
         if own and len({each.name for each in self.records.values()}) > 2:
             person.steady = False
             record = self.rng.choice(own)
+            # A Patient cannot be deleted while results refer to it.
+            for each in (await self.harness.a.get(f"/Observation?patient={record}")).resources:
+                if each["subject"]["reference"] == f"Patient/{record}":
+                    assert (await self.harness.a.delete(f"/Observation/{each['id']}")).status == 204
+                    self.observations[person.name].remove(each["id"])
             assert (await self.harness.a.delete(f"/Patient/{record}")).status == 204
             del self.records[record]
 
@@ -312,3 +318,117 @@ async def test_records_of_two_people_never_mix_and_repairs_restore_each_owner(
         )
         assert await history.found(record) <= set().union(*history.observations.values()) - others
     await history.separate()
+
+
+OTHER_DETAILS = (
+    ("name", named("", "Berta Ames")["name"]),
+    ("name", named("", "Anna Brook")["name"]),
+    ("birthDate", "1990-02-04"),
+    ("gender", "male"),
+)
+SAMPLES = [f"{letters}{digit}" for letters in ("ek", "eK") for digit in range(5)]
+
+
+@dataclass(eq=False)
+class Subject:
+    """A person as feeds describe them. `telling` is the element in which they differ from someone
+    else with the same number. `ids` has the Patient that each of their numbers led to."""
+
+    numbers: list[str]
+    details: dict[str, Any]
+    telling: str | None = None
+    ids: dict[str, str] = field(default_factory=dict)
+    results: set[str] = field(default_factory=set)
+
+
+class UntidyHistory:
+    """Sends results with incomplete Patients, reused numbers, repeats, corrections and merges."""
+
+    def __init__(self, harness: Harness, rng: random.Random) -> None:
+        self.harness, self.rng, self.feed = harness, rng, Feed(harness)
+        self.sent: list[tuple[Subject, str, Any]] = []
+        self.people = [
+            Subject(["x"], named("x", "Carla Cole")),
+            Subject(["X"], named("X", "Carla Cole", "1991-01-01")),
+            Subject(["y", "Y"], named("y", "Dora Dunn")),
+        ]
+        for number, (element, value) in zip("ab", rng.sample(OTHER_DETAILS, 2), strict=True):
+            anna = named(number, "Anna Ames")
+            self.people += [
+                Subject([number], it, element) for it in (anna, anna | {element: value})
+            ]
+
+    async def send(self, person: Subject, number: str, bundle: Any) -> list[str] | None:
+        """Returns the locations of the Patient and the result, or None if they are rejected."""
+        reply = await self.feed.send("POST", "", bundle)
+        if reply.status in REFUSED:
+            return None
+        assert reply.status == 200, reply.body
+        locations = [each["response"]["location"] for each in reply.document["entry"]]
+        record, result = (each.split("/")[1] for each in locations)
+        person.ids.setdefault(number, record)
+        person.results.add(result)
+        return locations
+
+    async def report(self, person: Subject) -> None:
+        """Sends a result twice. The input always tells apart people who share a number, except that
+        the number alone stands for the one who has registered with it."""
+        rng, number = self.rng, self.rng.choice(person.numbers)
+        required = None if person.ids else person.telling
+        details = {k: v for k, v in person.details.items() if k == required or rng.random() < 0.7}
+        sample = rng.choice(SAMPLES)
+        result = observation(identifier=[{"system": "urn:lab", "value": sample}])
+        bundle = transaction(details | stub(number), result)
+        for index, url in enumerate((by(number), f"Observation?identifier=urn:lab|{sample}")):
+            ways = [{"ifNoneExist": url.partition("?")[2]}, {"method": "PUT", "url": url}, {}]
+            requesting(bundle, index, **rng.choice(ways[: 3 - index]))
+        if await self.send(person, number, bundle):
+            self.sent.append((person, number, bundle))
+            before = await self.versions(person)
+            assert await self.send(person, number, bundle), "a repeated transaction is rejected"
+            assert await self.versions(person) == before, "a repeated transaction changes something"
+
+    async def versions(self, person: Subject) -> list[str]:
+        return [await self.feed.version(f"Patient/{each}") for each in person.ids.values()] + [
+            await self.feed.version(f"Observation/{each}") for each in sorted(person.results)
+        ]
+
+    async def late(self, _: Subject) -> None:
+        if self.sent:
+            await self.send(*self.rng.choice(self.sent))
+
+    async def correct(self, person: Subject) -> None:
+        if person.telling is None and len(person.numbers) == 1:
+            (number,) = person.numbers
+            person.details["name"] = [{"family": f"Name {self.rng.random()}", "given": ["Carla"]}]
+            reply = await self.feed.send("PUT", by(number), person.details, **CORRECTION)
+            assert reply.status in {200, 201}, reply.body
+
+    async def merge(self) -> None:
+        person = self.people[2]
+        for number in person.numbers:
+            made = await self.feed.send("POST", "Patient", stub(number))
+            person.ids[number] = made.document["id"]
+        pair = {"patient": person.ids["y"][:32], "into": person.ids["Y"][:32]}
+        assert (await repaired(self.harness, "merge", pair)).status == 200
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(3))
+async def test_untidy_feeds_give_each_person_exactly_their_own_results(
+    harness: Harness, seed: int
+) -> None:
+    rng = random.Random(seed)
+    history = UntidyHistory(harness, rng)
+    for step in range(STEPS):
+        way = rng.choice([*[history.report] * 4, history.late, history.correct])
+        await way(rng.choice(history.people))
+        if step == STEPS // 2:
+            await history.merge()
+    results = [each for person in history.people for each in person.results]
+    assert len(results) == len(set(results)) > PEOPLE, "two people share a result, or few have any"
+    for person in history.people:
+        for number, record in person.ids.items():
+            for query in (f"patient={record}", f"patient.identifier=urn:hospital-a|{number}"):
+                found = await history.feed.send("GET", f"Observation?{query}")
+                assert {each["id"] for each in found.resources} == person.results, query

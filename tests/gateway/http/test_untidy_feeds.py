@@ -87,6 +87,7 @@ async def test_stub_does_not_let_a_stranger_in(harness: Harness) -> None:
     assert (await repaired(harness, "merge", pair)).status == 200
     await feed.refused("POST", "Patient", twins[1])
     await feed.refused("PUT", by("9"), twins[1])
+    assert (await feed.send("POST", "Patient", stub("9"))).status == 200, "Anna has a name"
 
     # A number that two different people have identifies neither.
     await feed.create(named("2", "Bo Cole"))
