@@ -21,10 +21,10 @@ def read_entries(raw: bytes) -> list[tuple[dict[str, Value], dict[str, Value]]]:
     FHIR transaction. Raises `InvalidMessage` (`json.*`, `bundle.*`) with a position.
     """
     document = _object(parse(raw), "")
-    if document.get("resourceType") != "Bundle":
+    if document.get("resourceType") != "Bundle" or document.get("type") == "document":
         return [_entry({"resource": document}, document, "")]
     if document.get("type") not in _BUNDLE_TYPES:
-        cause = "expected a transaction or collection Bundle"
+        cause = "expected a transaction, collection or document Bundle"
         raise InvalidMessage("bundle.unsupported_type", "type", cause)
     entries = document.get("entry")
     if not isinstance(entries, list) or not entries:
@@ -47,10 +47,19 @@ def _entry(
     if not isinstance(kind, str):
         cause = "expected a resource type name"
         raise InvalidMessage("bundle.no_type", below(field, "resourceType"), cause)
-    if kind == "Consent":
-        cause = "a Consent is not a record; use medlock consent grant or medlock access request"
+    if is_privacy_consent(resource):
+        cause = "this Consent is not a record; use medlock consent grant or medlock access request"
         raise InvalidMessage("bundle.consent", below(field, "resourceType"), cause)
     return {"request": {"method": "POST", "url": kind}, **entry}, resource
+
+
+def is_privacy_consent(resource: dict[str, Value]) -> bool:
+    """Returns whether `resource` is a Consent about who may read records, which only the ledger
+    keeps. Searches ignore the case and may ignore the system of a code, so this does too."""
+    scopes = (
+        str(each.get("code")).casefold() for _, each in objects_at(resource, ("scope.coding",))
+    )
+    return resource.get("resourceType") == "Consent" and "patient-privacy" in scopes
 
 
 def objects_at(

@@ -57,7 +57,11 @@ def test_every_file_becomes_the_entries_of_a_transaction() -> None:
     [
         ([], "bundle.wrong_type", ""),
         ("text", "bundle.wrong_type", ""),
-        ({"resourceType": "Consent"}, "bundle.consent", "resourceType"),
+        (
+            {"resourceType": "Consent", "scope": {"coding": [{"code": "patient-privacy"}]}},
+            "bundle.consent",
+            "resourceType",
+        ),
         ({}, "bundle.no_type", "resourceType"),
         (bundle(PATIENT, type="searchset"), "bundle.unsupported_type", "type"),
         (bundle(PATIENT, entry=[]), "bundle.no_entries", "entry"),

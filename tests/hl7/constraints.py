@@ -9,6 +9,7 @@ from typing import Any
 
 from fhirpathpy.parser import parse
 
+from gateway.fhir.model.fhirpath import compiled
 from tests.hl7.package import Json, Package, last
 
 IN_CODE = {"ctm-1", "dom-2", "dom-3", "ele-1", "obs-7", "ref-1", "txt-1", "txt-2"}
@@ -40,9 +41,10 @@ def for_fhirpathpy(constraint: Json, path: str) -> Json:
 
 
 def invariants(package: Package, path: str) -> Iterator[Json]:
-    """Yields the invariants of a type or backbone element, including those on its members."""
+    """Yields the invariants of a type or backbone element, including those on its members. One that
+    the gateway cannot evaluate has the expression None."""
     if path.startswith("Bundle"):
-        return  # Bundles are never stored, and `gateway.fhir.model.bundles` checks what it needs.
+        return  # `gateway.fhir.model.bundles` and `invariants` check what the gateway needs.
     for each in constraints(package.element(path)):
         yield _invariant(each, _compile(package, each, path), _AT_FAULT.get(each["key"], ""))
     for name, element in package.children(path).items():
@@ -53,22 +55,27 @@ def invariants(package: Package, path: str) -> Iterator[Json]:
             profiles = [_root(package, last(each)) for each in of.get("profile", ())]
             for each in (one for source in (element, *profiles) for one in constraints(source)):
                 if each["key"] not in inherited:
-                    failing = ["not", _compile(package, each, kind)]
-                    found = ["where", ["member", _THIS, member], failing]
-                    yield _invariant(each, ["empty", found], name)
+                    holds = _compile(package, each, kind)
+                    failing = ["where", ["member", _THIS, member], ["not", holds]]
+                    yield _invariant(each, holds and ["empty", failing], name)
 
 
 def _root(package: Package, name: str) -> Json:
     return package.structures[name]["snapshot"]["element"][0]
 
 
-def _invariant(constraint: Json, expression: list[Any], element: str) -> Json:
+def _invariant(constraint: Json, expression: list[Any] | None, element: str) -> Json:
     found = {"key": constraint["key"], "text": constraint["human"], "expression": expression}
     return found | ({"element": element} if element else {})
 
 
-def _compile(package: Package, constraint: Json, context: str) -> list[Any]:
-    return _node(package, parse(constraint["expression"]), context)[0]
+def _compile(package: Package, constraint: Json, context: str) -> list[Any] | None:
+    try:
+        found = _node(package, parse(constraint["expression"]), context)[0]
+        compiled(found)
+    except (IndexError, KeyError, ValueError):
+        return None
+    return found
 
 
 def _node(package: Package, node: Json, context: str) -> tuple[list[Any], str]:

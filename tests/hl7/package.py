@@ -10,7 +10,7 @@ from hashlib import sha512
 from pathlib import Path
 from typing import Any
 
-from gateway.fhir.model.supported import KNOWN_TYPES
+from gateway.fhir.model.supported import SUPPORTED
 from web.libraries import npm
 
 NAME = "hl7.fhir.r4.examples@4.0.1"
@@ -19,6 +19,15 @@ INTEGRITY = (
     "pT+Bc94x+8LImwTdvaNThPJoOzpBzvxAzNqjeu3X/zLw=="
 )
 _BUNDLES = ("types", "resources", "valuesets", "v3-valuesets", "searchParams")
+_PUBLISHED = {"Bundle", "CodeSystem", "Questionnaire", "ValueSet"}
+"""The types of which the package has thousands of generated resources besides its examples."""
+_OTHER_EXAMPLES = {
+    "Bundle-father",
+    "CodeSystem-example",
+    "OperationOutcome-101",
+    "Questionnaire-f201",
+    "ValueSet-example-extensional",
+}
 
 Json = dict[str, Any]
 
@@ -35,7 +44,7 @@ class Package:
             for file in files:
                 name = Path(file.name).stem
                 kind, _, rest = name.partition("-")
-                if kind in KNOWN_TYPES:
+                if kind in SUPPORTED.keys() - _PUBLISHED or name in _OTHER_EXAMPLES:
                     self.examples[name] = files.extractfile(file).read()
                 elif kind == "Bundle" and rest in _BUNDLES:
                     entries = json.load(files.extractfile(file))["entry"]
@@ -83,7 +92,12 @@ class Package:
 
     def reachable(self) -> list[str]:
         """Returns every complex type and backbone element that the gateway may validate."""
-        found, waiting = set(), [*KNOWN_TYPES, "Bundle"]
+        found = set()
+        waiting = [
+            name
+            for name, each in self.structures.items()
+            if each["kind"] == "resource" and not each["abstract"]
+        ]
         while waiting:
             path = waiting.pop()
             if path not in found and path[0].isupper() and path != "Resource":

@@ -14,12 +14,21 @@ US_CORE = (
 )
 """The parameters that US Core's server CapabilityStatement requires in addition to R4's."""
 
+DOCUMENT_PATIENT = {
+    "name": "patient",
+    "kind": "reference",
+    "targets": ["Patient"],
+    "compartment": True,
+}
+"""Finds a document Bundle by its owner. It replaces R4's parameters for the first entry."""
+
 _SEARCHED = {
     "token": "boolean code id string uri Coding CodeableConcept ContactPoint Identifier",
     "date": "date dateTime instant Period Timing",
     "reference": "Reference canonical uri",
     "string": "string markdown Address HumanName",
-    "quantity": "Quantity Age Duration Range",
+    "quantity": "Quantity Age Duration Money Range",
+    "number": "decimal integer Range",
     "uri": "uri url canonical",
 }
 """The data types from which `gateway.fhir.model.search.extract` reads each kind of value."""
@@ -43,11 +52,12 @@ def parameters(package: Package, kind: str) -> list[Json]:
         if base == kind
     ]
     names = {each["url"]: each["code"] for each in published}
-    return [
+    return [DOCUMENT_PATIENT] * (kind == "Bundle") + [
         {"name": each["code"], "kind": each["type"]}
         | (_composite(each, names) if "component" in each else _simple(package, kind, each))
         for each in sorted(own, key=lambda each: each["code"])
         if "expression" in each
+        and each["expression"] != "Bundle.entry[0].resource"
         and each["type"] != "special"
         and each["code"] not in {"_id", "_lastUpdated"}  # these are not extracted from content
     ]

@@ -29,11 +29,12 @@ pytestmark = pytest.mark.long
 UNSUPPORTED = {
     "_content": "needs a full-text index, which would be a second copy of every record",
     "_text": "needs a full-text index of narratives",
+    "composition": "the entries of a document are not indexed; it is found by patient",
+    "message": "messages are not stored",
     "_query": "the gateway has no named queries",
     "near": "needs a spatial index; Location has address-city and address-postalcode",
 }
 REJECTED_EXAMPLES = {
-    "Communication-fm-solicited": {"fhir.unknown_type"},  # contains a CommunicationRequest
     "MedicationRequest-medrx0301": {"fhir.wrong_target"},  # a Practitioner as the dispenser
     "Observation-clinical-gender": {"fhir.wrong_target"},  # an Encounter as the performer
 }
@@ -71,7 +72,9 @@ async def test_capability_statement_has_every_r4_parameter(
         if {kind, "Resource", "DomainResource"} & set(each["base"])
     }
     assert {name for _, name, _ in published - announced} == UNSUPPORTED.keys()
-    assert announced - published == {each[:3] for each in US_CORE}
+    assert announced - published == {each[:3] for each in US_CORE} | {
+        ("Bundle", "patient", "reference")
+    }
     page = (Path(__file__).parents[2] / "docs" / "fhir.md").read_text()
     assert [name for _, name, _ in published ^ announced if f"`{name}`" not in page] == []
 

@@ -107,11 +107,9 @@ def _check_allowed(context: RequestContext, entries: Sequence[Entry]) -> None:
 
 def _check_type(entry: Entry) -> None:
     assert entry.request is not None
-    try:
-        reads.known_type(entry.request.type)
-        reads.check_interaction(entry.request.type, _INTERACTIONS[entry.request.method], "http.url")
-    except FhirProblem as error:
-        raise error.inside(entry.request_expression("url")) from None
+    place = entry.request_expression("url")
+    reads.known_type(entry.request.type, place)
+    reads.check_interaction(entry.request.type, _INTERACTIONS[entry.request.method], place)
 
 
 async def _batch(context: RequestContext, entries: Sequence[Entry]) -> list[EntryResponse]:

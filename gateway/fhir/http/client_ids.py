@@ -14,9 +14,10 @@ from typing import Final
 
 from client.crypto.sealing import Random
 from gateway.fhir.http.context import RequestContext
+from gateway.fhir.http.errors import ledger_only
 from gateway.fhir.index.tables import SUFFIX_BYTES
 from gateway.fhir.model.bundles import Entry
-from gateway.fhir.model.identity import ID, record_id, to_pseudonym, to_record
+from gateway.fhir.model.identity import ID, is_ledger_id, record_id, to_pseudonym, to_record
 from gateway.fhir.model.outcome import problem
 from gateway.fhir.model.references import references, relative
 from gateway.fhir.model.rewriting import Target, Use, rewrite
@@ -92,6 +93,10 @@ def resolve_urls(context: RequestContext, entries: Sequence[Entry]) -> list[Entr
     gateway, resolved, seen = context.gateway, [], set()
     for entry in entries:
         request = entry.request
+        if request is not None and request.method != "POST":
+            name = request.id or str((entry.resource or {}).get("id"))
+            if is_ledger_id(request.type, name):
+                raise ledger_only(entry.request_expression("url"))
         if request is not None and request.id is not None and is_client_id(request.id):
             creates = request.method == "PUT" and not exists(gateway, request.type, request.id)
             look_up = (

@@ -120,6 +120,13 @@ _READS: Final[Mapping[type[ReadError], tuple[int, IssueType, str, str]]] = Mappi
 )
 
 
+def ledger_only(expression: str) -> FhirProblem:
+    """Returns the error (405) for writing a Consent, AuditEvent or Provenance of the ledger."""
+    text = "this id, scope, policy or observer marks the ledger's resources, which are read-only"
+    fix = "to store another system's resource, create it without them"
+    return problem(405, "fhir.ledger_only", text, expression, code="not-supported", fix=fix)
+
+
 def unknown(expression: str = "http.id") -> FhirProblem:
     """Returns a 404 error that reveals nothing about why the resource was not found."""
     return problem(404, "resource.unknown", "no resource of this type has this id", expression)

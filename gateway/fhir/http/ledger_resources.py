@@ -5,7 +5,7 @@ They are visible only to callers who have a care relationship with the patient
 that name it. Only privacy officers may search AuditEvents without naming a patient. A Provenance
 reveals a record's type, so it is a logged read of that record. For the same reason, a person sees
 types only in the AuditEvents of their own reads. Each search builds a small temporary index, and so
-behaves like any other search.
+behaves like any other search. It also finds the records of these types that clients have written.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -16,17 +16,28 @@ from typing import Final
 
 from msgspec.structs import replace as replace_fields
 
+from client.bundle import is_privacy_consent, objects_at
 from gateway.errors import NO_QUORUM, Denied, Erased, ReadError, Unavailable
+from gateway.fhir.http import patient_searches
 from gateway.fhir.http.context import RequestContext, Resource
-from gateway.fhir.http.errors import unknown
+from gateway.fhir.http.errors import ledger_only, unknown
 from gateway.fhir.http.limits import LEDGER_SCAN_MAX
-from gateway.fhir.http.patient_searches import check_names_patient
-from gateway.fhir.http.resources import Parties, resource_of
-from gateway.fhir.http.search_results import Page, index_opened, open_missing, scope_of, with_merged
+from gateway.fhir.http.resources import Parties, resource_of, to_response_resource
+from gateway.fhir.http.search_results import (
+    ATTEMPTS_MAX,
+    Page,
+    index_opened,
+    open_missing,
+    opened_for,
+    read_page,
+    scope_of,
+    with_merged,
+)
 from gateway.fhir.index.search import find_among
 from gateway.fhir.model.audit import audit_event
 from gateway.fhir.model.consents import consent_resource, request_resource, to_draft
 from gateway.fhir.model.identity import (
+    record_id,
     to_access,
     to_case,
     to_consent,
@@ -34,6 +45,7 @@ from gateway.fhir.model.identity import (
     to_provenance,
     to_record,
 )
+from gateway.fhir.model.names import LEDGER_POLICY, MEMBER
 from gateway.fhir.model.outcome import FhirProblem, problem
 from gateway.fhir.model.planning import Step
 from gateway.fhir.model.provenance import provenance as provenance_resource
@@ -269,18 +281,22 @@ def exists(state: EntryReader, resource_type: str, fhir_id: str) -> bool:
             return request is not None and ACCESS_REQUEST.get(state, request) is not None
 
 
+def is_ledgers(resource: Resource) -> bool:
+    """Returns whether a written resource claims to be one of the ledger's, and so is no record."""
+    marks = objects_at(resource, ("policy", "source.observer.identifier"))
+    names = (each.get("uri", each.get("system")) for _, each in marks)
+    is_marked = resource["resourceType"] in LEDGER_TYPES and not {LEDGER_POLICY, MEMBER}.isdisjoint(
+        names
+    )
+    return is_marked or is_privacy_consent(resource)
+
+
 def to_access_request(context: RequestContext, step: Step) -> AccessRequest:
-    """Converts a `proposed` Consent to an access request. Raises `FhirProblem` for any other write:
-    only patients grant consent, and only the ledger creates AuditEvents and Provenances."""
-    expression = step.entry.resource_expression
-    if step.type != "Consent" or step.action != "create" or step.resource is None:
-        raise problem(
-            405,
-            "fhir.ledger_only",
-            "resources of this type come from the ledger and cannot be written or changed",
-            step.entry.request_expression("method"),
-            code="not-supported",
-        )
+    """Converts a posted, `proposed` Consent to an access request. Raises `FhirProblem` for any
+    other write of the ledger's resources, because only patients grant consent."""
+    expression, request = step.entry.resource_expression, step.entry.request
+    if step.type != "Consent" or not request or request.method != "POST" or step.resource is None:
+        raise ledger_only(step.entry.request_expression("method"))
     submitter = context.gateway.submitter
     if step.resource.get("status") == "active":
         raise problem(
@@ -317,18 +333,77 @@ async def find(context: RequestContext, query: Query, position: Position | None)
     _check_simple(query)
     _check_audit(context, query)
     query = await with_merged(context, query)
-    if query.type == "Provenance":
-        return await _find_provenance(context, query, position)
+    is_provenance = query.type == "Provenance"
+    candidates = await (_find_provenance if is_provenance else _find_others)(context, query)
+    _check_bounded(candidates)
+    built = {each.key: each.resource for each in candidates}
+    for _ in range(ATTEMPTS_MAX):
+        opened, _denials = await opened_for(context, scope_of(query))
+        stored = await _stored(context, query)
+        found = await context.in_search_thread(partial(_page, candidates, stored, query, position))
+        records = [each[:-1] for each in found.matches if each not in built]
+        if (page := await read_page(context, records, opened)) is not None:
+            break
+    else:
+        raise Unavailable("access.unsettled", "the patient's consents changed during the read")
+    resources = []
+    for key in found.matches:
+        if key in built and is_provenance:
+            resources.append((await _read_provenance(context, str(built[key]["id"]))).resource)
+        elif key in built:
+            resources.append(built[key])
+        elif key[:-1] in page:
+            convert = partial(to_response_resource, context.gateway, page[key[:-1]])
+            resources.append(await context.in_thread(convert))
+    return LedgerFound(found, tuple(resources))
+
+
+async def _stored(context: RequestContext, query: Query) -> list[SearchItem]:
+    """Returns the records that match `query`. The search is logged like any other, unless the
+    caller can see no record of the type. Each key has an extra byte, so that it cannot equal the
+    key of a resource from the ledger."""
+
+    def has_any() -> bool:
+        named = (it for it in query.criteria if isinstance(it, Filter) and it.parameter.compartment)
+        wanted = Query(query.type, tuple(named), count=1, total="none")
+        with context.view(logged_only=False) as view:
+            return patient_searches.may_search(context, view, query) and bool(
+                view.find(wanted).matches
+            )
+
+    def fetch() -> list[SearchItem]:
+        with logged.view() as view:
+            records = view.find(_unpaged(query)).matches
+            versions = {each: RECORD.get(view.state, each) for each in records}
+        _check_bounded(records)
+        owners = _NO_OWNER, _NO_OWNER
+        return [
+            SearchItem(key + b"\0", it.version, *owners, it.timestamp_ms, entry, record_id(key))
+            for key, entry in context.gateway.record_index.entries(records, query.type).items()
+            if (it := versions[key]) is not None
+        ]
+
+    if not await context.in_search_thread(has_any):
+        return []
+    logged = await context.logged(await patient_searches.named(context, [query]))
+    if logged.searchable is None:
+        await context.confirm_consents()
+    return await context.in_search_thread(fetch)
+
+
+def _unpaged(query: Query) -> Query:
+    return Query(query.type, query.criteria, count=LEDGER_SCAN_MAX + 1, total="none")
+
+
+async def _find_others(context: RequestContext, query: Query) -> list[_Candidate]:
     await _confirm_consents(context, query.type)
 
-    def fetch() -> LedgerFound:
+    def fetch() -> list[_Candidate]:
         with context.view(logged_only=False) as view:
             if query.type == "Consent":
-                check_names_patient(context, view, query)
+                patient_searches.check_names_patient(context, view, query)
             builder = _ResourceBuilder(context, view.state, view)
-            candidates = list(islice(_candidates(builder, view, query), LEDGER_SCAN_MAX + 1))
-        _check_bounded(candidates)
-        return _page(candidates, query, position)
+            return list(islice(_candidates(builder, view, query), LEDGER_SCAN_MAX + 1))
 
     return await context.in_search_thread(fetch)
 
@@ -351,7 +426,7 @@ def _unsupported(text: str, parameter: str) -> FhirProblem:
     return problem(400, "search.unsupported", text, f"http.{parameter}", code="not-supported")
 
 
-def _check_bounded(candidates: Sequence[_Candidate]) -> None:
+def _check_bounded(candidates: Sequence[object]) -> None:
     if len(candidates) > LEDGER_SCAN_MAX:
         raise problem(
             403,
@@ -442,14 +517,18 @@ def _time_of(query: Query) -> tuple[int, int | None]:
     return from_ms, None if until_ms == OPEN_HIGH_MS else until_ms
 
 
-def _page(candidates: Sequence[_Candidate], query: Query, position: Position | None) -> LedgerFound:
+def _page(
+    candidates: Sequence[_Candidate],
+    stored: Sequence[SearchItem],
+    query: Query,
+    position: Position | None,
+) -> SearchResult:
+    """Returns one page of the `candidates` that match and of the `stored` matches, in one order."""
     # Ids were already matched. Unlike tokens in the index, they are case-sensitive.
     rest = tuple(each for each in query.criteria if not _is_id(each))
     query = replace(query, criteria=rest)
     listings = []
-    by_key: dict[bytes, Resource] = {}
     for each in candidates:
-        by_key[each.key] = each.resource
         built = _ledger_resource(each.resource)
         listings.append(
             SearchItem(
@@ -462,8 +541,11 @@ def _page(candidates: Sequence[_Candidate], query: Query, position: Position | N
                 str(each.resource["id"]),
             )
         )
-    found = find_among(listings, query, position)
-    return LedgerFound(found, tuple(by_key[each] for each in found.matches))
+    if stored:
+        matches = set(find_among(listings, _unpaged(query), None).matches)
+        listings = [*stored, *(each for each in listings if each.record in matches)]
+        query = replace(query, criteria=())
+    return find_among(listings, query, position)
 
 
 def _is_id(criterion: Criterion) -> bool:
@@ -520,20 +602,12 @@ def _versions(context: RequestContext, records: Sequence[bytes]) -> list[tuple[b
         ]
 
 
-async def _find_provenance(
-    context: RequestContext, query: Query, position: Position | None
-) -> LedgerFound:
+async def _find_provenance(context: RequestContext, query: Query) -> list[_Candidate]:
     records = await _targets(context, query)
     context = await context.logged({*map(owner_of, records)})
     candidates = await context.in_search_thread(lambda: _provenances(context, records))
     ids = set(_ids(query))
-    candidates = [each for each in candidates if not ids or each.resource["id"] in ids]
-    _check_bounded(candidates)
-    page = await context.in_search_thread(lambda: _page(candidates, query, position))
-    with_receipts = [
-        (await _read_provenance(context, str(each["id"]))).resource for each in page.resources
-    ]
-    return LedgerFound(page.found, tuple(with_receipts))
+    return [each for each in candidates if not ids or each.resource["id"] in ids]
 
 
 async def _targets(context: RequestContext, query: Query) -> list[bytes]:
@@ -595,7 +669,8 @@ async def provenance_of(context: RequestContext, query: Query, page: Page) -> li
     wanted = any(each.source == "Provenance" for each in query.revincludes)
     if not wanted or not context.may("r", "Provenance"):
         return []
-    shown = (*page.found.matches, *page.found.included)
+    types = await context.in_thread(lambda: context.gateway.record_index.known(page.found.included))
+    shown = (*page.found.matches, *(each for each in types if types[each].type != "Provenance"))
     return [await _provenance_with_receipt(context, page.opened[each]) for each in shown]
 
 

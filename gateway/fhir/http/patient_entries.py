@@ -11,7 +11,7 @@ from typing import Final
 from chain.transaction import APPROVALS_MAX
 from client.wire import CORRECTION_HEADER, IDEMPOTENCY_HEADER
 from gateway.fhir.http.context import Caller
-from gateway.fhir.model.bundles import Entry
+from gateway.fhir.model.bundles import Entry, Resource
 from gateway.fhir.model.categories import tagged_category
 from gateway.fhir.model.demographics import (
     Demographics,
@@ -104,6 +104,24 @@ class PatientEntries:
         if known is None:
             return None
         return (*known, *self._entries_by_number.get(number, ()))
+
+    def described(self, patient: Resource, entry: Entry) -> Collection[int | bytes]:
+        person, known = demographics_of(patient, self._at_ms), self._gateway.known_patients
+        if person is None:
+            return ()
+        numbers = known.numbers(person)
+        sent = [index for each in numbers for index in self._entries_by_number.get(each, ())]
+        holders = [holder for each in numbers for holder in known.holders(each) or ()]
+        try:
+            known.recognize(person)
+            is_other = any(contradictions(person, self._people[each]) for each in sent)
+        except AnotherPerson:
+            is_other = True
+        if is_other:
+            text = "the document's Patient has another person's patient number"
+            fix = "correct the document, or the Patient on this server"
+            raise problem(409, CONTRADICTED, text, entry.resource_expression, fix=fix)
+        return (*holders, *sent)
 
     def duplicate_of(self, entry: Entry) -> tuple[str, bool] | None:
         """Looks for a stored Patient that a bundle entry duplicates, in the category that the entry

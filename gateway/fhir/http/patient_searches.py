@@ -148,9 +148,14 @@ def is_unlogged(context: RequestContext, query: Query) -> bool:
     return context.searchable is None or is_lookup(query)
 
 
+def may_search(context: RequestContext, view: View, query: Query) -> bool:
+    """Returns whether the caller is a service, or `query` names a patient."""
+    return not _is_person(context) or _names_patient(view.state, query)
+
+
 def check_names_patient(context: RequestContext, view: View, query: Query) -> None:
     """Raises `FhirProblem` (403) if a human user searches a clinical type without a patient."""
-    if _is_person(context) and not _names_patient(view.state, query):
+    if not may_search(context, view, query):
         _check_administrative(query)
 
 

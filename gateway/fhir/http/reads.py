@@ -14,11 +14,10 @@ from gateway.fhir.http import ledger_resources
 from gateway.fhir.http.client_ids import is_client_id, readable_id
 from gateway.fhir.http.context import RequestContext, Resource, resource_response, version_headers
 from gateway.fhir.http.errors import unknown
-from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.http.negotiation import if_none_match
 from gateway.fhir.http.resources import to_response_resource
 from gateway.fhir.http.search_results import index_batch, open_missing
-from gateway.fhir.model.identity import ID, to_pseudonym, to_record, to_version
+from gateway.fhir.model.identity import ID, is_ledger_id, to_pseudonym, to_record, to_version
 from gateway.fhir.model.outcome import FhirProblem, problem
 from gateway.fhir.model.search.query import Query, parse_query
 from gateway.fhir.model.search.summary import subset
@@ -102,7 +101,7 @@ async def read_version(
     context: RequestContext, resource_type: str, fhir_id: str, number: int | None
 ) -> FoundVersion:
     """Reads version `number`, or the current version if it is None. May raise `ReadError`."""
-    if resource_type in LEDGER_TYPES:
+    if is_ledger_id(resource_type, fhir_id):
         built = await ledger_resources.read(context, resource_type, fhir_id)
         if number is not None and number != built.version:
             raise unknown("http.version")

@@ -4,8 +4,9 @@ A record changes its category with a new version. When it becomes restricted, it
 are resealed too, because other hospitals may already hold the keys that open them.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from typing import Final
 
 from gateway.errors import Erased
 from gateway.fhir.http import client_ids
@@ -26,6 +27,13 @@ from ledger.records.legal_holds import is_held
 from ledger.records.scopes import is_erased, scope_of
 from ledger.schema.record import RECORD
 from ledger.state import DecodedState, decoded
+
+_FOLLOWERS: Final = (
+    ("Binary", SECURITY_CONTEXT),
+    ("Provenance", "target"),
+    ("AuditEvent", "entity"),
+)
+"""The types that follow a record into restriction, with the search parameter that names it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,12 +72,17 @@ class StoredRecords:
                 if each.content and each.content.category != restricted_category(owner_of(record)):
                     yield record, each.version
 
-    def binaries_of(self, record: bytes) -> Iterator[bytes]:
-        """Yields the Binaries whose securityContext is `record`."""
-        siblings = [each for each, _ in RECORD.scan(self.state, owner_of(record))]
-        for binary, entry in self.gateway.record_index.entries(siblings, "Binary").items():
-            if any(it == record_id(record) for _, it in entry.references.get(SECURITY_CONTEXT, ())):
-                yield binary
+    def followers_of(self, records: Collection[bytes]) -> Iterator[tuple[bytes, bytes]]:
+        """Yields (follower, record) for the Binaries whose securityContext is one of `records`, and
+        for the Provenances and AuditEvents that report on one, or may have been indexed in part."""
+        owners = {one for each in records for one in same_person(self.state, owner_of(each))}
+        siblings = [it for each in owners for it, _ in RECORD.scan(self.state, each)]
+        for kind, name in _FOLLOWERS:
+            for follower, entry in self.gateway.record_index.entries(siblings, kind).items():
+                named = {it for _, it in entry.references.get(name, ())}
+                for record in records:
+                    if record_id(record) in named or name in entry.cut:
+                        yield follower, record
 
     def can_follow(self, part: bytes, record: bytes) -> bool:
         """Returns whether this organization can change `part`, and it has `record`'s patient."""
@@ -126,9 +139,14 @@ class Moves:
         stored, earlier = self._stored, [(it.record, it.content) for _, it in self.moving]
         contents = (*self._written_to(restricted_category), *earlier)
         pairs = {(part, record) for record, content in contents for part in parts_of(content)}
-        pairs |= {(part, record) for record in dict(earlier) for part in stored.binaries_of(record)}
-        parts = {part for part, record in pairs if stored.can_follow(part, record)}
-        yield from stored.versions(sorted(parts - self._written.keys()))
+        seen, moved = set(self._written), set(dict(earlier))
+        while pairs or moved:
+            pairs.update(stored.followers_of(moved))
+            parts = {part for part, record in pairs if stored.can_follow(part, record)} - seen
+            versions = list(stored.versions(sorted(parts)))
+            yield from versions
+            seen |= parts
+            pairs, moved = set(), set(dict(versions))
 
     def _summary_drugs(self) -> Iterator[tuple[bytes, None]]:
         stored, taken = self._stored, {*self._written, *(it.record for _, it in self.moving)}

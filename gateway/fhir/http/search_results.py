@@ -174,10 +174,10 @@ async def find(context: RequestContext, query: Query, position: Position | None)
     """Runs a search, then logs and decrypts the page of results after the cursor `position`."""
     scope = scope_of(query)
     for _ in range(ATTEMPTS_MAX):
-        opened, denials = await _opened_for(context, scope)
+        opened, denials = await opened_for(context, scope)
         named = await patient_searches.named(context, [query])
         if patient_searches.is_indirect(query) and (others := named - set(scope.owners)):
-            more, denied = await _opened_for(context, Scope(tuple(sorted(others)), ()))
+            more, denied = await opened_for(context, Scope(tuple(sorted(others)), ()))
             opened, denials = opened | more, denials + denied
         logged = await context.logged(named)
         if patient_searches.is_unlogged(logged, query):
@@ -195,9 +195,10 @@ async def find(context: RequestContext, query: Query, position: Position | None)
     raise Unavailable("access.unsettled", "the patient's consents changed during the read")
 
 
-async def _opened_for(
+async def opened_for(
     context: RequestContext, scope: Scope
 ) -> tuple[dict[bytes, Opened], tuple[Decision, ...]]:
+    """Decrypts and indexes the missing records in `scope`. Also returns the denials."""
     opened: dict[bytes, Opened] = {}
     denials: list[Decision] = []
     for owner in await pseudonyms(context, scope.owners):

@@ -20,14 +20,13 @@ from gateway.fhir.http import client_ids, ledger_resources
 from gateway.fhir.http.conditions import match_entries
 from gateway.fhir.http.context import Caller, RequestContext, Resource
 from gateway.fhir.http.errors import unknown
-from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.http.patient_entries import PatientEntries
 from gateway.fhir.http.recategorizing import Moves, StoredRecords
 from gateway.fhir.http.resources import resource_of, still_cited
 from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.careplans import without_ledger_extensions
 from gateway.fhir.model.categories import categories
-from gateway.fhir.model.identity import record_id, to_pseudonym, to_record
+from gateway.fhir.model.identity import is_ledger_id, record_id, to_pseudonym, to_record
 from gateway.fhir.model.outcome import FhirProblem, Issue, problem, problem_for
 from gateway.fhir.model.ownership import KnownPatient, NewPatient, Owner, OwnOrganization
 from gateway.fhir.model.patient_links import without_links
@@ -275,7 +274,7 @@ class TransactionWriter:
                     raise problem(409, "reference.in_use", text, where, code="conflict", fix=fix)
 
     def _target_exists(self, state: DecodedState, external: ExternalReference) -> bool:
-        if external.type in LEDGER_TYPES:
+        if is_ledger_id(external.type, external.id):
             return ledger_resources.exists(state, external.type, external.id)
         owner = to_pseudonym(external.id)
         if owner is not None and external.type == "Patient":
@@ -301,7 +300,7 @@ class TransactionWriter:
         chosen = categories(written, self._gateway.category_rules, stored)
         for step in steps:
             self._check_put_creates(step)
-            if step.type in LEDGER_TYPES and step.action != "read":
+            if step.resource is not None and ledger_resources.is_ledgers(step.resource):
                 drafts.append((step, ledger_resources.to_access_request(self._request, step)))
             elif step.action == "create":
                 created = self._creation(step, chosen)

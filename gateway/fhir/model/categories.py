@@ -7,11 +7,13 @@ summary. Throughout this module, a category of None is the owner's general categ
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, Protocol
 
+from chain.errors import InvalidMessage
 from client.bundle import objects_at
-from client.fhir_json import canonical
+from client.fhir_json import canonical, parse
 from gateway.fhir.model.bundles import Resource
 from gateway.fhir.model.identity import to_pseudonym, to_record
 from gateway.fhir.model.labels import is_labeled
@@ -19,6 +21,7 @@ from gateway.fhir.model.names import CATEGORY
 from gateway.fhir.model.outcome import problem
 from gateway.fhir.model.planning import Step
 from gateway.fhir.model.references import relative
+from gateway.fhir.model.supported import TRAILS
 from ledger.ids import EMERGENCY_TYPES, derived_categories, owner_of, restricted_category
 
 _PART: Final = re.compile(rb"\b(Binary|Medication)/([0-9a-f]{64})\b")
@@ -70,6 +73,10 @@ def _tags(resource: Resource) -> list[str]:
 def parts_of(content: bytes) -> dict[bytes, str]:
     """Returns the type of each Binary and Medication that a resource's JSON mentions, by record id.
     It matches text, because a link can use any of the server's host names or be in a narrative."""
+    if any(f'"{each}"'.encode() in content for each in TRAILS):
+        with suppress(InvalidMessage):
+            if isinstance(it := parse(content), dict) and str(it.get("resourceType")) in TRAILS:
+                return {}
     return {bytes.fromhex(name.decode()): kind.decode() for kind, name in _PART.findall(content)}
 
 
@@ -117,7 +124,39 @@ def categories(
                 step.entry.resource_expression,
                 fix="set the Binary's securityContext to one of those resources",
             )
+    return _with_trails(written, found, stored)
+
+
+def _with_trails(
+    written: Mapping[bytes, Step], found: dict[bytes, bytes | None], stored: Stored
+) -> dict[bytes, bytes | None]:
+    trails = {record: step for record, step in written.items() if step.type in TRAILS}
+    while trails:  # One of them may report on another.
+        chosen = {it: _trail_category(it, step, found, stored) for it, step in trails.items()}
+        if chosen.items() <= found.items():
+            break
+        found |= chosen
     return found
+
+
+def _trail_category(
+    record: bytes, step: Step, found: Mapping[bytes, bytes | None], stored: Stored
+) -> bytes | None:
+    """Returns a category for a Provenance or AuditEvent whose readers may know all of its targets.
+    The emergency summary hides nothing, so it counts as the general category."""
+    restricted, theirs = restricted_category(owner_of(record)), set[bytes | None]()
+    for each in (*_records(step.resource, "target"), *_records(step.resource, "entity.what")):
+        category = found[each] if each in found else stored.category(each)
+        if stored.is_organization(owner_of(each)):
+            continue
+        if category in {None, stored.summary(owner_of(each))}:
+            theirs.add(None)
+        else:
+            theirs.add(category if owner_of(each) == owner_of(record) else restricted)
+    if theirs <= {None}:
+        return found[record]
+    theirs |= {found[record]} - {None}
+    return theirs.pop() if len(theirs) == 1 else restricted
 
 
 def _own_category(

@@ -4,10 +4,9 @@ from collections.abc import Mapping
 from functools import cache, cached_property
 from importlib.resources import files
 
-from msgspec import Struct, json
+from msgspec import Raw, Struct, json
 
 from gateway.fhir.model import r4
-from gateway.fhir.model.supported import KNOWN_TYPES
 
 
 class Element(Struct, frozen=True):
@@ -50,17 +49,19 @@ class Definition(Struct, frozen=True, dict=True):
 
 
 def resource_definition(name: str) -> Definition | None:
-    """Returns the definition of a resource type, or None if the gateway does not accept it."""
-    return type_definition(name) if name in KNOWN_TYPES else None
-
-
-def type_definition(name: str) -> Definition:
-    """Returns the definition of a resource, data type or backbone element such as `ClaimItem`."""
-    return _definitions()[name]
+    """Returns the definition of a resource type, or None if R4 has no such resource type."""
+    found = type_definition(name) if name in _definitions() else None
+    return found if found is not None and found.is_resource else None
 
 
 @cache
-def _definitions() -> Mapping[str, Definition]:
+def type_definition(name: str) -> Definition:
+    """Returns the definition of a resource, data type or backbone element such as `ClaimItem`."""
+    return json.decode(_definitions()[name], type=Definition)
+
+
+@cache
+def _definitions() -> Mapping[str, Raw]:
     # Separate from definitions.json, because any change to that file rebuilds the search index.
     text = files(r4).joinpath("elements.json").read_bytes()
-    return json.decode(text, type=dict[str, Definition])
+    return json.decode(text, type=dict[str, Raw])

@@ -99,6 +99,16 @@ def to_provenance(text: str) -> tuple[bytes, int] | None:
     return record, version
 
 
+def is_ledger_id(resource_type: str, text: str) -> bool:
+    """Returns whether `text` has the form of the id of a resource that is built from the ledger."""
+    parsers = {
+        "AuditEvent": (to_access,),
+        "Consent": (to_consent, to_case),
+        "Provenance": (to_provenance,),
+    }.get(resource_type, ())
+    return to_record(text) is None and any(each(text) for each in parsers)
+
+
 def version_id(version: int) -> str:
     return str(version)
 

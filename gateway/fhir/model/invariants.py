@@ -10,6 +10,9 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import cache
 from typing import Final
 
+from msgspec import json
+
+from client.bundle import objects_at
 from client.fhir_json import Value, canonical
 from gateway.fhir.model import narrative
 from gateway.fhir.model.fhirpath import Evaluate, compiled
@@ -49,7 +52,8 @@ def unused_contained(resource: Resource, path: str) -> Iterator[Issue]:
 
 @cache
 def _generated(kind: str) -> tuple[tuple[Invariant, Evaluate], ...]:
-    return tuple((each, compiled(each.expression)) for each in R4.invariants.get(kind, ()))
+    found = json.decode(R4.invariants.get(kind, b"[]"), type=list[Invariant])
+    return tuple((each, compiled(each.expression)) for each in found)
 
 
 def _issue(key: str, text: str, path: str) -> Issue:
@@ -107,7 +111,22 @@ def _care_team_participant(value: Resource, path: str) -> Iterator[Issue]:
             pass
 
 
+def _document(value: Resource, path: str) -> Iterator[Issue]:
+    if value.get("type") != "document":
+        return
+    identifier = value.get("identifier")
+    if not isinstance(identifier, dict) or not {"system", "value"} <= identifier.keys():
+        text = "a document needs an identifier with a system and a value"
+        yield _issue("bdl-9", text, f"{path}.identifier")
+    if "timestamp" not in value:
+        yield _issue("bdl-10", "a document needs a timestamp", f"{path}.timestamp")
+    first = dict(objects_at(value, ("entry.resource",))).get("entry[0].resource", {})
+    if first.get("resourceType") != "Composition":
+        yield _issue("bdl-11", "a document must start with a Composition", f"{path}.entry[0]")
+
+
 _WRITTEN: Final[Mapping[str, Callable[[Resource, str], Iterator[Issue]]]] = {
+    "Bundle": _document,
     "CareTeamParticipant": _care_team_participant,
     "Narrative": _narrative,
     "Observation": _observation,

@@ -6,8 +6,10 @@ author in `meta.source`. Everything else is kept exactly as the author wrote it.
 
 from typing import Final
 
+from client.bundle import objects_at
 from client.fhir_json import Value
 from gateway.fhir.model.identity import instant, version_id
+from gateway.fhir.model.names import NOT_ENFORCED
 
 Resource = dict[str, Value]
 
@@ -23,12 +25,16 @@ _SERVER_MANAGED: Final = (
 
 def without_server_elements(resource: Resource) -> Resource:
     """Returns `resource` without the elements that the server controls. A contained resource has
-    the author of its container, so it cannot name another."""
+    the author of its container, so it cannot name another. A Consent or AuditEvent gets the tag
+    that tells it from the ledger's."""
     kept = {name: value for name, value in resource.items() if name not in {"id", "_id"}}
     if isinstance(contained := kept.get("contained"), list):
         kept["contained"] = [
             _without_server_meta(each) if isinstance(each, dict) else each for each in contained
         ]
+    if kept.get("resourceType") in ("AuditEvent", "Consent"):
+        tags = [each for _, each in objects_at(kept, ("meta.tag",)) if each != NOT_ENFORCED]
+        kept = with_meta(kept, tag=[*tags, dict(NOT_ENFORCED)])
     return _without_server_meta(kept)
 
 
@@ -53,7 +59,7 @@ def with_server_elements(
     return {**with_meta(without_server_elements(resource), **ours), "id": fhir_id}
 
 
-def with_meta(resource: Resource, **elements: str) -> Resource:
+def with_meta(resource: Resource, **elements: Value) -> Resource:
     """Returns `resource` with `elements` set in its `meta`."""
     meta = resource.get("meta")
     return {**resource, "meta": {**(meta if isinstance(meta, dict) else {}), **elements}}

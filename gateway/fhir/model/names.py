@@ -23,6 +23,8 @@ CATEGORY: Final = "urn:medlock:category"
 """The code system for a patient's categories, which are deliberately opaque (32 hex digits)."""
 TRANSACTION: Final = "urn:medlock:transaction"
 """The identifier system for ledger transactions (64 hex digits)."""
+NOT_ENFORCED: Final[Resource] = {"system": "urn:medlock:origin", "code": "not-enforced"}
+"""The tag of every Consent and AuditEvent that is a record, and so is not the ledger's."""
 LEDGER_POLICY: Final = "urn:medlock:policy:ledger"
 """The policy URI in every Consent resource. It stands for the ledger's rules."""
 

@@ -14,18 +14,26 @@ from typing import Final, NamedTuple, Protocol
 from client.bundle import objects_at
 from client.fhir_json import Value
 from gateway.fhir.model.bundles import Entry, Resource
+from gateway.fhir.model.documents import several_patients, subject_of
 from gateway.fhir.model.names import CATEGORY
 from gateway.fhir.model.outcome import FhirProblem, Issue, problem
 from gateway.fhir.model.references import conditional, references, type_of
+from gateway.fhir.model.supported import TRAILS
 
 SUBJECT_ELEMENTS: Final = ("subject", "patient", "beneficiary", "for")
 """The elements that FHIR R4 uses to identify the subject of a resource."""
 PARTY_ELEMENTS: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
     {
         "Appointment": ("participant.actor",),
+        "AppointmentResponse": ("actor",),
+        "AuditEvent": ("entity.what",),
         "Binary": ("securityContext",),
         "Group": ("member.entity",),
         "List": ("entry.item",),
+        "Provenance": ("target",),
+        "ResearchSubject": ("individual",),
+        "Schedule": ("actor",),
+        "SupplyRequest": ("deliverTo",),
     }
 )
 """Elements, by resource type, that name the resource's patient if they refer to a Patient."""
@@ -45,6 +53,8 @@ ADMINISTRATIVE_TYPES: Final = frozenset(
         "Practitioner",
         "PractitionerRole",
         "Questionnaire",
+        "ResearchStudy",
+        "Slot",
         "StructureDefinition",
         "Substance",
         "ValueSet",
@@ -52,7 +62,7 @@ ADMINISTRATIVE_TYPES: Final = frozenset(
 )
 """Resource types that never describe a patient. Only these can be stored as organization-owned
 records, because every member can read those. All other types need a patient."""
-SHAREABLE_TYPES: Final = ADMINISTRATIVE_TYPES | {"Device", "Group"}
+SHAREABLE_TYPES: Final = ADMINISTRATIVE_TYPES | {"Device", "Group", "Schedule"}
 """The types that can belong to an organization, whose records every member can read."""
 _REVEALING_TYPES: Final = frozenset({"Device", "Medication"})
 """Resource types that can be specific to one patient without naming them. An organization owns
@@ -92,6 +102,11 @@ class People(Protocol):
     def numbered(self, system: str, value: str) -> Collection[int | bytes] | None:
         """Returns the patients who have this patient number, as bundle entry indexes or pseudonyms.
         Returns None if `system` is not configured as an issuer of patient numbers."""
+        ...
+
+    def described(self, patient: Resource, entry: Entry) -> Collection[int | bytes]:
+        """Returns the patients who have a number of `patient`, the Patient in the document `entry`,
+        like `numbered`. Raises `FhirProblem` (409) if they are another person."""
         ...
 
     def duplicate_of(self, entry: Entry) -> tuple[str, bool] | None:
@@ -210,6 +225,8 @@ class Ownership:
     def _read(self, index: int) -> None:
         entry, evidence = self._written[index], _Evidence()
         assert entry.resource is not None, "an entry that writes must have a resource"
+        if _type(entry) == "Bundle":
+            evidence.binding += self._read_document(entry, entry.resource)
         for path, mention, is_subject in _mentions(entry.resource):
             where = f"{entry.resource_expression}.{path}"
             found = self._mentioned(entry, mention, where)
@@ -218,11 +235,28 @@ class Ownership:
                 evidence.binding.append((found, f"{where}.{by}"))
             elif is_subject or found.type == "Patient":
                 raise _no_patient(where)
+            elif _type(entry) in TRAILS and found.type in _REVEALING_TYPES:
+                evidence.hints.append(found)
             elif found.type not in SHAREABLE_TYPES or _type(entry) == "Binary":
                 evidence.unclear = True
         if not evidence.binding:
             self._read_references(entry, entry.resource, evidence)
         self._evidence[index] = evidence
+
+    def _read_document(self, entry: Entry, bundle: Resource) -> Iterator[tuple[Referent, str]]:
+        where = entry.resource_expression
+        patient, mentions = subject_of(bundle, where, _mentions)
+        numbered = [each for it in mentions if (each := self._numbered(it)) is not None]
+        found = [referent for each in numbered for referent in each.values()]
+        found += map(_holder, self._people.described(patient, entry))
+        if not found or not all(numbered):
+            cause = "the document's subject has no patient number that is known on this server"
+            fix = "create the Patient first, and give the document's Patient the same number"
+            raise problem(412, "reference.not_identifying", cause, where, fix=fix)
+        if not patient:  # The subject may also have the id of a Patient on this server.
+            located = (self._locate(str(each.get("reference")), entry) for each in mentions)
+            found += (each for each in located if each.stored is not None)
+        return ((each, where) for each in found)
 
     def _read_references(self, entry: Entry, resource: Resource, evidence: _Evidence) -> None:
         for path, text in references(resource):
@@ -277,11 +311,7 @@ class Ownership:
                 holders = None
         if holders is None:
             return None
-        found = [
-            Referent("Patient", each) if isinstance(each, int) else Referent("Patient", None, each)
-            for each in holders
-        ]
-        return {self._person(self._owner(each)): each for each in found}
+        return {self._person(self._owner(each)): each for each in map(_holder, holders)}
 
     def _follow_references(self) -> None:
         """Gives each resource the same owner as the record that it refers to, transitively."""
@@ -342,15 +372,15 @@ class Ownership:
             if self._person(self._owner(found)) not in {person, None}:
                 if index in self._kept:
                     raise _matched_another(where)
-                raise _owner_changed(where) if is_update else _several(where)
+                raise _owner_changed(where) if is_update else several_patients(where)
         if person != OwnOrganization() and _type(self._written[index]) not in ADMINISTRATIVE_TYPES:
             self._check_matches(index, person)
         if index in self._kept:
             return
         hinted = {self._person(self._owner(each)) for each in evidence.hints}
         others = hinted - {person, None, OwnOrganization()}
-        if not is_update and others:
-            raise _no_patient(here)
+        if others and (not is_update or _type(self._written[index]) in TRAILS):
+            raise several_patients(here) if evidence.binding else _no_patient(here)
         if is_update and person == OwnOrganization() and (others or evidence.unclear):
             raise _owner_changed(here)
         resource = self._written[index].resource or {}
@@ -401,6 +431,10 @@ class Ownership:
         return owner
 
 
+def _holder(one: int | bytes) -> Referent:
+    return Referent("Patient", one) if isinstance(one, int) else Referent("Patient", None, one)
+
+
 def _type(entry: Entry) -> str:
     return str((entry.resource or {}).get("resourceType"))
 
@@ -428,11 +462,6 @@ def _no_patient(where: str) -> FhirProblem:
     cause = "cannot determine which patient on this server the resource is about"
     fix = "set the resource's subject to the Patient, by id or by patient number"
     return FhirProblem(400, Issue("business-rule", "bundle.no_patient", cause, (where,), fix))
-
-
-def _several(where: str) -> FhirProblem:
-    cause, fix = "the resource is about several patients", "write one resource per patient"
-    return problem(400, "bundle.several_patients", cause, where, code="business-rule", fix=fix)
 
 
 def _matched_another(where: str) -> FhirProblem:

@@ -79,8 +79,11 @@ def conditional(reference: str) -> tuple[str, str] | None:
 
 
 def references(value: Value, path: str = "") -> Iterator[tuple[str, str]]:
-    """Yields (path, reference) for every literal reference in `value`."""
+    """Yields (path, reference) for every literal reference in `value`. Those in a Bundle are
+    left out, because they resolve only within it."""
     match value:
+        case {"resourceType": "Bundle"}:
+            pass
         case dict():
             for name, member in value.items():
                 here = f"{path}.{name}" if path else name

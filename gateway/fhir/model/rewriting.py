@@ -46,7 +46,7 @@ class _Rewriting:
     issues: list[Issue] = field(default_factory=list)
 
     def object(self, value: Value, definition: Definition, path: str) -> Value:
-        if not isinstance(value, dict):
+        if not isinstance(value, dict) or definition.name == "Bundle":  # A document is complete.
             return value
         members = {
             name: self.member(name, member, definition, path) for name, member in value.items()

@@ -39,88 +39,60 @@ class Support:
 
 
 _RECORD: Final[tuple[Interaction, ...]] = get_args(Interaction)
-_LEDGER: Final[tuple[Interaction, ...]] = ("read", "search-type")
 
 _RECORDS: Final = (
-    "AllergyIntolerance",
-    "Appointment",
-    "CarePlan",
-    "CareTeam",
-    "Claim",
-    "Composition",
-    "Condition",
-    "Coverage",
-    "Device",
-    "DiagnosticReport",
-    "DocumentReference",
-    "Encounter",
-    "Endpoint",
-    "ExplanationOfBenefit",
-    "FamilyMemberHistory",
-    "Goal",
-    "Group",
-    "ImagingStudy",
-    "Immunization",
-    "List",
-    "Location",
-    "Media",
-    "Medication",
-    "MedicationAdministration",
-    "MedicationDispense",
-    "MedicationRequest",
-    "MedicationStatement",
-    "Observation",
-    "Organization",
-    "Patient",
-    "Practitioner",
-    "PractitionerRole",
-    "Procedure",
-    "QuestionnaireResponse",
-    "RelatedPerson",
-    "ServiceRequest",
-    "Specimen",
-    "SupplyDelivery",
-    "Task",
+    "Account AdverseEvent AllergyIntolerance Appointment AppointmentResponse Basic BodyStructure "
+    "CarePlan CareTeam ChargeItem Claim ClaimResponse ClinicalImpression CodeSystem Communication "
+    "CommunicationRequest Composition Condition Contract Coverage CoverageEligibilityRequest "
+    "CoverageEligibilityResponse DetectedIssue Device DeviceRequest DeviceUseStatement "
+    "DiagnosticReport DocumentManifest DocumentReference Encounter Endpoint EpisodeOfCare "
+    "ExplanationOfBenefit FamilyMemberHistory Flag Goal Group GuidanceResponse HealthcareService "
+    "ImagingStudy Immunization ImmunizationEvaluation ImmunizationRecommendation Invoice List "
+    "Location Media Medication MedicationAdministration MedicationDispense MedicationKnowledge "
+    "MedicationRequest MedicationStatement NutritionOrder Observation Organization "
+    "OrganizationAffiliation Patient Practitioner PractitionerRole Procedure Questionnaire "
+    "QuestionnaireResponse RelatedPerson RequestGroup ResearchStudy ResearchSubject "
+    "RiskAssessment Schedule ServiceRequest Slot Specimen Substance SupplyDelivery SupplyRequest "
+    "Task ValueSet VisionPrescription "
 )
 
 SUPPORTED: Final[Mapping[str, Support]] = MappingProxyType(
     {
-        **{name: Support(_RECORD) for name in _RECORDS},
-        "AuditEvent": Support(_LEDGER, "The ledger's access log. Read-only."),
+        **{name: Support(_RECORD) for name in _RECORDS.split()},
+        "AuditEvent": Support(
+            _RECORD,
+            "The ledger's access log, which is read-only, and other systems' events, which are "
+            "stored as documents with the tag not-enforced.",
+        ),
         "Binary": Support(
             ("read", "vread", "delete", "history-instance", "create"),
             "Streamed to and from encrypted attachments. Not searchable.",
         ),
+        "Bundle": Support(
+            _RECORD, "Documents only. The Composition's subject needs a known patient number."
+        ),
         "Consent": Support(
-            ("read", "create", "search-type"),
-            (
-                "The ledger's consents. Only the patient can grant or revoke consent; posting a "
-                "Consent creates an access request for the patient to answer."
-            ),
+            _RECORD,
+            "The scope patient-privacy is the ledger's: only the patient can grant or revoke such "
+            "a Consent, and posting one creates an access request. Other Consents are stored as "
+            "documents with the tag not-enforced.",
         ),
         "Provenance": Support(
-            _LEDGER,
-            "The author and time of each version, with the ledger's receipt as its signature.",
+            _RECORD,
+            "The ledger's Provenance of each version, which is read-only and signed with a "
+            "receipt, and those that clients write, whose ids have 64 hex digits.",
         ),
     }
 )
-"""All types served under /fhir/R4. Others are rejected with 404, not-supported."""
+"""All types served under /fhir/R4. Others are rejected with 404, but can be contained."""
+
+TRAILS: Final = frozenset({"AuditEvent", "Provenance"})
+"""The types that report on other records. They are as restricted as those records, and do not
+change how those are stored or whether they can be deleted."""
 
 LASTING_TYPES: Final = frozenset(
     {"AllergyIntolerance", "FamilyMemberHistory", "List", "MedicationRequest"}
 )
 """Types whose date records when an ongoing fact was noted, rather than when care took place."""
-
-KNOWN_TYPES: Final = frozenset(SUPPORTED) | {
-    "Basic",
-    "ClinicalImpression",
-    "Communication",
-    "EpisodeOfCare",
-    "HealthcareService",
-    "OperationOutcome",
-    "Parameters",
-    "Substance",
-}
-"""The types that can be validated, and can therefore be contained in other resources."""
 
 SYSTEM_INTERACTIONS: Final[tuple[SystemInteraction, ...]] = get_args(SystemInteraction)

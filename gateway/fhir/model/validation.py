@@ -269,7 +269,7 @@ class _Walk:
         elif element.primitive:
             self._primitive(member, element, definition, path)
         elif element.kind == "Resource":
-            self._inner(member, path, depth)
+            self._inner(member, path, depth, is_contained=element.name == "contained")
         else:
             self._object(member, type_definition(element.kind), path, depth + 1)
             if element.kind == "Reference":
@@ -279,7 +279,7 @@ class _Walk:
             if isinstance(member, dict) and len(member) == 1 and "id" in member:
                 self._report("invariant", "fhir.ele-1", "an element needs more than an id", path)
 
-    def _inner(self, member: Value, path: str, depth: int) -> None:
+    def _inner(self, member: Value, path: str, depth: int, *, is_contained: bool) -> None:
         """Validates a contained resource (FHIR R4 §2.20.3) or a resource in a bundle."""
         if not isinstance(member, dict):
             self._report("structure", "fhir.wrong_json_type", "expected a resource", path)
@@ -288,7 +288,7 @@ class _Walk:
         if wrong is not None:
             self._report(wrong.code, wrong.reason, wrong.text, f"{path}.resourceType")
             return
-        if "contained" in member:
+        if is_contained and "contained" in member:
             self._report(
                 "invariant",
                 "fhir.nested_contained",
@@ -298,7 +298,11 @@ class _Walk:
             return
         definition = resource_definition(str(member["resourceType"]))
         assert definition is not None
+        outer = self._contained
+        if not is_contained:
+            self._contained = frozenset(_contained_ids(member))
         self._object(member, definition, path, depth + 1)
+        self._contained = outer
 
     def _primitive(
         self, member: Value, element: Element, definition: Definition, path: str

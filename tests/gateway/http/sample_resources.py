@@ -5,6 +5,8 @@ from typing import Any
 LIZ = {"reference": "urn:uuid:00000000-0000-4000-8000-000000000000"}
 """A reference to the first entry of a bundle built by `harness.transaction`."""
 _CONCEPT = {"text": "x"}
+_NAMED = {"display": "x"}
+_INSURED = {"status": "active", "patient": LIZ, "created": "2020", "insurer": _NAMED}
 _CLAIM = {
     "status": "active",
     "type": _CONCEPT,
@@ -103,7 +105,66 @@ ABOUT_LIZ: dict[str, dict[str, Any]] = {
     "Specimen": {"subject": LIZ},
     "SupplyDelivery": {"patient": LIZ},
     "Task": {"status": "requested", "intent": "order", "for": LIZ},
+    "Account": {"status": "active", "subject": [LIZ]},
+    "AdverseEvent": {"actuality": "actual", "subject": LIZ},
+    "AppointmentResponse": {"appointment": _NAMED, "actor": LIZ, "participantStatus": "accepted"}
+    | {"participantType": [_CONCEPT]},
+    "Basic": {"code": _CONCEPT, "subject": LIZ},
+    "BodyStructure": {"patient": LIZ},
+    "ChargeItem": {"status": "billable", "code": _CONCEPT, "subject": LIZ},
+    "ClaimResponse": {**_INSURED, "type": _CONCEPT, "use": "claim", "outcome": "complete"},
+    "ClinicalImpression": {"status": "completed", "subject": LIZ},
+    "Communication": {"status": "completed", "subject": LIZ},
+    "CommunicationRequest": {"status": "active", "subject": LIZ},
+    "Contract": {"status": "executed", "subject": [LIZ]},
+    "CoverageEligibilityRequest": {**_INSURED, "purpose": ["benefits"]},
+    "CoverageEligibilityResponse": _INSURED
+    | {"purpose": ["benefits"], "request": _NAMED, "outcome": "complete"},
+    "DetectedIssue": {"status": "final", "patient": LIZ},
+    "DeviceRequest": {"intent": "order", "codeCodeableConcept": _CONCEPT, "subject": LIZ},
+    "DeviceUseStatement": {"status": "active", "device": _NAMED, "subject": LIZ},
+    "DocumentManifest": {"status": "current", "content": [_NAMED], "subject": LIZ},
+    "EpisodeOfCare": {"status": "active", "patient": LIZ},
+    "Flag": {"status": "active", "code": _CONCEPT, "subject": LIZ},
+    "GuidanceResponse": {"status": "success", "moduleCodeableConcept": _CONCEPT, "subject": LIZ},
+    "ImmunizationEvaluation": {"status": "completed", "patient": LIZ, "doseStatus": _CONCEPT}
+    | {"targetDisease": _CONCEPT, "immunizationEvent": _NAMED},
+    "ImmunizationRecommendation": {
+        "patient": LIZ,
+        "date": "2020",
+        "recommendation": [{"targetDisease": _CONCEPT, "forecastStatus": _CONCEPT}],
+    },
+    "Invoice": {"status": "issued", "subject": LIZ},
+    "NutritionOrder": {"status": "active", "intent": "order", "patient": LIZ, "dateTime": "2020"},
+    "RequestGroup": {"status": "active", "intent": "order", "subject": LIZ},
+    "ResearchSubject": {"status": "on-study", "study": _NAMED, "individual": LIZ},
+    "RiskAssessment": {"status": "final", "subject": LIZ},
+    "Schedule": {"actor": [LIZ]},
+    "SupplyRequest": {"itemCodeableConcept": _CONCEPT, "quantity": {"value": 1}, "deliverTo": LIZ},
+    "VisionPrescription": {
+        "status": "active",
+        "created": "2020",
+        "dateWritten": "2020",
+        "patient": LIZ,
+        "prescriber": _NAMED,
+        "lensSpecification": [{"product": _CONCEPT, "eye": "left"}],
+    },
 }
+
+
+def document(person: Any, *more: Any, **composition: Any) -> dict[str, Any]:
+    """Returns a document Bundle about the Patient `person`, who is `LIZ` within it."""
+    first = {"resourceType": "Composition", **ABOUT_LIZ["Composition"], **composition}
+    return {
+        "resourceType": "Bundle",
+        "type": "document",
+        "identifier": {"system": "urn:letters", "value": "L-1"},
+        "timestamp": "2020-02-03T10:00:00Z",
+        "entry": [
+            {"fullUrl": f"urn:uuid:00000000-0000-4000-8000-{index:012}", "resource": each}
+            for index, each in zip((99, *range(99)), (first, person, *more), strict=False)
+        ],
+    }
 
 
 def resources(marked: str) -> list[dict[str, Any]]:

@@ -13,7 +13,6 @@ from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.http.routes import FHIR_ROUTES
 from gateway.fhir.model.identity import to_consent
 from gateway.fhir.model.ownership import ADMINISTRATIVE_TYPES
-from gateway.fhir.model.supported import SUPPORTED
 from gateway.http.extension import PATIENT_ROUTES, RECORD_ROUTES
 from ledger.access import patient_queries
 from ledger.access.care_relationships import is_grantee, may_know_of
@@ -22,7 +21,7 @@ from ledger.ids import organization_owner
 from ledger.schema.fields import Purpose
 from tests.gateway.http.decision_table import MARK, PURPOSES, Person, Table, decision_table
 from tests.gateway.http.harness import Harness, Reply, patient
-from tests.gateway.http.sample_resources import ABOUT_LIZ
+from tests.gateway.http.sample_resources import ABOUT_LIZ, document
 
 ROUTE_OF = {
     "read": "readResource",
@@ -110,6 +109,7 @@ async def rows(table: Table) -> list[tuple[str, str, str]]:
     }
     made = await harness.a.post("/Binary", binary)
     assert made.status == 201, made.body
+    assert (await harness.a.post("/Bundle", document(patient("Liz"), title=MARK))).status == 201
     ids = {"Binary": made.headers["Location"].split("/")[-3]}
     whole = await harness.a.get(f"/Patient/{table.liz.hex()}/$everything", who="service")
     ids |= {each["resourceType"]: each["id"] for each in whole.resources}
@@ -120,7 +120,7 @@ async def rows(table: Table) -> list[tuple[str, str, str]]:
         codes.discard("history-type")  # tested with one type, below
         if kind in ADMINISTRATIVE_TYPES | LEDGER_TYPES:
             continue
-        assert kind in ABOUT_LIZ or kind == "Binary", f"sample_resources has no {kind}"
+        assert kind in ABOUT_LIZ or kind in {"Binary", "Bundle"}, f"sample_resources has no {kind}"
         assert codes <= ROUTE_OF.keys() | WRITING, f"no row for one of {codes}"
         routes = [ROUTE_OF[code] for code in sorted(codes - WRITING)]
         found += [(kind, ids[kind], route) for route in routes]
@@ -187,9 +187,7 @@ async def test_ledger_resources_require_a_care_relationship(
                     record = bytes.fromhex(first["target"][0]["reference"].split("/")[1])
                     known = table.is_permitted(person, record, "TREAT")
                 table.new_accesses()
-                for route in [
-                    ROUTE_OF[each] for each in SUPPORTED[kind].interactions if each in ROUTE_OF
-                ]:
+                for route in (ROUTE_OF["read"], ROUTE_OF["search-type"]):
                     names = {"type": kind, "id": first["id"]}
                     reply = await request_as(person, route, "TREAT", **names)
                     found = [reply.document, *reply.resources] if reply.status == 200 else []

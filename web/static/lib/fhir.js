@@ -45,19 +45,37 @@ export const GROUPS = {
     "MedicationAdministration",
     "Medication",
   ],
-  conditions: ["Condition"],
-  results: ["Observation", "DiagnosticReport", "ImagingStudy", "Specimen"],
-  treatments: ["Procedure", "ServiceRequest", "Device"],
+  conditions: ["Condition", "Flag", "AdverseEvent", "DetectedIssue", "ClinicalImpression"],
+  results: ["Observation", "DiagnosticReport", "ImagingStudy", "Specimen", "RiskAssessment"],
+  treatments: [
+    "Procedure",
+    "ServiceRequest",
+    "Device",
+    "DeviceRequest",
+    "DeviceUseStatement",
+    "NutritionOrder",
+    "VisionPrescription",
+  ],
   vaccinations: ["Immunization"],
   plans: ["CarePlan", "Goal", "CareTeam"],
-  visits: ["Encounter"],
-  documents: ["DocumentReference", "Binary"],
-  insurance: ["Claim", "Coverage", "ExplanationOfBenefit"],
+  visits: ["Encounter", "EpisodeOfCare"],
+  documents: ["DocumentReference", "Binary", "Bundle", "Consent", "Contract", "Communication"],
+  insurance: [
+    "Claim",
+    "Coverage",
+    "ExplanationOfBenefit",
+    "Account",
+    "ChargeItem",
+    "ClaimResponse",
+    "CoverageEligibilityRequest",
+    "CoverageEligibilityResponse",
+    "Invoice",
+  ],
   personal: ["Patient", "RelatedPerson"],
   rest: [],
 };
 const ONE_TIME = ["Immunization", "Procedure"];
-const BILLS = ["Claim", "ExplanationOfBenefit"];
+const BILLS = ["Claim", "ClaimResponse", "ExplanationOfBenefit", "Invoice"];
 const CONCEPTS = ["code", "medicationCodeableConcept", "vaccineCode", "type", "description"];
 const DATES = [
   "effectiveDateTime",
@@ -74,6 +92,10 @@ const DATES = [
   "date",
   "created",
   "issued",
+  "dateTime",
+  "recorded",
+  "sent",
+  "timestamp",
 ];
 /** The elements of a schedule that `howOften` can state or omit without changing its meaning. */
 const SIMPLE_SCHEDULE = /^(frequency|period|periodUnit|bounds.*|id)$/;
@@ -183,6 +205,7 @@ export function subjectOf(resource, { follow } = ALONE) {
     ) ?? follow(resource, "medicationReference");
   const title =
     text(resource, "title", "name", "name.text", "medicationReference.display") ||
+    (kind === "Bundle" ? text(resource, "entry.resource.title") : "") ||
     joined(" ", ...texts(name, "given"), text(name, "family")) ||
     nameOf(concept) ||
     (medicine?.resourceType === "Medication" && nameOf(medicine.code)) ||
@@ -217,10 +240,10 @@ export function describe(resource, around = ALONE) {
     (each) => !each?.category || text(each, "category.coding.code") === "submitted",
   );
   const [value, exact] = [false, true].map((isExact) =>
-    isVoid(resource) ? "" : valueOf(resource, isExact) || money(total?.amount ?? total),
+    isVoid(resource) ? "" : valueOf(resource, isExact) || money(total?.amount ?? total ?? resource?.totalGross),
   );
   const facts = {
-    description: [text(resource, "description", "conclusion")],
+    description: [text(resource, "description", "conclusion", "detail", "payload.contentString")],
     range: at("referenceRange")
       .map(rangeOf)
       .concat(

@@ -7,7 +7,7 @@ is named after its path, so `Patient.contact` is PatientContact.
 from importlib.resources import files
 from typing import Any, Final, Literal, TypeAlias
 
-from msgspec import Struct, json
+from msgspec import Raw, Struct, json
 
 Kind: TypeAlias = Literal[
     "token", "date", "reference", "string", "number", "quantity", "uri", "composite"
@@ -80,14 +80,15 @@ class Invariant(Struct, frozen=True, omit_defaults=True):
 class Definitions(Struct, frozen=True):
     """The content of definitions.json. `common` lists the search parameters that all types share.
     `bindings` names the required value set for each type and element. `value_sets` lists the codes
-    of each system, or none if HL7 does not maintain that system."""
+    of each system, or none if HL7 does not maintain that system. `invariants` has each type's
+    list of `Invariant`, which is decoded on first use."""
 
     source: str
     common: tuple[Parameter, ...]
     resources: dict[str, ResourceType]
     bindings: dict[str, dict[str, str]]
     value_sets: dict[str, dict[str, frozenset[str]]]
-    invariants: dict[str, tuple[Invariant, ...]]
+    invariants: dict[str, Raw]
 
 
 TEXT: Final = files(__name__).joinpath("definitions.json").read_bytes()

@@ -10,7 +10,7 @@ import msgspec
 
 from chain.codec import Codec, Record
 
-ENTRY_BYTES_MAX: Final = 65_536
+ENTRY_BYTES_MAX: Final = 131_072
 
 Token: TypeAlias = tuple[str, str]
 """An indexed code or identifier: (system, case-folded code or exact value). The system is

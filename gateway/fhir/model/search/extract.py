@@ -39,6 +39,7 @@ from gateway.fhir.model.search.ranges import (
 )
 from gateway.fhir.model.search.references import read_reference
 from gateway.fhir.model.search.text import TEXT_CHARACTERS_MAX, fold, fold_code, soundex_codes
+from gateway.fhir.model.supported import TRAILS
 
 _T = TypeVar("_T")
 _Code = tuple[str | None, str]
@@ -178,8 +179,10 @@ class _Extraction:
         self, kept: dict[str, tuple[_T, ...]], parameter: Parameter, found: Iterable[_T]
     ) -> bool:
         distinct = tuple(dict.fromkeys(found))
-        if len(distinct) > self.values_max:
-            distinct = distinct[: self.values_max]
+        # A Provenance can have every entry of a full transaction as its target.
+        values_max = self.values_max * (4 if parameter.name == "target" else 1)
+        if len(distinct) > values_max:
+            distinct = distinct[:values_max]
             if parameter.name not in self.cut:
                 self.cut.append(parameter.name)
         if distinct:
@@ -368,7 +371,7 @@ def _string(value: Value) -> Iterator[str]:
 
 
 def _quantities(values: tuple[Value, ...]) -> Iterator[Quantity]:
-    for value in values:
+    for value in map(_as_quantity, values):
         if not isinstance(value, dict):
             continue
         low, high = _decimal(value.get("value")), _decimal(value.get("value"))
@@ -389,6 +392,13 @@ def _quantities(values: tuple[Value, ...]) -> Iterator[Quantity]:
             yield low, high, system, code, name
 
 
+def _as_quantity(value: Value) -> Value:
+    """Converts a number or Money to a Quantity, and returns anything else unchanged."""
+    if isinstance(value, dict) and "currency" in value:
+        return {**value, "system": "urn:iso:std:iso:4217", "code": value["currency"]}
+    return {"value": value} if isinstance(value, Number) else value
+
+
 def _decimal(value: Value) -> str:
     """Returns a JSON number as text for the index, or `""` if it cannot be indexed."""
     if isinstance(value, Number) and parse_number(value.text) is not None:
@@ -401,6 +411,8 @@ def _decimal(value: Value) -> str:
 
 def referenced_records(resource: Value) -> tuple[str, ...]:
     """Returns the distinct ids of the records that `resource` refers to in any element."""
+    if _text(_member(resource, "resourceType")) in TRAILS:
+        return ()
     found = (relative(text) for _, text in references(resource))
     return tuple(dict.fromkeys(each[1] for each in found if each and to_record(each[1])))
 

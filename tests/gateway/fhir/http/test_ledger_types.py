@@ -48,7 +48,7 @@ async def test_audit_events_are_searchable_and_read_only(harness: Harness) -> No
     assert (await harness.a.get(f"/AuditEvent/{event['id']}")).document == event
     assert event["purposeOfEvent"][0]["coding"][0]["code"] == "TREAT"
     posted = await harness.a.post("/AuditEvent", {k: v for k, v in event.items() if k != "id"})
-    assert (posted.status, posted.reason) == (405, "fhir.unsupported_interaction")
+    assert (posted.status, posted.reason) == (405, "fhir.ledger_only")
     deleted = await harness.a.delete(f"/AuditEvent/{event['id']}")
     assert deleted.status == 405
 

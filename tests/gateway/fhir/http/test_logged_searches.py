@@ -322,7 +322,8 @@ def test_few_places_use_the_index_without_logging() -> None:
     assert found == {
         "fhir/http/binaries.py": 1,  # Checks the type after the read is logged.
         "fhir/http/context.py": 1,
-        "fhir/http/ledger_resources.py": 5,  # Logs a Provenance, and hides types in AuditEvents.
+        # Logs a Provenance, hides types in AuditEvents, and decides whether to log a search.
+        "fhir/http/ledger_resources.py": 6,
         "fhir/http/patient_searches.py": 1,  # Finds the patients to log.
         "fhir/http/reads.py": 1,  # Finds the Patient of a pseudonym.
         "fhir/http/search_results.py": 2,  # Looks up Patients.

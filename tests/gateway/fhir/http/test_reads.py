@@ -18,7 +18,7 @@ async def test_reads_versions_and_history(harness: Harness) -> None:
     assert later.document["total"] == 0
     for missing in ("3", "0", "x"):
         assert (await harness.a.get(f"{path}/_history/{missing}")).status == 404
-    assert (await harness.a.get("/Consent/_history")).status == 405
+    assert (await harness.a.get("/Binary")).status == 405
 
 
 async def test_not_modified_response_is_authorized_and_logged(harness: Harness) -> None:

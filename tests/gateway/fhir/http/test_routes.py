@@ -82,7 +82,6 @@ async def test_privacy_officer_reads_only_audit_events(harness: Harness) -> None
         *((name, "AuditEvent") for name in ("searchByUrl", "searchByForm", "validateResource")),
         *((name, "AuditEvent") for name in ("readResource", "readHistory", "readVersion")),
         *((name, "AuditEvent") for name in ("searchCompartmentByUrl", "searchCompartmentByForm")),
-        ("readTypeHistory", "AuditEvent"),
     }
     entry = {"request": {"method": "GET", "url": "Patient"}}
     batch = {"resourceType": "Bundle", "type": "batch", "entry": [entry]}

@@ -54,7 +54,7 @@ NOT_UNDERSTOOD: tuple[tuple[str, int, str | None], ...] = (
     ("/Observation?_include=Observation", 400, "http._include"),
     ("/Observation?page=made-up", 400, None),
     ("/Imaginary", 404, "http.type"),
-    ("/Consent/_history", 405, "http.type"),
+    ("/Binary", 405, "http.type"),
 )
 
 

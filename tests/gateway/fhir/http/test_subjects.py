@@ -22,7 +22,7 @@ from tests.gateway.fhir.http.subjects import (
 from tests.gateway.http.harness import Harness, Reply, observation, patient, transaction
 from tests.gateway.http.sample_resources import LIZ
 
-TYPES = sorted(SUPPORTED.keys() - ADMINISTRATIVE_TYPES - LEDGER_TYPES - {"Patient"})
+TYPES = sorted(SUPPORTED.keys() - ADMINISTRATIVE_TYPES - LEDGER_TYPES - {"Bundle", "Patient"})
 ELSEWHERE = "https://elsewhere.example/fhir/Patient/1"
 
 
@@ -113,7 +113,7 @@ async def test_clinical_resources_never_belong_to_the_organization(
                 accepted.add(kind)
             else:
                 assert reply.reason in {"bundle.no_patient", "fhir.missing", "fhir.wrong_target"}
-    assert accepted == {"Device", "Group"}
+    assert accepted == {"Device", "Group", "Schedule"}
     for kind in ("Observation", "Binary"):
         in_bundle = transaction(patient("New"), about(kind, to(known.location)))
         assert failure(await harness.a.post("", in_bundle)) == (400, "bundle.no_patient")

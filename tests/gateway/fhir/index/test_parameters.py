@@ -26,7 +26,8 @@ def measured(code: str, number: int) -> dict[str, Any]:
 SAMPLES: dict[str, Any] = {
     **dict.fromkeys(("code", "id", "string", "uri", "url", "canonical", "markdown"), "urn:a"),
     **dict.fromkeys(("date", "dateTime", "instant"), "2020"),
-    **{each: {"value": 1} for each in ("Age", "Duration", "Quantity")},
+    **{each: {"value": 1} for each in ("Age", "Duration", "Money", "Quantity")},
+    **dict.fromkeys(("decimal", "integer"), 1),
     "boolean": True,
     "Address": {"city": "a"},
     "CodeableConcept": concept("a"),

@@ -31,6 +31,9 @@ class NoPatients:
     def numbered(self, system: str, value: str) -> None:
         return None
 
+    def described(self, patient: object, entry: Entry) -> tuple[()]:
+        return ()
+
     def duplicate_of(self, entry: Entry) -> None:
         return None
 

@@ -10,7 +10,7 @@ from gateway.fhir.model.definitions import (
     type_definition,
 )
 from gateway.fhir.model.primitives import is_primitive
-from gateway.fhir.model.supported import KNOWN_TYPES
+from gateway.fhir.model.supported import SUPPORTED
 from gateway.fhir.model.validation import CODES, CODINGS, SYSTEMS
 from tests.gateway.fhir.model.minimal import model_of
 
@@ -18,7 +18,7 @@ from tests.gateway.fhir.model.minimal import model_of
 def test_loads_every_known_type_and_its_nested_types() -> None:
     seen: dict[str, Definition] = {}
     waiting = []
-    for name in KNOWN_TYPES:
+    for name in (*SUPPORTED, "PlanDefinition", "SubstancePolymer", "TestScript"):
         definition = resource_definition(name)
         assert definition is not None
         waiting.append(definition)
@@ -46,6 +46,8 @@ def test_bindings_name_existing_elements() -> None:
 def test_bindings_have_every_code_that_fhir_resources_lists() -> None:
     """fhir.resources lists short code sets with each element. "+" means that there are more."""
     for (name, element), codes in CODES.items():
+        if not name.startswith(tuple(SUPPORTED)) or name.startswith(("Substance", "MedicationKn")):
+            continue  # R4B has changed or removed many of the other types.
         model = model_of(name)
         field = next(each for each in model.model_fields.values() if each.alias == element)
         listed = (field.json_schema_extra or {}).get("enum_values")

@@ -79,7 +79,7 @@ def _names(expression: Any) -> set[str]:
 def test_invariants_never_raise_on_arbitrary_json() -> None:
     pieces = (None, "", "T", "0001-01-01T00:00:00+14:00", 1e308, True, [], [[1]], {"value": {}})
     for kind, invariants in R4.invariants.items():
-        names = _names([each.expression for each in invariants])
+        names = _names([each["expression"] for each in json.loads(bytes(invariants))])
         for piece in pieces:
             issues = violations(kind, value(dict.fromkeys(names, piece)), kind)
             assert all(each.code == "invariant" for each in issues)

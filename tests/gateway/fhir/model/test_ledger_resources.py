@@ -13,7 +13,7 @@ from gateway.fhir.model import audit, careplans, provenance
 from gateway.fhir.model.capability import capability_statement
 from gateway.fhir.model.identity import case_id, consent_id, instant, provenance_id
 from gateway.fhir.model.names import Member, Principal
-from gateway.fhir.model.supported import KNOWN_TYPES, SUPPORTED
+from gateway.fhir.model.supported import SUPPORTED
 from gateway.fhir.model.validation import validate
 from ledger.ids import access_id
 from ledger.schema.care import CarePlanEntry
@@ -287,13 +287,9 @@ def test_capability_statement_matches_the_tables() -> None:
     assert [each["name"] for each in resources["Patient"]["operation"]] == [
         "validate", "everything",
     ]  # fmt: skip
-    assert resources["AuditEvent"]["conditionalCreate"] is False
+    assert resources["Binary"]["conditionalCreate"] is False
     model = import_module("fhir.resources.R4B.capabilitystatement").CapabilityStatement
     model.model_validate(document)
-
-
-def test_every_supported_type_can_be_validated() -> None:
-    assert SUPPORTED.keys() <= KNOWN_TYPES
 
 
 @pytest.mark.parametrize(

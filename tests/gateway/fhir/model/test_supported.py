@@ -1,8 +1,17 @@
 """A resource type is declared once, in `supported.py`, and everything else is generated."""
 
+import json
 import re
+from collections.abc import Iterator
 from pathlib import Path
 
+from gateway.fhir.model.definitions import type_definition
+from gateway.fhir.model.ownership import (
+    ADMINISTRATIVE_TYPES,
+    PARTY_ELEMENTS,
+    SHAREABLE_TYPES,
+    SUBJECT_ELEMENTS,
+)
 from gateway.fhir.model.r4 import R4
 from gateway.fhir.model.search.parameters import TYPES, code_first, parameters_of
 from gateway.fhir.model.supported import SUPPORTED
@@ -27,6 +36,43 @@ def test_no_other_code_lists_the_types() -> None:
         if ordinary.search(file.read_text("utf-8"))
     ]
     assert naming == ["gateway/fhir/model/supported.py"]
+
+
+def patient_elements(kind: str, above: tuple[str, ...] = ()) -> Iterator[str]:
+    """Yields the paths in a type that may refer to a Patient, except through an extension."""
+    for each in type_definition(kind).members:
+        if each.kind == "Reference" and "Patient" in (each.targets or ("Patient",)):
+            yield each.name
+        elif not each.primitive and each.kind not in {kind, *above, "Extension", "Resource"}:
+            yield from (f"{each.name}.{it}" for it in patient_elements(each.kind, (kind, *above)))
+
+
+def test_organization_types_name_patients_only_where_ownership_looks() -> None:
+    """Every member reads these records. The exceptions are authors and coded values, and a literal
+    reference to a patient in one of them still keeps the resource from the organization."""
+    unchecked = {
+        f"{kind}.{path}"
+        for kind in SHAREABLE_TYPES & SUPPORTED.keys()
+        for path in patient_elements(kind)
+        if path not in (*SUBJECT_ELEMENTS, *PARTY_ELEMENTS.get(kind, ()))
+    }
+    assert unchecked == {
+        "Device.note.authorReference",
+        "Group.characteristic.valueReference",
+        "Questionnaire.item.answerOption.valueReference",
+        "Questionnaire.item.enableWhen.answerReference",
+        "Questionnaire.item.initial.valueReference",
+        "ResearchStudy.note.authorReference",
+    }
+
+
+def test_web_app_names_every_type_in_every_language() -> None:
+    """The types without a name always have a title, and are listed under their own heading."""
+    titled = {"AllergyIntolerance", "Condition", "Immunization", "Medication", "Observation"}
+    for file in (ROOT / "web" / "static" / "locales").glob("*.common.json"):
+        named = json.loads(file.read_text("utf-8"))["fhir"]["kinds"]
+        unnamed = SUPPORTED.keys() - named.keys() - ADMINISTRATIVE_TYPES
+        assert unnamed <= titled | {"Procedure"}, file.name
 
 
 def test_index_can_store_every_parameter() -> None:

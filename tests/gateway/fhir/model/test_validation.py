@@ -280,7 +280,7 @@ def test_preserves_decimals() -> None:
         (b'{"resourceType":"Nope"}', "fhir.unknown_type"),
         (b'{"resourceType":"Element"}', "fhir.unknown_type"),
         (b'{"resourceType":"HumanName"}', "fhir.unknown_type"),
-        (b'{"resourceType":"Evidence"}', "fhir.unknown_type"),
+        (b'{"resourceType":"DomainResource"}', "fhir.unknown_type"),
         (b'{"resourceType":"__class__"}', "fhir.unknown_type"),
         (b'{"resourceType":"Observation"}', "fhir.wrong_type"),
     ],

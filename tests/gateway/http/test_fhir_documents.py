@@ -1,0 +1,261 @@
+"""Document Bundles, and the Provenances, Consents and AuditEvents that clients write."""
+
+from typing import Any
+
+import pytest
+
+from gateway.fhir.model.ownership import ADMINISTRATIVE_TYPES
+from gateway.fhir.model.supported import SUPPORTED
+from ledger.access.decision import target_of
+from ledger.ids import restricted_category
+from ledger.state import decoded
+from tests.gateway.fhir.http.subjects import SENSITIVE, TAGGED, about, entry, owner, to, write
+from tests.gateway.http.harness import Harness, Hospital, observation, patient, transaction
+from tests.gateway.http.sample_resources import LIZ, document, proposed
+
+RESTRICTED = {"security": [{"code": "R"}]}
+NOT_ENFORCED = {"system": "urn:medlock:origin", "code": "not-enforced"}
+WHO = {"display": "A Ward System"}
+
+
+def provenance(*targets: str) -> dict[str, Any]:
+    found = {"recorded": "2020-02-03T10:00:00Z", "agent": [{"who": WHO}]}
+    return {"resourceType": "Provenance", "target": [to(each) for each in targets], **found}
+
+
+def audit_event(about: str) -> dict[str, Any]:
+    return {
+        "resourceType": "AuditEvent",
+        "type": {"code": "rest"},
+        "recorded": "2020-02-03T10:00:00Z",
+        "agent": [{"who": WHO, "requestor": True}],
+        "source": {"observer": WHO},
+        "entity": [{"what": to(about)}],
+    }
+
+
+def category(harness: Harness, reference: str) -> str:
+    target = target_of(decoded(harness.solo.store.state), bytes.fromhex(reference[-64:]))
+    assert target is not None
+    is_restricted = target.category == restricted_category(target.patient)
+    return "restricted" if is_restricted else target.category.hex()
+
+
+async def listed(hospital: Hospital, path: str) -> list[str]:
+    """Returns the references of all results, page by page, and checks each page's total."""
+    found, totals = [], set()
+    link: str | None = f"{path}&_count=2"
+    while link is not None:
+        page = await hospital.get(link)
+        assert page.status == 200, page.body
+        found += [f"{each['resourceType']}/{each['id']}" for each in page.resources]
+        totals.add(page.document["total"])
+        link = page.link("next")
+    assert totals == {len(found)} == {len(set(found))}
+    return found
+
+
+async def test_provenance_of_a_whole_bundle_is_found_beside_the_ledgers(harness: Harness) -> None:
+    shared = {"resourceType": "Organization", "identifier": [{"system": "urn:o", "value": "1"}]}
+    (clinic,) = await write(harness, shared)
+    whole = provenance(entry(0), entry(1), entry(2), entry(3), clinic)
+    bundle = transaction(
+        patient("Liz"), shared, {"resourceType": "Practitioner"}, observation(), whole
+    )
+    bundle["entry"][1]["request"]["ifNoneExist"] = "identifier=urn:o|1"
+    reply = await harness.a.post("", bundle)
+    assert reply.status == 200, reply.body
+    liz, _, _, height, ours = (
+        each["response"]["location"].partition("/_history")[0] for each in reply.document["entry"]
+    )
+    assert owner(ours) == owner(liz)
+    assert (await harness.a.get(f"/{ours}")).document["agent"] == whole["agent"]
+    await harness.grant(harness.wallet(bytes.fromhex(owner(liz))))
+    for side in (harness.b, harness.a):
+        for order in ("", "&_sort=recorded"):
+            found = await listed(side, f"/Provenance?patient={liz}{order}")
+            assert (len(found), found.count(ours)) == (5, 1)
+        assert found[0] == ours
+    both = await listed(harness.a, f"/Provenance?target={height}")
+    assert (len(both), both.count(ours)) == (2, 1)
+    assert await listed(harness.a, f"/Provenance?_id={ours[-64:]}") == [ours]
+    assert await listed(harness.a, f"/Provenance?target={height}&recorded=2020") == [ours]
+    reply = await harness.a.get(f"/Observation?patient={liz}&_revinclude=Provenance:target")
+    assert {f"Provenance/{each['id']}" for each in reply.resources[1:]} == set(both)
+
+    bob, pump = await write(harness, patient("Bob"), about("Device", LIZ))
+    for other in (bob, pump):
+        reply = await harness.a.post("/Provenance", provenance(height, other))
+        assert (reply.status, reply.reason) == (400, "bundle.several_patients")
+    reply = await harness.a.post("", transaction(provenance(clinic)))
+    assert (reply.status, reply.reason) == (400, "bundle.no_patient")
+    (ledgers,) = set(both) - {ours}
+    reply = await harness.a.put(f"/{ledgers}", provenance(height) | {"id": ledgers[11:]})
+    assert (reply.status, reply.reason) == (405, "fhir.ledger_only")
+    assert (await harness.a.delete(f"/{height}")).status == 204, "a Provenance blocks no deletion"
+    bundle["entry"] = [{"request": {"method": "DELETE", "url": "TestScript/1"}}]
+    assert (await harness.a.post("", bundle)).issue["expression"] == ["Bundle.entry[0].request.url"]
+
+
+@pytest.mark.parametrize("trail", [provenance, audit_event])
+async def test_provenance_and_audit_event_are_as_hidden_as_their_targets(
+    harness: Harness, trail: Any
+) -> None:
+    metas = ({"meta": RESTRICTED}, {"meta": TAGGED}, {})
+    liz, secret, tagged, plain, *trails = await write(
+        harness,
+        patient("Liz"),
+        *(observation(**each) for each in metas),
+        *(trail(entry(each)) for each in (1, 2, 3)),
+    )
+    general = category(harness, plain)
+    assert [category(harness, each) for each in trails] == ["restricted", SENSITIVE, general]
+    later = await write(harness, trail(secret), provenance(tagged, plain))
+    assert [category(harness, each) for each in later] == ["restricted"] * 2
+    await harness.grant(harness.wallet(bytes.fromhex(owner(liz))))
+    search = f"/{trails[0].partition('/')[0]}?patient={liz}"
+    assert set(await listed(harness.b, search)) & {*trails, *later} == set(trails[1:])
+    assert (await harness.a.ask("PATCH", f"/{plain}", resource={"meta": RESTRICTED})).status == 200
+    assert category(harness, trails[2]) == "restricted"
+    assert (await harness.b.get(f"/{trails[2]}")).status == 404
+
+
+async def test_restricted_provenance_leaves_its_other_targets_alone(harness: Harness) -> None:
+    drug, file = {"resourceType": "Medication"}, about("Binary", LIZ)
+    whole = provenance(*map(entry, range(4)))
+    liz, _, *parts, ours = await write(
+        harness, patient("Liz"), observation(meta=RESTRICTED), drug, file, whole
+    )
+    later = await write(harness, provenance(*parts) | {"meta": RESTRICTED})
+    assert {category(harness, each) for each in (ours, *later)} == {"restricted"}
+    assert {category(harness, each) for each in parts} == {category(harness, liz)}
+
+
+@pytest.mark.slow
+async def test_every_target_of_a_large_provenance_is_indexed(harness: Harness) -> None:
+    whole = provenance(*map(entry, range(301)))
+    *_, last, ours = await write(harness, patient("Liz"), *[observation()] * 300, whole)
+    assert ours in await listed(harness.a, f"/Provenance?target={last}")
+
+
+async def test_other_systems_consents_and_audit_events_are_not_the_ledgers(
+    harness: Harness,
+) -> None:
+    pseudonym, wallet = await harness.liz()
+    liz, request = f"Patient/{pseudonym.hex()}", proposed(pseudonym)
+    scope = {"coding": [{**request["scope"]["coding"][0], "code": "adr"}]}
+    order = request | {"status": "active", "scope": scope, "policy": [{"uri": "urn:law"}]}
+    stored = await write(harness, order, audit_event(liz))
+    assert (await harness.b.get(f"/{stored[0]}")).status == 403, "the Consent permits nothing"
+    assert await listed(harness.b, f"/Consent?patient={liz}") == []
+    await harness.grant(wallet)
+    for each in stored:
+        kind = each.partition("/")[0]
+        assert len(await listed(harness.b, f"/{kind}?patient={liz}")) > 1
+        assert await listed(harness.b, f"/{kind}?patient={liz}&_tag=not-enforced") == [each]
+        read = (await harness.a.get(f"/{each}")).document
+        again = await harness.a.put(f"/{each}", read)
+        assert again.document["meta"]["tag"] == [NOT_ENFORCED]
+    (granted,) = await listed(harness.a, f"/Consent?patient={liz}&scope=patient-privacy")
+    shouted = {"coding": [*scope["coding"], {"system": "urn:x", "code": "Patient-Privacy"}]}
+    for name, changes in (
+        (stored[0], {"scope": request["scope"]}),
+        (stored[0], {"scope": shouted}),
+        (stored[0], {"policy": request["policy"]}),
+        ("Consent/own-1", {"scope": request["scope"], "status": "proposed"}),
+        (granted, {}),
+    ):
+        reply = await harness.a.put(f"/{name}", order | changes | {"id": name[8:]})
+        assert (reply.status, reply.reason) == (405, "fhir.ledger_only"), changes
+    assert (await harness.a.delete(f"/{granted}")).status == 405
+
+
+async def test_document_is_stored_unchanged_under_its_patient(harness: Harness) -> None:
+    liz, _ = await write(harness, patient("Liz"), patient("Bob"))
+    drug = {"contained": [{"resourceType": "Medication", "id": "m"}], "focus": [to("#m")]}
+    result = observation(performer=[to("Practitioner/elsewhere")], **drug)
+    letter = document(patient("Liz"), result, section=[{"entry": [to(entry(1))]}])
+    by_number = document(
+        {"resourceType": "Device"}, subject={"identifier": patient("Liz")["identifier"][0]}
+    )
+    # The entries of the transaction have the same fullUrls as those of the documents.
+    _, *stored = await write(harness, patient("New"), letter, by_number)
+    assert set(map(owner, stored)) == {owner(liz)}
+    read = (await harness.a.get(f"/{stored[0]}")).document
+    assert {name: read[name] for name in read.keys() - {"id", "meta"}} == letter
+    for query in (
+        "identifier=urn:letters|L-1",
+        f"patient={liz}&type=document&timestamp=2020",
+        "patient.identifier=urn:hospital-a|Liz-1",
+    ):
+        assert sorted(await listed(harness.a, f"/Bundle?{query}")) == sorted(stored)
+    assert await listed(harness.a, f"/Bundle?patient={liz}&timestamp=2021") == []
+    new, own = await write(harness, patient("Newer"), document(patient("Newer")))
+    assert owner(own) == owner(new)
+    labeled = (
+        document(patient("Liz"), confidentiality="R"),
+        document(patient("Liz", meta=RESTRICTED)),
+    )
+    assert {category(harness, each) for each in await write(harness, *labeled)} == {"restricted"}
+    moved = await harness.a.put(f"/{stored[0]}", document(patient("Bob")) | {"id": read["id"]})
+    assert (moved.status, moved.reason) == (422, "record.owner_changed")
+
+
+async def test_rejects_a_document_that_is_not_about_one_known_patient(harness: Harness) -> None:
+    liz = patient("Liz")
+    _, bob = await write(harness, liz, patient("Bob"))
+    bobs = {"identifier": patient("Bob")["identifier"][0]}
+    hidden = observation(contained=[patient("Bob", id="p")], performer=[to("#p")])
+    several = 400, "bundle.several_patients"
+    letter, device = document(liz), {"resourceType": "Device"}
+    for bad, expected in (
+        (letter | {"entry": letter["entry"][1:]}, (422, "fhir.bdl-11")),
+        ({k: v for k, v in letter.items() if k != "entry"}, (422, "fhir.bdl-11")),
+        (letter | {"identifier": {"value": "1"}}, (422, "fhir.bdl-9")),
+        (letter | {"type": "collection"}, (400, "bundle.unsupported_type")),
+        (document(liz, observation(status="?")), (422, "fhir.wrong_code")),
+        (document(liz, patient("Bob")), several),
+        (document(liz, hidden), several),
+        (document(liz, observation(bob)), several),
+        (document(liz, about("Condition", bobs)), several),
+        (document(liz, subject=to(bob)), (400, "bundle.no_patient")),
+        (document(device, subject=to(bob) | {"identifier": liz["identifier"][0]}), several),
+        (document(liz, subject=LIZ | bobs), several),
+        (document(liz | {"identifier": [*liz["identifier"], bobs["identifier"]]}), several),
+        (document(liz, subject={"display": "Liz"}), (400, "bundle.no_patient")),
+        (document(liz | {"birthDate": "1931"}), (409, "patient.another_person")),
+        (document(patient("Nobody")), (412, "reference.not_identifying")),
+        (document({"resourceType": "Patient"}), (412, "reference.not_identifying")),
+    ):
+        for path, body in (("/Bundle", bad), ("", transaction(patient("New"), bad))):
+            reply = await harness.a.post(path, body)
+            assert reply.status >= 400, bad
+            assert (reply.status, reply.reason) == expected, bad
+
+
+async def test_further_types_are_stored_searched_and_contained(harness: Harness) -> None:
+    form = {"resourceType": "Questionnaire", "status": "active"}
+    plan = {"resourceType": "PlanDefinition", "status": "active", "id": "q"}
+    assert plan["resourceType"] in ADMINISTRATIVE_TYPES - SUPPORTED.keys()
+    liz, risk, bill, *_ = await write(
+        harness,
+        patient("Liz"),
+        about("RiskAssessment", LIZ, prediction=[{"probabilityDecimal": 0.8}]),
+        about("Invoice", LIZ, totalNet={"value": 40, "currency": "EUR"}),
+        about("QuestionnaireResponse", LIZ, contained=[form | {"id": "q"}], questionnaire="#q"),
+        about("CarePlan", LIZ, contained=[plan], instantiatesCanonical=["#q"]),
+    )
+    for query, expected in (
+        ("RiskAssessment?probability=gt0.5", [risk]),
+        ("RiskAssessment?probability=lt0.5", []),
+        ("Invoice?totalnet=40|urn:iso:std:iso:4217|EUR", [bill]),
+        ("Invoice?totalnet=40||USD", []),
+    ):
+        assert await listed(harness.a, f"/{query}&patient={liz}") == expected
+    slot = {"resourceType": "Slot", "status": "free", "schedule": to(entry(1))}
+    slot |= dict.fromkeys(("start", "end"), "2020-02-03T10:00:00Z")
+    room = about("Schedule", to(entry(0)))
+    shared = await write(harness, {"resourceType": "Location"}, room, slot, form)
+    assert set(map(owner, shared)) == {harness.a.gateway.submitter.owner.hex()}
+    reply = await harness.a.post("", transaction(form, about("Schedule", to(liz)), slot))
+    assert (reply.status, reply.reason) == (400, "bundle.no_patient"), "the Slot would be public"
