@@ -25,13 +25,13 @@ def add_reports(builder: Builder, message: Message) -> None:
     """Adds the resources of an ORU message."""
     for order in message.split("ORC"):
         orc, restricted = order.first("ORC"), is_restricted(order.all("ORC", "TXA"))
-        filler, placer = _order_number(orc, 3), _order_number(orc, 2)
+        own, requested = _order_number(orc, 3), _order_number(orc, 2)
         for group in order.split("OBR"):
             if group.header.name != "OBR":
                 add_observations(builder, group, "", {}, per_patient=True, is_restricted=restricted)
                 continue
-            number = _order_number(group.header, 3) or filler
-            number = number or _order_number(group.header, 2) or placer
+            number = _order_number(group.header, 3) or own
+            number = number or _order_number(group.header, 2) or requested
             _add_report(builder, group, number or ("", ""), restricted=restricted)
 
 

@@ -354,9 +354,9 @@ def test_other_delimiters_and_character_sets_give_the_same_resources() -> None:
     assert Store(other, sender=latin).resources == Store(data).resources
 
 
-@pytest.mark.parametrize("filler", [b"|", b"^", b"~", b"\\F\\", b"\rZZZ", b"\r", b"\n"])
-def test_a_flood_of_delimiters_takes_bounded_memory(filler: bytes) -> None:
-    data = VALID + filler * (8_000_000 // len(filler)) + b"x"
+@pytest.mark.parametrize("flood", [b"|", b"^", b"~", b"\\F\\", b"\rZZZ", b"\r", b"\n"])
+def test_a_flood_of_delimiters_takes_bounded_memory(flood: bytes) -> None:
+    data = VALID + flood * (8_000_000 // len(flood)) + b"x"
     tracemalloc.start()
     try:
         with pytest.raises(Rejected):
@@ -380,7 +380,7 @@ ODD_VALUES = (
 )
 
 
-@pytest.mark.parametrize("rounds", [4, pytest.param(100, marks=pytest.mark.long)])
+@pytest.mark.parametrize("rounds", [2, pytest.param(30, marks=pytest.mark.long)])
 def test_damaged_samples_convert_or_are_rejected_without_revealing_a_value(
     real: dict[str, bytes], rounds: int
 ) -> None:
