@@ -24,6 +24,7 @@ from gateway.fair_executor import FairExecutor
 from gateway.fhir.model.categories import CategoryRules
 from gateway.follower import BlockConsumer, Follower
 from gateway.hl7v2.history import MessageHistory
+from gateway.hl7v2.traffic import Traffic
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.key_grants import KeyGranter, run_standby
 from gateway.keys.keyring import Keyring
@@ -163,6 +164,8 @@ class Gateway:
         submitter.backend.registry.register(self.failures)
         url = settings.patient_webhook
         self._webhook = None if url is None else PatientWebhook(submitter, url)
+        self.hl7v2_traffic: Traffic | None = None
+        """What the HL7 v2 senders have sent, if the node has a port for them."""
         self._followers: list[Follower] = []
         self.event_index_status = self._index_status(self.supply.indexer.name, EVENTS_FIRST_LIVE)
         submitter.backend.tables.add(self.usage)
@@ -328,6 +331,7 @@ class Gateway:
             "deferred": self.deferred.document(),
             "epcis": self.supply.document(),
             "failures": self.failures.document(),
+            "hl7v2": None if self.hl7v2_traffic is None else self.hl7v2_traffic.document(),
             "keys": to_document(self.service_keys.document()),
             "local_log": None if problem is None else str(problem),
             "patient_webhook": None if self._webhook is None else self._webhook.problem,

@@ -1,8 +1,10 @@
 """The node plugin that runs the gateway."""
 
+import asyncio
 import logging
 import os
 from collections.abc import Awaitable, Callable
+from contextlib import ExitStack
 from dataclasses import replace
 from datetime import tzinfo
 from typing import Final, ParamSpec, TypeVar
@@ -14,16 +16,22 @@ from gateway.epcis.service.supply import EpcisSettings
 from gateway.fhir.model.categories import CategoryRules
 from gateway.fhir.model.supported import SUPPORTED
 from gateway.gateway import Gateway, GatewaySettings
+from gateway.hl7v2.credentials import Credentials
+from gateway.hl7v2.intake import Intake
+from gateway.hl7v2.mllp import MllpServer
 from gateway.http.extension import extension_of
 from gateway.oidc.provider import OidcSettings
+from node.api.server.listener import open_port
 from node.api.server.routing import Extension
 from node.backend import Busy
 from node.clock import Clock
 from node.node_backend import NodeBackend
-from node.operator.config import NodeConfig
+from node.operator.config import NodeConfig, split_address
+from node.operator.descriptors import mllp_connections, raise_limit
 from node.operator.directory import Directory
 from node.operator.errors import InvalidSetting
 from node.operator.keys import read_secret
+from node.reload import tls_files
 from node.workers import ThreadWorkers, using
 
 P = ParamSpec("P")
@@ -42,6 +50,7 @@ class GatewayPlugin:
         self.service = service
         self._requests, self._background = ThreadWorkers(threads), ThreadWorkers(threads + 1)
         self._has_started = False
+        self._mllp: MllpServer | None = None
         self.extension: Extension | None = None
         if service is not None:
             own = extension_of(service)
@@ -61,16 +70,40 @@ class GatewayPlugin:
 
         return serve
 
+    def open_mllp(self, directory: Directory, config: NodeConfig) -> None:
+        """Opens the HL7 v2 port, if one is configured. Raises `OperatorError`."""
+        gateway, senders = self.service, config.hl7v2_senders.values()
+        if gateway is None or config.hl7v2_listen is None:
+            return
+        tls = tls_files(config) if any(each.certificate for each in senders) else None
+        self._mllp = MllpServer(
+            credentials=Credentials(senders, directory.path, tls),
+            socket=open_port(*split_address(config.hl7v2_listen)),
+            accept=self._serving(Intake(gateway).accept),
+            workers=self._requests,
+            clock=gateway.submitter.clock,
+            connections_max=max(1, mllp_connections(raise_limit())),
+            development=config.development,
+        )
+        gateway.hl7v2_traffic = self._mllp.traffic
+        gateway.submitter.backend.registry.register(self._mllp.traffic)
+        gateway.submitter.backend.tables.add(self._mllp.usage)
+
     async def run(self) -> None:
         self._has_started = True
         if self.service is not None:
             with using(self._background):
-                await self.service.run()
+                async with asyncio.TaskGroup() as tasks:
+                    tasks.create_task(self.service.run())
+                    if self._mllp is not None:
+                        tasks.create_task(self._mllp.run())
 
     def close(self) -> None:
         """Waits for the plugin's threads to finish and closes its files."""
         self._requests.close()
         self._background.close()
+        if self._mllp is not None:
+            self._mllp.socket.close()
         if self.service is not None:
             self.service.close()
 
@@ -107,12 +140,19 @@ def open_plugin(
     if gateway is not None:
         backend.health.gateway = gateway
         backend.health.warning_sources.append(gateway.warnings)
-        return GatewayPlugin(gateway, config.workers)
+        plugin = GatewayPlugin(gateway, config.workers)
+        with ExitStack() as opened:
+            opened.callback(plugin.close)
+            plugin.open_mllp(directory, config)
+            opened.pop_all()
+        return plugin
     why = "keys/ has no service wallet" if config.gateway_enabled else "gateway.enabled is false"
     _LOG.warning(
         "running without a gateway (%s): erased data is deleted, but deletions are not attested",
         why,
     )
+    if config.hl7v2_listen is not None:
+        _LOG.warning("the HL7 v2 port stays closed, because only a gateway can store messages")
     return GatewayPlugin(None, config.workers)
 
 

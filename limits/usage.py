@@ -14,6 +14,8 @@ class Producer(Flag):
     """Other members' nodes and principals add entries."""
     CALLERS = auto()
     """Clients of the HTTP API add entries."""
+    SENDERS = auto()
+    """Clients of the HL7 v2 port add entries."""
 
 
 class Usage(NamedTuple):

@@ -5,6 +5,7 @@ import shutil
 import time
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -69,9 +70,9 @@ def make_testnet(path: Path, settings: Settings) -> Testnet:
         new_organization(member.id, member.name, member.role, random, with_node=member.with_node)
         for member in members
     ]
-    ports = iter(free_ports(2 * settings.validators))
+    ports = iter(free_ports(3 * settings.validators))
     nodes = tuple(
-        _testnet_node(each, settings.given(each.id), (next(ports), next(ports)))
+        _testnet_node(each, settings.given(each.id), tuple(islice(ports, 3)))
         for each in organizations
         if each.node is not None
     )
@@ -101,18 +102,22 @@ def make_testnet(path: Path, settings: Settings) -> Testnet:
 
 
 def _testnet_node(
-    organization: Organization, given: Mapping[str, object], ports: tuple[int, int]
+    organization: Organization, given: Mapping[str, object], ports: tuple[int, ...]
 ) -> TestnetNode:
     """Describes a test node that listens on the loopback `ports`, unless the settings in `given`
     specify other addresses."""
     api = given.get("api.listen", f"{HOST}:{ports[0]}")
     scheme = "https" if "api.tls_certificate" in given else "http"
+    # The sample senders' record numbers belong to the default identifier systems.
+    has_senders = organization.role == "hospital" and "gateway.patient_systems" not in given
+    mllp = given.get("hl7v2.listen", f"{HOST}:{ports[2]}")
     return TestnetNode(
         organization.id,
         organization.id,
         organization.role,
         f"{scheme}://{api}",
         str(given.get("p2p.listen", f"{HOST}:{ports[1]}")),
+        str(mllp) if has_senders else None,
     )
 
 
@@ -157,6 +162,14 @@ def _node_settings(node: TestnetNode, settings: Settings) -> dict[str, object]:
         # The nodes share this machine, so more threads than cores would not help.
         "workers": max(1, min(2, (os.cpu_count() or 1) // settings.validators)),
     }
+    if node.mllp is not None:
+        system = f"urn:example:{node.org}:mrn"
+        made["gateway.patient_systems"] = tuple(dict.fromkeys((*PATIENT_SYSTEMS, system)))
+        made["hl7v2.listen"] = node.mllp
+        for name, master in (("admissions", True), ("laboratory", False)):
+            made[f"hl7v2.senders.{name}.application"] = name.upper()
+            made[f"hl7v2.senders.{name}.master"] = master
+            made[f"hl7v2.senders.{name}.numbers"] = {"HOSP": system, "": system}
     return made | settings.given(node.name)
 
 

@@ -66,6 +66,7 @@ class NodeStatus:
             "state": self.state,
             "api": self.node.api,
             "p2p": self.node.p2p,
+            "mllp": self.node.mllp,
             "height": self.height,
             "block_hash": self.block_hash,
         }

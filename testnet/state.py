@@ -27,6 +27,8 @@ class TestnetNode:
     role: str
     api: str
     p2p: str
+    mllp: str | None = None
+    """The address for HL7 v2 messages, which only hospitals have."""
     pid: int | None = None
 
 

@@ -337,6 +337,8 @@ def _show(network: Testnet, statuses: list[NodeStatus]) -> None:
         advice = "Try it as a patient, clinician, pharmacist, privacy officer or operator."
     else:
         advice = f"To sign in, run: {program} link {HOSPITAL}{ADMINISTRATOR}{directory}"
+    if (mllp := network.node(HOSPITAL).mllp) is not None:
+        advice += f"\n{HOSPITAL} receives HL7 v2 messages at {mllp}"
     print_document(
         {"nodes": [each.document() for each in statuses]},
         f"The web app is at {network.node(HOSPITAL).api}/app\n{advice}\n"
@@ -355,7 +357,7 @@ def _program_name() -> str:
 
 
 def _print_nodes(statuses: list[NodeStatus]) -> None:
-    titles = ("node", "role", "pid", "state", "api", "height", "block")
+    titles = ("node", "role", "pid", "state", "api", "mllp", "height", "block")
     rows = [
         (
             each.node.name,
@@ -363,6 +365,7 @@ def _print_nodes(statuses: list[NodeStatus]) -> None:
             each.pid or "-",
             each.state,
             each.node.api,
+            each.node.mllp or "-",
             "-" if each.height is None else each.height,
             (each.block_hash or "-")[:16],
         )

@@ -15,7 +15,14 @@ from cli.connection import (
     resolve,
     resolve_optional_wallet,
 )
-from cli.output import column_table, format_time, json_option, lines, print_document, table
+from cli.output import (
+    column_table,
+    format_time,
+    json_option,
+    lines,
+    print_document,
+    table,
+)
 from client.errors import ApiError
 from client.transport import Request, unusable
 from client.wallets.wallet import Wallet
@@ -120,7 +127,21 @@ def _print_status(document: dict[str, Any]) -> None:
             shown["gateway"]["database"] = _database(document["gateway"]["database"])
         if "keys" in document["gateway"]:
             shown["gateway"]["keys"] = _keys(document["gateway"]["keys"])
+        if senders := document["gateway"].get("hl7v2"):
+            shown["gateway"]["hl7v2"] = {name: _sender(each) for name, each in senders.items()}
     print_document(document, lines(shown))
+
+
+def _sender(report: dict[str, Any]) -> dict[str, Any]:
+    """Describes what one HL7 v2 sender has sent."""
+    return {
+        "last_message": format_time(report["last_message_ms"]),
+        "messages": ", ".join(f"{name} {count}" for name, count in report["counts"].items()),
+        "rejections": [
+            format_time(each["time_ms"]) + " {control_id}: {outcome} [{code}]".format_map(each)
+            for each in report["rejections"]
+        ],
+    }
 
 
 @click.command()

@@ -11,13 +11,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, Literal
 
-CHARSETS: Final = {
-    "ASCII": "ascii",
-    "UNICODE UTF-8": "utf-8",
-    "UTF-8": "utf-8",
-    **{f"8859/{part}": f"iso8859-{part}" for part in (*range(1, 10), 15)},
-}
-"""The Python codec for each supported character set of HL7 table 0211."""
+from node.operator.hl7_senders import CHARSETS
+
 MESSAGE_BYTES_MAX: Final = 8 << 20
 SEGMENTS_MAX: Final = 10_000
 DELIMITERS_MAX: Final = 500_000

@@ -47,6 +47,12 @@ def raise_limit() -> int:
     return SOFT_LIMIT_MAX if soft == resource.RLIM_INFINITY else soft
 
 
+def mllp_connections(limit: int) -> int:
+    """Returns how many connections the HL7 v2 port may have from recognized senders, and as many
+    from other clients, if the process may have `limit` file descriptors."""
+    return min(64, limit // 128)
+
+
 def allocate_descriptors(limit: int, peers: int, others: int = 0) -> ConnectionLimits:
     """Returns the connection limits that fit in `limit` file descriptors, given the peer count and
     the number of descriptors that `others`, such as the metrics port, may use."""

@@ -10,6 +10,13 @@ import msgspec
 
 from node.operator.errors import InvalidSetting, UnknownSetting
 
+CHARSETS: Final = {
+    "ASCII": "ascii",
+    "UNICODE UTF-8": "utf-8",
+    "UTF-8": "utf-8",
+    **{f"8859/{part}": f"iso8859-{part}" for part in (*range(1, 10), 15)},
+}
+"""The Python codec for each supported character set of HL7 table 0211."""
 NEVER_IGNORED: Final = frozenset(f"ADT^A{each}" for each in (29, 37, 41, 42, 43, 44, 45))
 """The events that move, unlink or delete data. Ignoring one would leave wrong records."""
 
@@ -56,6 +63,10 @@ def _sender(name: str, table: dict[str, Any]) -> Sender:
         sender = msgspec.convert(table | {"name": name}, Sender)
     except msgspec.ValidationError as error:
         raise InvalidSetting(f"invalid {where}: {error}") from None
+    if sender.charset.upper() not in CHARSETS:
+        raise InvalidSetting(f"invalid {where}.charset: expected one of {', '.join(CHARSETS)}")
+    if (sender.certificate or "").startswith("sha256:"):
+        raise InvalidSetting(f"invalid {where}.certificate: expected a PEM file, not its hash")
     for entry in sender.ignore:
         if entry in NEVER_IGNORED or not re.fullmatch(r"[A-Z0-9]{3}(\^[A-Z0-9]{3})?", entry):
             raise InvalidSetting(

@@ -25,6 +25,9 @@ def _value(value: object) -> str:
             return repr(value)
         case list() | tuple():
             return f"[{', '.join(_value(each) for each in value)}]"
+        case dict():
+            pairs = (f"{_value(key)} = {_value(each)}" for key, each in value.items())
+            return f"{{ {', '.join(pairs)} }}"
         case _:
             # A JSON string is a valid TOML string, except that TOML also requires escaping DEL.
             return json.dumps(str(value), ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -11,6 +11,7 @@ from typing import Any, Final
 from chain.genesis import Parameters
 from testnet.bench.decision import CONSENTS_ALL, decision_ms
 from testnet.bench.gateway import BUNDLE_RESOURCES, consented_read_ms, resources_per_s
+from testnet.bench.hl7v2 import messages_per_s
 from testnet.bench.load import Author, enroll_services, open_author
 from testnet.bench.machine import VerificationMeter, cores, sync_ms
 from testnet.bench.measures import (
@@ -123,6 +124,7 @@ async def measure(
             aim, author = TRANSACTIONS_PER_KV[is_native], await open_author(testnet, AUTHOR)
             figures += await _latency(testnet, author, scale, progress)
             figures += await _gateway(testnet, scale, progress)
+            figures += await _hl7v2(testnet, scale, progress)
             figures += await _throughput(testnet, author, scale, aim, progress)
             figures += await _joining(testnet, progress)
             progress("measuring latency under increasing load")
@@ -182,6 +184,13 @@ async def _gateway(testnet: Testnet, scale: float, progress: Progress) -> list[F
             FHIR_RESOURCES_PER_KV,
         ),
     ]
+
+
+async def _hl7v2(testnet: Testnet, scale: float, progress: Progress) -> list[Figure]:
+    progress("measuring HL7 v2 messages over MLLP")
+    with VerificationMeter() as meter:
+        per_s = await messages_per_s(testnet, AUTHOR, max(5, int(100 * scale)))
+    return [_rate("HL7 v2 messages from one sender", per_s, meter, None)]
 
 
 async def _supply(

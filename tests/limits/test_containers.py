@@ -12,6 +12,8 @@ PLACES = (
     "storage",
     "node",
     "gateway/*.py",
+    "gateway/hl7v2/mllp.py",
+    "gateway/hl7v2/traffic.py",
     "gateway/oidc",
     "gateway/records",
     "gateway/epcis/service",
@@ -235,6 +237,15 @@ GROWING = {
     },
     "node/operator/config.py": {"NodeConfig.peers": SETTINGS, "NodeConfig.hl7v2_senders": SETTINGS},
     "node/operator/hl7_senders.py": {"Sender.numbers": SETTINGS, "Sender.code_systems": SETTINGS},
+    "gateway/hl7v2/mllp.py": {
+        "MllpServer._senders": "MLLP senders",
+        "MllpServer._strangers": "MLLP strangers",
+        "MllpServer._turns": SETTINGS,
+    },
+    "gateway/hl7v2/traffic.py": {
+        "Traffic._counts": SETTINGS,
+        "Traffic._rejections": "REJECTIONS_MAX",
+    },
     "gateway/failures.py": {
         "Failures._waiting": "gateway failures",
         "Failures._counts": OWN,

@@ -3,6 +3,7 @@
 import datetime as dt
 from ipaddress import ip_address
 from pathlib import Path
+from typing import Any
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
@@ -12,10 +13,24 @@ from cryptography.x509.oid import NameOID
 from node.api.server.listener import TlsFiles
 
 
-def certificate_for(directory: Path, *names: str, days: tuple[int, int] = (-1, 1)) -> TlsFiles:
-    """Creates a self-signed certificate for `names`, valid for the range of `days` from today."""
+def certificate_for(
+    directory: Path,
+    *names: str,
+    days: tuple[int, int] = (-1, 1),
+    owner: str = "node",
+    issuer: TlsFiles | None = None,
+) -> TlsFiles:
+    """Creates a self-signed certificate for `names`, valid for the range of `days` from today.
+
+    An `issuer` signs it instead. An `owner` other than the default may itself issue certificates.
+    """
     key = ec.generate_private_key(ec.SECP256R1())
-    subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "node")])
+    subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, owner)])
+    signer: Any = key
+    signer_name = subject
+    if issuer is not None:
+        signer = serialization.load_pem_private_key(issuer.key.read_bytes(), None)
+        signer_name = x509.load_pem_x509_certificate(issuer.certificate.read_bytes()).subject
     now = dt.datetime.now(dt.UTC)
     alternatives = [
         x509.IPAddress(ip_address(name)) if name[0].isdigit() else x509.DNSName(name)
@@ -24,13 +39,14 @@ def certificate_for(directory: Path, *names: str, days: tuple[int, int] = (-1, 1
     certificate = (
         x509.CertificateBuilder()
         .subject_name(subject)
-        .issuer_name(subject)
+        .issuer_name(signer_name)
         .public_key(key.public_key())
         .serial_number(1)
         .not_valid_before(now + dt.timedelta(days=days[0]))
         .not_valid_after(now + dt.timedelta(days=days[1]))
         .add_extension(x509.SubjectAlternativeName(alternatives), critical=False)
-        .sign(key, hashes.SHA256())
+        .add_extension(x509.BasicConstraints(owner != "node", None), critical=True)
+        .sign(signer, hashes.SHA256())
     )
     files = TlsFiles(directory / "api.pem", directory / "api.key")
     files.certificate.write_bytes(certificate.public_bytes(serialization.Encoding.PEM))

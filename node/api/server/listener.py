@@ -83,7 +83,7 @@ class Runner:
         coroutine that serves it until canceled. Raises `OperatorError` (E011)."""
         host, port = _split(listen)
         connect = functools.partial(_make_connection, web.Server(respond))
-        limiter = ConnectionLimiter(_listen(host, port), connect, None, connections_max)
+        limiter = ConnectionLimiter(open_port(host, port), connect, None, connections_max)
         if not _is_loopback(host):
             assert self.certificate is not None, "the configuration must require TLS for this port"
             limiter.context = self.certificate.context
@@ -133,7 +133,7 @@ async def serve(
     web_runner = web.AppRunner(app, access_log=None, shutdown_timeout=SHUTDOWN_S_MAX)
     await web_runner.setup()
     try:
-        socket = _listen(host, port)
+        socket = open_port(host, port)
     except BaseException:
         await web_runner.cleanup()
         raise
@@ -154,7 +154,8 @@ async def serve(
     return Runner(web_runner, limiter, f"{scheme}://{_bracketed(host)}:{bound_port}", certificate)
 
 
-def _listen(host: str, port: int) -> sockets.socket:
+def open_port(host: str, port: int) -> sockets.socket:
+    """Returns a nonblocking listening socket. Raises `OperatorError` (E011)."""
     try:
         address = sockets.getaddrinfo(host, port, type=sockets.SOCK_STREAM)[0]
         socket = sockets.create_server(address[4][:2], family=address[0], backlog=_BACKLOG)

@@ -350,6 +350,7 @@ async def test_a_gateway_survives_a_kill_and_the_loss_of_its_database(gateways: 
     network.kill_and_wait(A)
     setting = f'[gateway]\ndatabase = "{server().new_url()}"'
     changed = re.sub(r"(?m)^patient_systems = .*", 'patient_systems = ["urn:hospital-a"]', original)
+    changed = changed.replace("urn:example:hospital-a:mrn", "urn:hospital-a")  # For HL7 v2 senders.
     settings.write_text(changed.replace("[gateway]", setting))
     try:
         network.up()

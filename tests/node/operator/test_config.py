@@ -233,3 +233,37 @@ def test_every_setting_has_a_unique_key_and_variable() -> None:
 def test_addresses_split_into_host_and_port() -> None:
     assert split_address("127.0.0.1:80") == ("127.0.0.1", 80)
     assert split_address("[::1]:80") == ("::1", 80)
+
+
+HL7V2 = """
+gateway.patient_systems = ["urn:mrn"]
+[hl7v2]
+listen = "127.0.0.1:2575"
+[hl7v2.senders.lab]
+application = "LAB"
+numbers = { "" = "urn:mrn" }
+"""
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "explanation"),
+    [
+        ("127.0.0.1", "0.0.0.0", "TLS is not fully configured"),
+        ("application", "certificate", "TLS is not fully configured"),
+        ("application", "aplication", "did you mean application?"),
+        ('application = "LAB"', "", "lab has no application"),
+        ('" }', '" }\n[hl7v2.senders.b]\ncertificate = "b.pem"', "lab has no certificate"),
+        ('= "urn:mrn"', '= "urn:other"', "gateway.patient_systems lacks"),
+        ('"LAB"', '"LAB"\nmaster = "yes"', "master"),
+        ('"LAB"', '"LAB"\ncharset = "latin1"', "8859/1"),
+        ('"LAB"', '"LAB"\ncertificate = "sha256:00"', "PEM file"),
+        ('"LAB"', '"LAB"\nignore = ["ADT^A43"]', "cannot contain 'ADT^A43'"),
+        ('"LAB"', '"LAB"\nignore = ["ADT_A20"]', "cannot contain 'ADT_A20'"),
+        ("senders.lab", "senders", "a table for each sender"),
+        ("senders.lab", 'senders."My Lab"', "lowercase letters"),
+    ],
+)
+def test_hl7v2_mistakes_are_explained(tmp_path: Path, old: str, new: str, explanation: str) -> None:
+    assert load(write(tmp_path, HL7V2), {}, {}).config.hl7v2_senders["lab"].application == "LAB"
+    error = refused(tmp_path, HL7V2.replace(old, new))
+    assert explanation in f"{error.cause} {error.fix}"

@@ -1,0 +1,223 @@
+"""Receives HL7 v2 messages over the Minimal Lower Layer Protocol (MLLP) and acknowledges them.
+
+A connection buffers little more than `HEAD_BYTES` of a frame. It reads the rest in its sender's
+turn, so memory depends on the number of configured senders and not on what clients send.
+"""
+
+import asyncio
+import logging
+import socket as sockets
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import dataclass
+from hashlib import sha256
+from typing import Final, cast
+
+from gateway.hl7v2.acknowledgment import acknowledge
+from gateway.hl7v2.credentials import Credentials
+from gateway.hl7v2.message import (
+    MESSAGE_BYTES_MAX,
+    Message,
+    Problem,
+    Rejected,
+    Segment,
+    parse,
+    read_header,
+)
+from gateway.hl7v2.traffic import UNKNOWN, Traffic
+from limits.table import FairTable
+from limits.usage import Producer, Usage
+from node.api.server.addresses import party_of
+from node.backend import Busy
+from node.clock import Clock
+from node.containment import is_local
+from node.operator.hl7_senders import Sender
+from node.workers import Workers
+from p2p.listener import readable
+
+_LOG: Final = logging.getLogger("medlock.hl7v2")
+START: Final = b"\x0b"
+END: Final = b"\x1c\r"
+HEAD_BYTES: Final = 64 << 10
+HANDSHAKE_S_MAX: Final = 10.0
+TRANSFER_S_MAX: Final = 60.0
+"""The time allowed for the head of a frame, for its rest, and for sending an acknowledgment."""
+_UNKNOWN_SENDER: Final = Problem(
+    "hl7v2.unknown_sender", "no sender has this application; see [hl7v2.senders]", "MSH", 3, 1
+)
+_NOT_PRODUCTION: Final = Problem(
+    "hl7v2.not_production", "the processing ID is not P; use a test network for tests", "MSH", 11, 1
+)
+_DEFECT: Final = Problem("hl7v2.defect", "Medlock failed on this message; report the node's log")
+
+Accept = Callable[[Sender, bytes, Message], Awaitable[Sequence[Problem]]]
+"""A function that commits a message and returns its warnings, or raises `Rejected` or `Busy`."""
+_Connections = FairTable[str, asyncio.Task[None], asyncio.Task[None]]
+
+
+@dataclass(slots=True)
+class _Place:
+    """A connection's entry in one of the tables that limit the number of connections."""
+
+    task: asyncio.Task[None]
+    table: _Connections
+    owner: str
+
+    def enter(self, table: _Connections, owner: str) -> None:
+        self.leave()
+        self.table, self.owner = table, owner
+        if (evicted := table.put(owner, self.task, self.task)) is not None:
+            evicted.cancel()
+
+    def leave(self) -> None:
+        self.table.pop(self.owner, self.task)
+
+
+class MllpServer:
+    """Serves the listening `socket`, with up to `connections_max` connections from senders and as
+    many from unrecognized clients. Only a `development` node accepts test messages."""
+
+    def __init__(
+        self,
+        *,
+        socket: sockets.socket,
+        credentials: Credentials,
+        accept: Accept,
+        workers: Workers,
+        clock: Clock,
+        connections_max: int,
+        development: bool,
+    ) -> None:
+        self.socket = socket
+        self.traffic = Traffic(each.name for each in credentials.senders)
+        self._credentials = credentials
+        self._accept = accept
+        self._workers = workers
+        self._clock = clock
+        self._development = development
+        self._turns = {each.name: asyncio.Lock() for each in credentials.senders}
+        # The tables are separate, so that no flood of strangers can evict a sender.
+        self._strangers: _Connections = FairTable(connections_max)
+        self._senders: _Connections = FairTable(connections_max)
+
+    def usage(self) -> Iterator[Usage]:
+        """Yields the number of open connections and their limits."""
+        tables = {"MLLP senders": self._senders, "MLLP strangers": self._strangers}
+        for name, table in tables.items():
+            yield Usage(name, Producer.SENDERS, len(table), table.entries_max, table.entries_max)
+
+    async def run(self) -> None:
+        """Serves until canceled, and then closes every connection."""
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                await readable(self.socket)
+                try:
+                    accepted, address = self.socket.accept()
+                except OSError:  # The client has left, or the process has no file descriptors.
+                    await asyncio.sleep(0.01)
+                    continue
+                task = tasks.create_task(self._serve(accepted, party_of(address[0])))
+                task.add_done_callback(lambda _, accepted=accepted: accepted.close())  # type: ignore[misc]
+
+    async def _serve(self, accepted: sockets.socket, party: str) -> None:
+        loop, reader = asyncio.get_running_loop(), asyncio.StreamReader(HEAD_BYTES)
+        protocol, context = asyncio.StreamReaderProtocol(reader), self._credentials.context()
+        place = _Place(cast("asyncio.Task[None]", asyncio.current_task()), self._strangers, party)
+        place.enter(self._strangers, party)
+        writer, failure = None, "hl7v2.tls"
+        try:
+            async with asyncio.timeout(HANDSHAKE_S_MAX):
+                transport, _ = await loop.connect_accepted_socket(
+                    lambda: protocol, accepted, ssl=context
+                )
+            writer, fingerprint = asyncio.StreamWriter(transport, protocol, reader, loop), b""
+            if (tls := transport.get_extra_info("ssl_object")) is not None:
+                fingerprint = sha256(tls.getpeercert(binary_form=True)).digest()
+                if not self._credentials.is_pinned(fingerprint):
+                    raise ConnectionRefusedError
+                place.enter(self._senders, fingerprint.hex())
+            failure = ""
+            while await self._exchange(reader, writer, fingerprint, place):
+                pass
+        except (OSError, EOFError, asyncio.LimitOverrunError) as error:  # Includes timeouts.
+            _LOG.debug("closed an MLLP connection from %s: %s", party, type(error).__name__)
+            if failure:
+                self.traffic.count(UNKNOWN, "", failure, "", self._clock.wall_ms())
+        finally:
+            place.leave()
+            if writer is not None:
+                writer.transport.abort()
+
+    async def _exchange(
+        self,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        fingerprint: bytes,
+        place: _Place,
+    ) -> bool:
+        """Receives and acknowledges a message. Returns False if the connection must be closed."""
+        await asyncio.sleep(0)  # Buffered frames would otherwise keep other tasks waiting.
+        # Any web page can make a browser post a frame to a port on loopback.
+        if (await reader.readuntil(START)).startswith(b"POST "):
+            return False
+        async with asyncio.timeout(TRANSFER_S_MAX):
+            head, is_whole = await _read_piece(reader)
+        header = read_header(head)
+        sender = self._credentials.sender(fingerprint, header.value(3))
+        if sender is None:
+            if not is_whole:
+                await _read_rest(reader, head, 0)
+            outcome, problems = "AR", [_UNKNOWN_SENDER]
+        else:
+            place.enter(self._senders, sender.name)
+            async with self._turns[sender.name]:
+                data = head if is_whole else await _read_rest(reader, head, MESSAGE_BYTES_MAX)
+                # An eviction now would let a repeat of this message overtake its commit.
+                place.leave()
+                outcome, problems = await self._handle(sender, header, data)
+                del data
+            place.enter(self._senders, sender.name)
+        name, now_ms = UNKNOWN if sender is None else sender.name, self._clock.wall_ms()
+        code = problems[0].code if problems else ""
+        self.traffic.count(name, outcome, code, header.value(10), now_ms)
+        if outcome:
+            writer.write(START + acknowledge(header, outcome, problems, now_ms) + END)
+            async with asyncio.timeout(TRANSFER_S_MAX):
+                await writer.drain()
+        return bool(outcome)
+
+    async def _handle(
+        self, sender: Sender, header: Segment, data: bytes
+    ) -> tuple[str, list[Problem]]:
+        """Returns AA, AE, AR or, if the sender must repeat the message, "", with the reasons."""
+        if header.sequence and header.value(11) != "P" and not self._development:
+            return "AR", [_NOT_PRODUCTION]
+        try:
+            message = await self._workers.run(lambda: parse(data, sender.charset))
+            return "AA", list(await self._accept(sender, data, message))
+        except Rejected as rejected:
+            return rejected.acknowledgment, [rejected.problem]
+        except Busy as busy:
+            return "", [Problem(busy.code, busy.cause)]
+        except Exception as error:  # noqa: BLE001 - a message must not stop the node
+            _LOG.exception("failed on an HL7 v2 message", extra={"sender": sender.name})
+            return "" if is_local(error) else "AE", [_DEFECT]
+
+
+async def _read_piece(reader: asyncio.StreamReader) -> tuple[bytes, bool]:
+    """Returns the next bytes of a frame, and whether they are its last."""
+    try:
+        return (await reader.readuntil(END)).removesuffix(END), True
+    except asyncio.LimitOverrunError as overrun:
+        return await reader.readexactly(overrun.consumed), False
+
+
+async def _read_rest(reader: asyncio.StreamReader, head: bytes, bytes_max: int) -> bytes:
+    """Returns the frame that starts with `head`, cut off soon after it exceeds `bytes_max`."""
+    pieces, size, is_last = [head], len(head), False
+    async with asyncio.timeout(TRANSFER_S_MAX):
+        while not is_last:
+            piece, is_last = await _read_piece(reader)
+            if size <= bytes_max:
+                pieces.append(piece)
+                size += len(piece)
+    return b"".join(pieces)
