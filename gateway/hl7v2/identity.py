@@ -4,6 +4,7 @@ The comparisons are those of FHIR writes. Functions that take a gateway block.
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
 from itertools import combinations
 from typing import Final, NamedTuple
 
@@ -155,6 +156,23 @@ def check_correction(before: Resource, after: Resource) -> None:
         raise another_person(changed)
 
 
+def renumbering(
+    gateway: Gateway, person: Person, patient: Resource, *, is_late: bool
+) -> Person | None:
+    """Returns `person` with the numbers that an A40 or A47 changes in `patient`, or None.
+
+    A number that another Patient has stays there. A late message counts only if it brings a number
+    that is still unknown.
+    """
+    details = _details(patient)
+    held = (*details.numbers, *details.former)
+    new = {each for each in (*person.numbers, *person.prior) if format_number(*each) not in held}
+    taken = {each for each in new if find_patient(gateway, [each], person.patient)}
+    if not person.prior or not taken.isdisjoint(person.numbers) or (is_late and new == taken):
+        return None
+    return replace(person, prior=tuple(each for each in person.prior if each not in taken))
+
+
 def renumbered(patient: Resource, person: Person) -> Resource:
     """Returns `patient` with the person's numbers in use, and their prior numbers marked as old."""
     found = {
@@ -171,12 +189,6 @@ def renumbered(patient: Resource, person: Person) -> Resource:
     before = [each for _, each in objects_at(patient, ("identifier",))]
     is_same = all(each in before for each in found.values())
     return patient if is_same else {**patient, "identifier": list(found.values())}
-
-
-def has_number(patient: Resource, number: PatientNumber) -> bool:
-    """Returns whether `patient` has or had `number`."""
-    details = _details(patient)
-    return format_number(*number) in (*details.numbers, *details.former)
 
 
 def _details(patient: Resource) -> Demographics:

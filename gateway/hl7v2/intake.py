@@ -23,7 +23,7 @@ from gateway.fhir.http.search_results import ATTEMPTS_MAX
 from gateway.fhir.http.transactions import LOST_RACE, TransactionWriter
 from gateway.fhir.model.bundles import Entry, Request
 from gateway.fhir.model.identity import record_id, to_record
-from gateway.fhir.model.names import Resource
+from gateway.fhir.model.names import Resource, coding
 from gateway.fhir.model.outcome import FhirProblem
 from gateway.fhir.model.validation import validate
 from gateway.gateway import Gateway
@@ -46,6 +46,8 @@ from node.backend import Busy
 from node.operator.hl7_senders import Sender
 
 T = TypeVar("T")
+SENDER_TAG: Final = "urn:medlock:hl7v2-sender"
+"""The system of the `meta.tag` that names the sender who last changed a resource."""
 MERGE_PROPOSED: Final = Problem(
     "hl7v2.merge_proposed",
     "a patient has keys, so the merge takes effect only after a privacy officer has approved it",
@@ -78,7 +80,8 @@ class Intake:
             history, now_ms = gateway.message_history, submitter.clock.wall_ms()
             if not conversion.persons or await in_thread(lambda: history.has(digest, now_ms)):
                 return conversion.warnings
-            feed, warnings, events = _Feed(gateway, digest), [*conversion.warnings], {}
+            feed, warnings = _Feed(gateway, digest), [*conversion.warnings]
+            events: dict[bytes, Converted] = {}
             for person in conversion.persons:
                 filing = await _file(partial(_Filing, feed, sender, conversion, person))
                 warnings += filing.warnings
@@ -304,25 +307,19 @@ class _Filing:
             pid = replace(pid, changes={**pid.changes, "identifier": []})
         is_late = is_older(pid, before)
         after = apply(pid, before, {}).get(pid.placeholder, before)
-        if self._renumbers(before, is_late=is_late):
-            after = identity.renumbered(after, person)
+        if renumbering := identity.renumbering(self._gateway, person, before, is_late=is_late):
+            after = identity.renumbered(after, renumbering)
             after = after if is_late or after == before else stamped(pid, after)
         identity.check_correction(before, after)
         return {} if after == before else {pid.placeholder: after}, [] if is_late else [pid]
 
-    def _renumbers(self, patient: Resource, *, is_late: bool) -> bool:
-        """Returns whether the message changes the numbers of one Patient, as opposed to merging
-        two. A late message does so only if it brings a number that the patient has never had."""
-        person, numbers = self._person, (*self._person.numbers, *self._person.prior)
-        held = [identity.has_number(patient, each) for each in numbers]
-        elsewhere = (
-            identity.find_patient(self._gateway, [number], person.patient)
-            for number, is_held in zip(numbers, held, strict=True)
-            if not is_held
-        )
-        return bool(person.prior) and not any(elsewhere) and not (is_late and all(held))
-
     def _entry(self, index: int, name: str, resource: Resource) -> Entry:
+        tags = [
+            it for _, it in objects_at(resource, ("meta.tag",)) if it.get("system") != SENDER_TAG
+        ]
+        meta = next((it for _, it in objects_at(resource, ("meta",))), {})
+        tags.append(coding(SENDER_TAG, self._sender.name))
+        resource = {**resource, "meta": {**meta, "tag": [*tags]}}
         if (invalid := validate(resource)) is not None:
             raise invalid
         kind, stored = str(resource["resourceType"]), self._stored.get(name)

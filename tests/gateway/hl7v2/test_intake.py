@@ -12,8 +12,9 @@ import pytest
 
 from client.builder import Provision
 from gateway.database import DatabaseProblem
+from gateway.hl7v2.intake import SENDER_TAG, Intake
 from gateway.hl7v2.message import parse
-from gateway.records import index_status
+from gateway.records import index_status, patient_repairs
 from ledger.access import patient_queries
 from ledger.access.task_queries import identity_changes_open
 from ledger.ids import new_case_id
@@ -22,7 +23,7 @@ from node.backend import Busy
 from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import ADT, LAB, MRN, Ward, adt, merge, message, open_ward, oru, pid
 from tests.gateway.http.harness import patient
-from tests.gateway.http.patients import agree, approve, repaired
+from tests.gateway.http.patients import agree, approve, repair, repaired
 from tests.support import samples
 from tests.support.waiting import async_until
 
@@ -46,6 +47,7 @@ async def values(ward: Ward) -> list[str]:
     return sorted(each["valueString"] for each in await ward.stored("Observation"))
 
 
+@pytest.mark.long
 async def test_message_costs_one_block_and_another_hospital_reads_it_by_consent(ward: Ward) -> None:
     anna, harness = await with_keys(ward), ward.harness
     await harness.settled()
@@ -61,6 +63,8 @@ async def test_message_costs_one_block_and_another_hospital_reads_it_by_consent(
         assert ward.height == before + 1
     await ward.accept(oru(5, pid(), "O2", secret=True, HIV="positive"))
     assert ward.accesses == 0
+    by_lab = await harness.a.get(f"/Observation?_tag={SENDER_TAG}|{LAB.name}", who="service")
+    assert len(by_lab.resources) == 2
     search = f"/Observation?patient={anna.hex()}"
     assert not (await harness.b.get(search)).resources
     await harness.grant(harness.wallet(anna))
@@ -83,6 +87,7 @@ async def test_only_the_master_corrects_and_only_one_detail(ward: Ward) -> None:
     assert (await values(ward), len(await ward.stored("Encounter"))) == (["0", "1"], 1)
 
 
+@pytest.mark.long
 async def test_no_message_turns_one_known_patient_into_another(ward: Ward) -> None:
     twin = "Ames^Berta"
     await ward.accept(adt("A01", 1, pid(), "V1"), adt("A01", 1, pid("2", twin), "V2"))
@@ -102,6 +107,7 @@ async def test_no_message_turns_one_known_patient_into_another(ward: Ward) -> No
     assert ward.versions() == before
 
 
+@pytest.mark.long
 async def test_placeholder_gets_its_real_details_and_keeps_them(ward: Ward) -> None:
     unknown = pid(name="Trauma^Alpha", born="19000101")
     await ward.accept(adt("A01", 1, unknown, "V1"), oru(2, pid(), "O1", K="1"))
@@ -110,6 +116,7 @@ async def test_placeholder_gets_its_real_details_and_keeps_them(ward: Ward) -> N
     assert (stored["name"][0]["family"], stored["birthDate"]) == ("Ames", "1970-05-17")
 
 
+@pytest.mark.long
 async def test_merge_files_both_numbers_and_earlier_visits_with_one_person(ward: Ward) -> None:
     allergy = "AL1|1|DA|PEN^Penicillin"
     await ward.accept(adt("A01", 1, pid("1"), "V1", allergy), adt("A28", 2, pid("2")))
@@ -119,6 +126,7 @@ async def test_merge_files_both_numbers_and_earlier_visits_with_one_person(ward:
     assert ward.versions() == before
     await ward.accept(adt("A03", 6, pid("1"), "V1"), oru(7, pid("1"), "O1", K="1"))
     assert await ward.send(adt("A01", 8, pid("1", "Ames^Berta"), "V2")) == ANOTHER
+    await ward.accept(merge(9, pid("3"), "1", "A47"), adt("A31", 10, pid("3")))
     (person,) = await ward.people("Patient")
     visit, _, result = [
         each
@@ -130,6 +138,7 @@ async def test_merge_files_both_numbers_and_earlier_visits_with_one_person(ward:
 
 
 @pytest.mark.parametrize(("survivor", "prior"), [("1", "2"), ("2", "1")])
+@pytest.mark.long
 async def test_merge_of_a_patient_with_keys_waits_for_the_officer(
     ward: Ward, survivor: str, prior: str
 ) -> None:
@@ -149,6 +158,7 @@ async def test_merge_of_a_patient_with_keys_waits_for_the_officer(
 @pytest.mark.parametrize(
     ("trigger", "known"), [("A47", "1"), ("A40", "1"), ("A40", "2"), ("A47", "")]
 )
+@pytest.mark.long
 async def test_new_number_keeps_the_other_as_old(ward: Ward, trigger: str, known: str) -> None:
     async def numbers() -> dict[str, bool]:
         (stored,) = await ward.stored("Patient")
@@ -163,6 +173,7 @@ async def test_new_number_keeps_the_other_as_old(ward: Ward, trigger: str, known
     assert await numbers() == {"1": False, "2": True}
 
 
+@pytest.mark.long
 async def test_late_message_does_not_undo_one_that_made_no_version(ward: Ward) -> None:
     await ward.accept(adt("A01", 1, pid(), "V1", ward="East"))
     before = ward.height
@@ -189,6 +200,7 @@ async def test_resending_changes_nothing_even_after_the_hash_has_expired(ward: W
 
 
 @pytest.mark.parametrize("marked", [0, 1, 2])
+@pytest.mark.long
 async def test_one_restricted_message_restricts_the_whole_report(ward: Ward, marked: int) -> None:
     reports = [
         (2, {"A": "1", "B": "2"}),
@@ -213,6 +225,7 @@ async def test_restricting_a_document_restricts_its_content(ward: Ward) -> None:
     assert ([each["restricted"] for each in stored], ward.accesses) == ([True] * 4, 0)
 
 
+@pytest.mark.long
 async def test_patient_who_denies_the_hospital_is_still_treated(ward: Ward) -> None:
     anna, harness = await with_keys(ward), ward.harness
     await ward.accept(oru(1, pid(), "O1", secret=True, K="1"))
@@ -223,6 +236,7 @@ async def test_patient_who_denies_the_hospital_is_still_treated(ward: Ward) -> N
     assert (await values(ward), ward.accesses) == (["2"], 0)
 
 
+@pytest.mark.long
 async def test_erased_patient_stays_erased_and_new_care_gets_a_new_pseudonym(ward: Ward) -> None:
     anna, harness, admission = await with_keys(ward), ward.harness, adt("A01", 1, pid(), "V1")
     await ward.accept(admission)
@@ -240,12 +254,48 @@ async def test_erased_patient_stays_erased_and_new_care_gets_a_new_pseudonym(war
     assert person != anna
 
 
+@pytest.mark.long
 async def test_moved_visit_belongs_to_the_other_person(ward: Ward) -> None:
     await ward.accept(adt("A01", 1, pid(), "V1"))
     (visit,) = await ward.stored("Encounter")
     body = {"patient": visit["id"][:32], "other": None, "records": [visit["id"]]}
     assert (await repaired(ward.harness, "separate", body)).status == 200
     assert await ward.send(adt("A03", 2, pid(), "V1")) == "AE hl7v2.key_of_another_patient"
+
+
+@pytest.mark.long
+async def test_messages_during_a_join_wait_and_then_follow_the_card(
+    ward: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    card, harness = await with_keys(ward), ward.harness
+    ward.intake, allergy = Intake(harness.b.gateway), "AL1|1|DA|PEN^Penicillin"
+    await ward.accept(adt("A01", 1, pid(), "V1", allergy), oru(2, pid(), "O1", K="1"))
+    (guest,) = {record[:16] for record in ward.versions()} - {card}
+    await harness.grant(harness.wallet(card))
+    pair = {"patient": guest.hex(), "into": card.hex()}
+    change = (await repair(harness, "join", pair, hospital=harness.b)).document["change"]
+    later = [adt("A03", 3, pid(), "V1", allergy), oru(4, pid(), "O1", K="2", N="3")]
+    write, answers = harness.b.gateway.writer.write, []
+
+    async def write_and_receive(*arguments: Any, **options: Any) -> Any:
+        written = await write(*arguments, **options)
+        with monkeypatch.context() as patch:
+            patch.setattr(harness.b.gateway.writer, "write", write)
+            answers.extend(await asyncio.gather(*map(ward.send, later), return_exceptions=True))
+        return written
+
+    with monkeypatch.context() as moving:
+        moving.setattr(patient_repairs, "_CHUNK_VERSIONS", 2)
+        moving.setattr(harness.b.gateway.writer, "write", write_and_receive)
+        await approve(harness, change)
+        await agree(harness, change)
+        for _ in range(2):
+            await harness.settled()
+    assert {type(each) for each in answers} == {Busy}
+    await ward.accept(*later)
+    assert [record[:16] for record in ward.versions()] == [card] * 7
+    found = (await harness.b.get(f"/Observation?patient={card.hex()}")).resources
+    assert sorted(each["valueString"] for each in found) == ["2", "3"]
 
 
 async def test_two_senders_register_one_number_at_once(ward: Ward) -> None:
@@ -257,6 +307,7 @@ async def test_two_senders_register_one_number_at_once(ward: Ward) -> None:
     assert await ward.people("Encounter", "Observation") == {stored["person"]}
 
 
+@pytest.mark.long
 async def test_transaction_that_commits_after_a_restart_is_not_doubled(ward: Ward) -> None:
     solo, admission = ward.harness.a.solo, adt("A01", 1, pid(), "V1")
     await ward.harness.settled()
@@ -270,6 +321,7 @@ async def test_transaction_that_commits_after_a_restart_is_not_doubled(ward: War
     assert len(ward.versions()) == 2
 
 
+@pytest.mark.long
 async def test_is_unavailable_until_it_knows_what_is_stored(
     ward: Ward, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -332,6 +384,7 @@ async def check_results(ward: Ward, data: bytes) -> None:
 
 
 @pytest.mark.parametrize("order", ["1212", "2121"])
+@pytest.mark.long
 async def test_preliminary_and_final_reports_end_the_same_in_any_order(
     ward: Ward, order: str
 ) -> None:
