@@ -113,7 +113,7 @@ class OmittedRecords:
 
 
 class Caller(Protocol):
-    """Whoever `TransactionWriter` writes for: a `RequestContext`, or the HL7 v2 intake."""
+    """The party that `TransactionWriter` writes for: a request, or the HL7 v2 intake."""
 
     @property
     def gateway(self) -> Gateway: ...
