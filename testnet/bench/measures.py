@@ -87,7 +87,7 @@ async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: in
         count * records / elapsed,
         blocks / elapsed,
         (disk_bytes(testnet, names[0]) - disk) / count,
-        max(resident_mb(pid) for pid in pids_of(testnet)),
+        max(resident_mb(pid) for pid in _pids(testnet)),
         (_total_cpu_time_s(testnet) - spent_s) / count * 1e6,
         meter,
     )
@@ -327,7 +327,7 @@ async def _first_height(testnet: Testnet, name: str) -> int:
 
 
 def _total_cpu_time_s(testnet: Testnet) -> float:
-    return sum(cpu_time_s(pid) for pid in pids_of(testnet))
+    return sum(cpu_time_s(pid) for pid in _pids(testnet))
 
 
 async def _until_idle(testnet: Testnet) -> None:
@@ -342,7 +342,7 @@ async def _until_idle(testnet: Testnet) -> None:
             before_s = now_s
 
 
-def pids_of(testnet: Testnet) -> list[int]:
+def _pids(testnet: Testnet) -> list[int]:
     pids = []
     for node in testnet.nodes:
         running = testnet.directory(node.name).running()

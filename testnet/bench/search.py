@@ -12,7 +12,7 @@ from client.wallets.wallet import card, new_wallet
 from testnet.bench.gateway import BASE, Member
 from testnet.bench.load import CONTENT
 from testnet.bench.machine import cpu_time_s
-from testnet.bench.measures import WAIT_S, pids_of
+from testnet.bench.measures import WAIT_S
 from testnet.creation import Settings, make_testnet
 from testnet.network import await_ready, operating, start, stop_all
 
@@ -27,22 +27,24 @@ async def search_cpu_ms(path: Path, sizes: tuple[int, ...], searches: int) -> li
     searches. Uses a network of one node in `path`."""
     testnet = make_testnet(path, Settings(1))
     name = testnet.nodes[0].name
+    node = start(testnet, [name])[name]
     try:
-        await await_ready(testnet, start(testnet, [name]), lambda _: None)
-        (pid,) = pids_of(testnet)
+        await await_ready(testnet, {name: node}, lambda _: None)
         async with operating(testnet, name, WAIT_S) as transport:
             member = Member.of(testnet, name)
             requests = [await _admit(transport, member, size) for size in sizes]
             spent_s = [0.0] * len(sizes)
             for place, request in [*enumerate(requests)] * ROUNDS:
-                before_s = cpu_time_s(pid)
+                before_s = cpu_time_s(node.pid)
                 for _ in range(searches):
                     found = await transport.call(request)
                     assert b'"total":1,' in found.body, "the search must find the allergy"
-                spent_s[place] += cpu_time_s(pid) - before_s
+                spent_s[place] += cpu_time_s(node.pid) - before_s
         return [1_000 * each / (ROUNDS * searches) for each in spent_s]
     finally:
         stop_all(testnet)
+        node.kill()  # A node that is still starting is not stopped above.
+        node.wait()
 
 
 async def _admit(transport: Transport, member: Member, size: int) -> Request:
