@@ -19,7 +19,7 @@ from tests.gateway.fhir.index.archive import value
 from tests.gateway.fhir.model.minimal import faults
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import served
-from tests.hl7.constraints import constraints, for_fhirpathpy
+from tests.hl7.constraints import constraints, for_fhirpathpy, invariants
 from tests.hl7.generate import ELEMENTS_FILE, FILE, generate, generate_elements
 from tests.hl7.package import Package, fetch, last, type_name
 from tests.hl7.parameters import US_CORE
@@ -35,6 +35,8 @@ UNSUPPORTED = {
     "near": "needs a spatial index; Location has address-city and address-postalcode",
 }
 REJECTED_EXAMPLES = {
+    "DeviceUseStatement-example": {"fhir.wrong_target"},  # a Procedure as the reason
+    "OrganizationAffiliation-orgrole1": {"fhir.wrong_target"},  # a "Network" resource
     "MedicationRequest-medrx0301": {"fhir.wrong_target"},  # a Practitioner as the dispenser
     "Observation-clinical-gender": {"fhir.wrong_target"},  # an Encounter as the performer
 }
@@ -134,8 +136,11 @@ def test_invariants_agree_with_fhirpathpy(
                 members.setdefault(path, {}).setdefault(name, []).append(member)
     random, seen_broken, different = Random(0), set(), {}
     for path, known in members.items():
+        checked = {each["key"] for each in invariants(package, path) if each["expression"]}
         for rule in constraints(package.element(path)):
             text = rule["expression"]
+            if rule["key"] not in checked:
+                continue
             if "<=" in text or "when in" in text:
                 continue  # FHIRPath leaves some cases of these undefined; see test_invariants.py
             expression = for_fhirpathpy(rule, path)
