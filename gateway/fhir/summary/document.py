@@ -38,7 +38,8 @@ class Section:
 
 
 _CONFIRMED: Final = "verification-status:not=entered-in-error&verification-status:not=refuted"
-_VALID: Final = "status:not=entered-in-error&status:not=stopped&status:not=cancelled"
+WITHDRAWN: Final = ("entered-in-error", "stopped", "cancelled")
+_VALID: Final = "&".join(f"status:not={each}" for each in WITHDRAWN)
 _NO_RESULTS: Final = ("vital-signs", "survey", "social-history", "activity")
 # Active entries have a search of their own, so that a long history cannot displace them.
 SECTIONS: Final = (
@@ -75,7 +76,7 @@ SECTIONS: Final = (
         ),
     ),
     Section("Procedures", "47519-4", (f"Procedure?{_VALID}&status:not=not-done&_sort=-date",)),
-    Section("Medical devices", "46264-8", (f"Device?{_VALID}",)),
+    Section("Medical devices", "46264-8", ("DeviceUseStatement", f"Device?{_VALID}")),
 )
 _COLUMNS: Final = {
     "Name": ("code", "medication", "vaccineCode", "device", "type"),

@@ -21,7 +21,7 @@ from gateway.fhir.model.outcome import problem
 from gateway.fhir.model.ownership import SHAREABLE_TYPES
 from gateway.fhir.model.search.extract import referenced_records
 from gateway.fhir.model.search.query import decode_pairs
-from gateway.fhir.summary.document import PROFILES, SECTIONS, Section, Summary
+from gateway.fhir.summary.document import PROFILES, SECTIONS, WITHDRAWN, Section, Summary
 from gateway.records.reading import Opened
 from ledger import queries
 from ledger.identity.persons import survivor
@@ -46,7 +46,7 @@ async def summary(context: RequestContext) -> Resource:
         read = await read_page(context, records, opened, is_continued=True)
         if read is None:
             continue
-        entries = {each: read[each] for each in records if each in read}
+        entries = await context.in_thread(partial(_current, records, read))
         if not entries:
             context.omitted.raise_if_unavailable()
         wanted = await context.in_search_thread(partial(_supporting, logged, persons, entries))
@@ -112,6 +112,13 @@ def _select(context: RequestContext, persons: Sequence[bytes]) -> tuple[list[byt
                     notes.append(f"there are older {kind} resources than those listed here")
         patients = [it for each in persons for it in view.everything(each, None, ("Patient",))]
     return patients[:MATCHES_MAX], selected
+
+
+def _current(records: Sequence[bytes], read: Mapping[bytes, Opened]) -> dict[bytes, Opened]:
+    """Returns the `records` that opened and are not withdrawn. A search cannot exclude those for
+    every type, because DeviceUseStatement has no `status` parameter."""
+    opened = {each: read[each] for each in records if each in read}
+    return {key: it for key, it in opened.items() if resource_of(it).get("status") not in WITHDRAWN}
 
 
 def _supporting(

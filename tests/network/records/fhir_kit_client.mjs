@@ -34,5 +34,10 @@ for (const options of [{}, { postSearch: true }]) {
   assert.equal((await client.search({ searchParams: { _id: id }, options })).total, 1);
 }
 assert.equal((await client.operation({ name: "everything", ...liz })).total, 3);
+await assert.rejects(client.delete(liz), (error) => error.response.status === 409);
+const { entry: specimens } = await client.search({ resourceType: "Specimen", compartment: liz });
+for (const { resource } of specimens) {
+  await client.delete({ resourceType: "Specimen", id: resource.id });
+}
 await client.delete(liz);
 await assert.rejects(client.read(liz), (error) => error.response.status === 410);

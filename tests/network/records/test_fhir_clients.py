@@ -75,6 +75,7 @@ def test_fhirpy(base: str, token: str) -> None:
     assert len(specimens.include("Specimen", "subject").fetch_raw()["entry"]) == 3
     available.delete()
     assert liz.execute("$everything")["total"] == 2
+    specimens.get().delete()
     liz.delete()
     with pytest.raises(ResourceNotFound):
         liz.refresh()

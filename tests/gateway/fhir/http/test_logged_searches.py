@@ -328,7 +328,8 @@ def test_few_places_use_the_index_without_logging() -> None:
         "fhir/http/reads.py": 1,  # Finds the Patient of a pseudonym.
         "fhir/http/search_results.py": 2,  # Looks up Patients.
         "fhir/http/searches.py": 1,  # Finds included records, which are then read.
-        "fhir/http/transactions.py": 2,  # Logs a wrong type, and finds the Patient of a pseudonym.
+        # Logs a wrong type or a record in use, and finds the Patient of a pseudonym.
+        "fhir/http/transactions.py": 3,
         "http/accesses.py": 2,  # Flags accesses for a privacy officer, without the data.
     }
 

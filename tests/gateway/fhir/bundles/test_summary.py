@@ -4,7 +4,6 @@ from typing import Any
 
 import pytest
 
-from client.bundle import objects_at
 from client.fhir_json import parse
 from client.wallets.wallet import recipient
 from gateway.fhir.model.references import references
@@ -25,9 +24,8 @@ def sections(reply: Reply) -> dict[str, Any]:
     entries = reply.document["entry"]
     bundle = parse(reply.body)
     assert isinstance(bundle, dict)
-    for _, resource in objects_at(bundle, ("entry.resource",)):
-        assert (error := validate(resource)) is None, error.issues
-    used = {text for _, text in references(bundle) if not text.startswith("#")}
+    assert (error := validate(bundle)) is None, error.issues
+    used = {text for _, text in references(entries) if not text.startswith("#")}
     assert used == {each["fullUrl"] for each in entries[1:]}
     found = {each["title"]: each for each in entries[0]["resource"]["section"]}
     assert list(found)[:3] == REQUIRED
@@ -74,6 +72,8 @@ async def test_summary_covers_both_hospitals_but_nothing_hidden_or_withdrawn(
         order | {"status": "stopped", "medicationCodeableConcept": {"text": "Withdrawn"}},
         about(liz, "Condition", code={"text": "Withdrawn"}, verificationStatus=refuted),
         about(liz, "Observation", code={"text": "Withdrawn"}, status="entered-in-error"),
+        about(liz, "DeviceUseStatement", device={"display": "Withdrawn"}, status="stopped"),
+        about(liz, "DeviceUseStatement", device={"display": "Pacemaker"}, status="active"),
         about(liz, "Condition", code={"text": "<script>Asthma\x85"}),
     )
     assert (await harness.a.post("", written)).status == 200
@@ -85,6 +85,7 @@ async def test_summary_covers_both_hospitals_but_nothing_hidden_or_withdrawn(
     before = texts(reply)
     assert b"Withdrawn" not in reply.body
     assert "&lt;script&gt;Asthma" in before["Problems"]
+    assert "Pacemaker" in before["Medical devices"]
     assert "Warfarin" in before["Medications"]
     assert [before["Results"].count(f"<td>hospital-{it}</td>") for it in "ab"] == [1, 1]
     assert sections(reply)[REQUIRED[1]]["emptyReason"]["coding"][0]["code"] == "unavailable"
