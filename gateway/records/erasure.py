@@ -83,7 +83,7 @@ class Eraser:
                 await self._erase(erasure, entry)
         moved = [each.action for each in block.actions if isinstance(each.action, RecordMove)]
         if moved:
-            # Otherwise a moved Patient's number would be unknown for a moment, and registered anew.
+            # Otherwise a feed could register the number of a moved Patient again.
             with suppress(Busy):
                 await self._indexed()
         for move in moved:
