@@ -144,13 +144,13 @@ class PatientRepairs:
             check_join(state, Actor(actor, member), patient, into, now_ms)
             # Any hospital can write a Patient, so only the one that gave out the card counts.
             home = check_registered(state, into, "into").organization
-            theirs = self._records(into, {home, acting_for(state, home)})
+            theirs = self._records(into, {home, acting_for(state, home) or home})
             ours = [one for each in same_person(state, patient) for one in self._records(each)]
             return ours, [each for each in theirs if not each.retracted]
 
         ours, theirs = await in_thread(find)
         own = [one async for part in self._patients(actor, ours, required=True) for one in part]
-        card = await anext(self._patients(actor, theirs, required=False), [])
+        card = await anext(self._patients(actor, theirs, required=False), None)
         current = [it for each, it in own if owner_of(each.id) == patient and not each.retracted]
         for one in current or [{}]:
             differing = [unproven(one, other, now_ms) for _, other in card or [(None, {})]]
@@ -197,6 +197,7 @@ class PatientRepairs:
         `NoQuorum`, `Busy` or `ReadError`.
         """
         records = await self._backend.in_thread(lambda: self._records(patient)) if chosen else []
+        records = records[:RECORDS_MAX]
         if not set(chosen) <= {each.id for each in records}:
             raise Rejected("record.unknown", "records")
         if chosen:
@@ -322,7 +323,7 @@ class PatientRepairs:
             state = DecodedState(snapshot)
             return [
                 _Record(record, queries.record_versions(state, record, VERSIONS_MAX))
-                for record, entry in RECORD.page(state, patient, RECORDS_MAX)
+                for record, entry in RECORD.scan(state, patient)
                 if entry.organization in (authors or {self._submitter.member})
                 and not is_record_erased(state, record)
             ]

@@ -119,9 +119,10 @@ class Ward:
         return {it: entry.version for it, entry in found if not is_record_erased(self.state, it)}
 
     async def stored(self, *kinds: str) -> list[Any]:
-        """Returns the chain's resources of these types, without logging a read. Each also has its
+        """Returns hospital A's resources of these types, without logging a read. Each also has its
         `id`, its `person`, and whether it is `restricted`."""
-        wanted = [(record, None) for record in self.versions()]
+        entries = dict(RECORD.page(self.state, b"", 100_000))
+        wanted = [(it, None) for it in self.versions() if entries[it].organization == "hospital-a"]
         resources = [
             json.loads(each.content)
             | {
