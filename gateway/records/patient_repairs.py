@@ -150,10 +150,11 @@ class PatientRepairs:
 
         ours, theirs = await in_thread(find)
         own = [one async for part in self._patients(actor, ours, required=True) for one in part]
-        card = await anext(self._patients(actor, theirs, required=False), None)
+        found = await anext(self._patients(actor, theirs, required=False), None)
+        card = [it for _, it in found or ()]
         current = [it for each, it in own if owner_of(each.id) == patient and not each.retracted]
         for one in current or [{}]:
-            differing = [unproven(one, other, now_ms) for _, other in card or [(None, {})]]
+            differing = [unproven(one, other, now_ms) for other in card or [{}]]
             if all(differing):
                 raise AnotherPerson(min(differing, key=len))
         for change, entry in await in_thread(lambda: self._changes(patient, "join")):

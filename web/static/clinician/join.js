@@ -20,7 +20,7 @@ function Join({ session, patient: into }) {
   /** @param {string} id @param {string} person */
   const offer = (id, person) =>
     id === into
-      ? t("clinician.join.joined", { person })
+      ? t("clinician.join.card", { person })
       : html`<p>${person}</p>
           <${Button} action=${() => join(id)}>${t("clinician.join.propose")}<//>`;
   const answer = () =>
