@@ -10,7 +10,7 @@ from functools import partial
 from typing import Final
 
 from client.fhir_json import Number, Value
-from gateway.errors import Denied, TooLarge, Unavailable, Unknown
+from gateway.errors import Denied, Erased, TooLarge, Unavailable, Unknown
 from gateway.fhir.http.client_ids import parse_search
 from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.errors import unknown
@@ -20,8 +20,10 @@ from gateway.fhir.http.reads import known_type, resolved_id
 from gateway.fhir.http.resources import to_response_resource
 from gateway.fhir.http.search_results import (
     ATTEMPTS_MAX,
+    Scope,
     index_opened,
     open_and_index,
+    opened_for,
     pseudonyms,
     read_page,
 )
@@ -99,11 +101,10 @@ async def _page(
     context: RequestContext, parameters: _Parameters, position: Position | None
 ) -> _Page:
     for _ in range(ATTEMPTS_MAX):
-        opened = (
-            await open_patient(context, parameters.owner, parameters.count)
-            if position is None
-            else {}
-        )
+        if position is None:
+            opened = await open_patient(context, parameters.owner, parameters.count)
+        else:  # The index may have been rebuilt, or a consent given, since the first page.
+            opened, _ = await opened_for(context, Scope((parameters.owner,), ()))
         logged = await context.logged([parameters.owner])
         found, is_whole = await context.in_search_thread(
             partial(_records, logged, parameters, position)
@@ -130,7 +131,7 @@ async def open_patient(context: RequestContext, patient: bytes, count: int) -> d
     reader, covering = context.gateway.reader, context.gateway.record_index.inventory.covering
     persons = await pseudonyms(context, [patient])
     opened: list[Opened] = []
-    denied: list[Denied] = []
+    denied: list[Denied | Erased] = []
     for each in persons:
         try:
             only = await context.in_search_thread(partial(needed, each))
@@ -141,7 +142,7 @@ async def open_patient(context: RequestContext, patient: bytes, count: int) -> d
                 await open_and_index(context, rest)
         except Unknown:
             raise unknown() from None
-        except Denied as error:
+        except (Denied, Erased) as error:
             denied.append(error)
     if len(denied) == len(persons):
         raise denied[0]

@@ -23,6 +23,7 @@ PROFILES: Final = tuple(
 _LOINC: Final = "http://loinc.org"
 _EMPTY_REASON: Final = "http://terminology.hl7.org/CodeSystem/list-empty-reason"
 _SEE_ENTRY: Final = "(see the entry)"
+_UNAVAILABLE: Final = "(not available to the reader)"
 _CELL_CHARACTERS_MAX: Final = 200
 _UNPRINTABLE: Final = re.compile("[\0-\x1f\x7f-\x9f\u2329\u232a\ufffe\uffff]")
 
@@ -40,28 +41,36 @@ class Section:
 _CONFIRMED: Final = "verification-status:not=entered-in-error&verification-status:not=refuted"
 WITHDRAWN: Final = ("entered-in-error", "stopped", "cancelled")
 _VALID: Final = "&".join(f"status:not={each}" for each in WITHDRAWN)
+_ENDED: Final = ("inactive", "resolved")
 _NO_RESULTS: Final = ("vital-signs", "survey", "social-history", "activity")
-# Active entries have a search of their own, so that a long history cannot displace them.
+
+
+def _current_first(searches: Sequence[str], status: str, *past: str) -> tuple[str, ...]:
+    """Splits `searches` by `status`, so that a long history cannot displace current entries."""
+    parts = ("&".join(f"{status}:not={each}" for each in past), f"{status}={','.join(past)}")
+    return tuple(f"{search}&{part}" for part in parts for search in searches)
+
+
 SECTIONS: Final = (
     Section(
         "Problems",
         "11450-4",
-        tuple(f"Condition?{_CONFIRMED}&clinical-status{it}=active" for it in ("", ":not")),
+        _current_first([f"Condition?{_CONFIRMED}"], "clinical-status", *_ENDED, "remission"),
         is_required=True,
     ),
     Section(
         "Allergies and intolerances",
         "48765-2",
-        (f"AllergyIntolerance?{_CONFIRMED}",),
+        _current_first([f"AllergyIntolerance?{_CONFIRMED}"], "clinical-status", *_ENDED),
         is_required=True,
     ),
     Section(
         "Medications",
         "10160-0",
-        tuple(
-            f"{kind}?{criteria}"
-            for criteria in ("status=active", f"{_VALID}&status:not=active&status:not=not-taken")
-            for kind in ("MedicationRequest", "MedicationStatement")
+        _current_first(
+            [f"MedicationRequest?{_VALID}", f"MedicationStatement?{_VALID}&status:not=not-taken"],
+            "status",
+            "completed",
         ),
         is_required=True,
     ),
@@ -80,8 +89,16 @@ SECTIONS: Final = (
 )
 _COLUMNS: Final = {
     "Name": ("code", "medication", "vaccineCode", "device", "type"),
-    "Details": ("value", "component", "conclusion", "dosage", "criticality", "interpretation"),
-    "Status": ("status", "clinicalStatus", "verificationStatus"),
+    "Details": (
+        "value",
+        "component",
+        "conclusion",
+        "dosage",
+        "criticality",
+        "reaction",
+        "interpretation",
+    ),
+    "Status": ("status", "intent", "clinicalStatus", "verificationStatus"),
     "Date": ("effective", "onset", "occurrence", "performed", "authoredOn", "timing"),
 }
 """The columns of a section's table, each with the prefixes of the elements that it shows."""
@@ -169,8 +186,10 @@ class Summary:
             value = resource[name]
             if isinstance(value, dict) and isinstance(text := value.get("reference"), str):
                 inner = {f"#{it.get('id')}": it for _, it in objects_at(resource, ("contained",))}
-                target = inner.get(text) or self.resources.get(text.partition("/")[2], {})
-                value = target.get("code") or target.get("type") or value.get("display", _SEE_ENTRY)
+                _, record, _ = relative(text) or ("", "", None)
+                target = inner.get(text) or self.resources.get(record, {})
+                unnamed = value.get("display", _SEE_ENTRY if target else _UNAVAILABLE)
+                value = target.get("code") or target.get("type") or unnamed
             texts += _texts(name, value)
         return ", ".join(texts)
 

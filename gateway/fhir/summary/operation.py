@@ -14,7 +14,14 @@ from gateway.fhir.http.everything import open_patient
 from gateway.fhir.http.inputs import Inputs
 from gateway.fhir.http.reads import resolved_id
 from gateway.fhir.http.resources import Parties, resource_of
-from gateway.fhir.http.search_results import ATTEMPTS_MAX, find, pseudonyms, read_page
+from gateway.fhir.http.search_results import (
+    ATTEMPTS_MAX,
+    Scope,
+    find,
+    opened_for,
+    pseudonyms,
+    read_page,
+)
 from gateway.fhir.model.identity import record_id, to_owner
 from gateway.fhir.model.names import PRINCIPAL
 from gateway.fhir.model.outcome import problem
@@ -49,7 +56,11 @@ async def summary(context: RequestContext) -> Resource:
         entries = await context.in_thread(partial(_current, records, read))
         if not entries:
             context.omitted.raise_if_unavailable()
-        wanted = await context.in_search_thread(partial(_supporting, logged, persons, entries))
+        named = await context.in_thread(partial(_referenced, context, persons, entries))
+        # A medication has no name without its Medication, which may not be indexed yet.
+        shared = tuple(each for each in named if owner_of(each) not in persons)
+        await opened_for(context, Scope((), shared))
+        wanted = await context.in_search_thread(partial(_supporting, logged, named))
         more = await read_page(context, wanted, read, is_continued=True)
         if more is not None:
             entries |= {each: more[each] for each in wanted if each in more}
@@ -121,17 +132,25 @@ def _current(records: Sequence[bytes], read: Mapping[bytes, Opened]) -> dict[byt
     return {key: it for key, it in opened.items() if resource_of(it).get("status") not in WITHDRAWN}
 
 
-def _supporting(
+def _referenced(
     context: RequestContext, persons: Sequence[bytes], entries: Mapping[bytes, Opened]
 ) -> list[bytes]:
-    """Returns the visible drugs, devices, staff and organizations that `entries` refer to."""
+    """Returns the records of the patient or of an organization that `entries` refer to."""
+    state = decoded(context.call.backend.store.state)
     named = (it for each in entries.values() for it in referenced_records(resource_of(each)))
+    return [
+        each
+        for each in list(dict.fromkeys(map(bytes.fromhex, named)))[:SUPPORTING_MAX]
+        if owner_of(each) in persons or queries.organization_of_owner(state, owner_of(each))
+    ]
+
+
+def _supporting(context: RequestContext, named: Sequence[bytes]) -> list[bytes]:
+    """Returns the visible drugs, devices, staff and organizations among the `named` records."""
     with context.view() as view:
         return [
             each
-            for each in list(dict.fromkeys(map(bytes.fromhex, named)))[:SUPPORTING_MAX]
-            if owner_of(each) in persons
-            or queries.organization_of_owner(view.state, owner_of(each))
+            for each in named
             if (kind := view.visible_type(each)) in SHAREABLE_TYPES and context.may("r", kind)
         ]
 

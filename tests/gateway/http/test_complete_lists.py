@@ -11,6 +11,8 @@ from client.builder import Provision
 from gateway.fhir.http import everything
 from gateway.fhir.model.search.parameters import parameters_of
 from gateway.records.permissions import Permissions
+from ledger.ids import new_case_id
+from ledger.schema.care import ErasureApprove, ErasureRequest
 from ledger.schema.person import PatientMerge, PatientSeparate
 from tests.gateway.fhir.http.subjects import about, owner, to, write
 from tests.gateway.http.harness import Harness, Hospital, Reply, observation, patient
@@ -210,3 +212,25 @@ async def test_requests_examine_only_the_records_that_they_return(
     found = await pages(harness.b, f"/{liz}/$everything")
     assert list(map(len, found)) == [20, 20, 6]
     assert len({each for page in found for each in page}) == 46
+
+
+async def test_erasing_a_merged_duplicate_leaves_the_rest_of_the_record(harness: Harness) -> None:
+    old, new = await two_patients(harness)
+    (allergy,) = await write(harness, about("AllergyIntolerance", to(new)))
+    await change(harness, PatientMerge, old, new)
+    duplicate = bytes.fromhex(owner(old))
+    case = new_case_id(duplicate, bytes(16))
+    await harness.submit(harness.wallet(duplicate), ErasureRequest(case, None, None))
+    await harness.submit(harness.a.staff["administrator"], ErasureApprove(case))
+    for path in (f"/AllergyIntolerance?patient={new}", f"/{new}/$everything", f"/{new}/$summary"):
+        reply = await harness.a.get(path)
+        assert allergy.partition("/")[2] in str(reply.resources), (path, reply.body)
+
+
+async def test_later_pages_fetch_what_the_index_lacks(harness: Harness) -> None:
+    liz, wallet = await harness.liz()
+    await write(harness, *[observation(f"Patient/{liz.hex()}")] * 2)
+    await harness.grant(wallet)
+    first = await harness.b.get(f"/Patient/{liz.hex()}/$everything?_count=2")
+    harness.b.gateway.record_index.forget(liz)  # as when the database is rebuilt
+    assert list(map(len, await pages(harness.b, first.link("next")))) == [2]

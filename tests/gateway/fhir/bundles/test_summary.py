@@ -6,6 +6,7 @@ import pytest
 
 from client.fhir_json import parse
 from client.wallets.wallet import recipient
+from gateway.fhir.model.names import CATEGORY
 from gateway.fhir.model.references import references
 from gateway.fhir.model.validation import validate
 from gateway.fhir.summary import operation
@@ -149,3 +150,57 @@ async def test_says_so_if_a_record_does_not_open(harness: Harness) -> None:
     await harness.finish(builder)
     found = texts(await harness.a.get(f"/Patient/{liz.hex()}/$summary"))
     assert all("1 record(s) omitted" in each for each in found.values())
+
+
+async def test_past_entries_do_not_displace_current_ones(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(operation, "MATCHES_MAX", 2)
+    liz, _ = await harness.liz()
+
+    def entries(text: str, problem: str, allergy: str, order: str) -> list[dict[str, Any]]:
+        code, system = {"text": text}, CLINICAL.replace("condition", "allergyintolerance")
+        return [
+            about(liz, "Condition", code=code)
+            | {"clinicalStatus": {"coding": [{"system": CLINICAL, "code": problem}]}},
+            {
+                "resourceType": "AllergyIntolerance",
+                "patient": {"reference": f"Patient/{liz.hex()}"},
+                "clinicalStatus": {"coding": [{"system": system, "code": allergy}]},
+                "reaction": [{"substance": code, "manifestation": [{"text": "Hives"}]}],
+            },
+            about(liz, "MedicationRequest", status=order, intent="proposal")
+            | {"medicationCodeableConcept": code},
+        ]
+
+    current = entries("Current", "relapse", "active", "on-hold")
+    past = entries("Past", "resolved", "inactive", "completed")
+    for each in (current, past * 3):
+        assert (await harness.a.post("", transaction(*each))).status == 200
+        harness.clock.now_s += 1
+    found = texts(await harness.a.get(f"/Patient/{liz.hex()}/$summary"))
+    for title in REQUIRED:
+        assert [found[title].count(it) for it in ("Current", "Past", "older")] == [1, 2, 1], title
+    assert "proposal" in found["Medications"], "a proposal must not look like a prescription"
+
+
+async def test_names_a_drug_that_is_not_indexed_yet_or_says_that_it_cannot(
+    harness: Harness,
+) -> None:
+    liz, wallet = await harness.liz()
+    public = {"tag": [{"system": CATEGORY, "code": "public"}]}
+    drug = {"resourceType": "Medication", "meta": public, "code": {"text": "Warfarin"}}
+    name = (await harness.a.post("/Medication", drug)).document["id"]
+    order = about(liz, "MedicationRequest", status="active", intent="order")
+    order["medicationReference"] = {"reference": f"Medication/{name}/_history/1"}
+    assert (await harness.a.post("/MedicationRequest", order)).status == 201
+    await harness.grant(wallet)
+    await harness.settled()
+    record, path = bytes.fromhex(name), f"/Patient/{liz.hex()}/$summary"
+    harness.b.gateway.record_index.forget(record[:16], record=record)  # as if indexing lagged
+    reply = await harness.b.get(path)
+    assert drug["code"] in [each.get("code") for each in reply.resources]
+    assert "Warfarin" in texts(reply)["Medications"]
+    narrow = await harness.b.get(path, scope="system/Patient.rs system/MedicationRequest.rs")
+    assert b"Warfarin" not in narrow.body
+    assert "(not available to the reader)" in texts(narrow)["Medications"]
