@@ -3,6 +3,7 @@
 import logging
 import ssl
 from collections.abc import Iterable
+from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
@@ -53,7 +54,11 @@ class Credentials:
 
     def _change_times(self) -> list[int]:
         own = () if self._tls is None else (self._tls.certificate, self._tls.key)
-        return [each.stat().st_ctime_ns for each in (*own, *self._files.values()) if each.exists()]
+        times = []
+        for each in (*own, *self._files.values()):
+            with suppress(OSError):  # `_load` reports a file that is missing or unreadable.
+                times.append(each.stat().st_ctime_ns)
+        return times
 
     def _load(self) -> tuple[ssl.SSLContext | None, dict[tuple[bytes, str | None], Sender]]:
         context = None

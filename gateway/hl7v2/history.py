@@ -6,7 +6,7 @@ these tables, the intake still has the times in the resources.
 
 from collections.abc import Mapping
 from dataclasses import replace
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Final
 
 from gateway.database import Database, Schema
@@ -50,14 +50,27 @@ class MessageHistory:
             )
         return found is not None
 
-    def with_latest_time(self, record: bytes, stored: Resource, converted: Converted) -> Resource:
-        """Returns `stored`, the content of `record`, with the time of its latest known event."""
+    def with_latest_time(
+        self, record: bytes, stored: Resource, converted: Converted, now_ms: int
+    ) -> Resource:
+        """Returns `stored`, the content of `record`, with the time of its latest known event.
+
+        A time that is over a day in the future does not count, unless that of `converted` is too.
+        Otherwise, one mistyped year would make every later message late.
+        """
+        at = datetime.fromtimestamp((now_ms + DAY_MS) // 1_000, UTC)
+        tomorrow = replace(converted, event_time=Moment(at, at), changes={})
+        is_plausible = converted.event_time.earliest <= at
+        if is_plausible and is_older(tomorrow, stored):
+            stored = stamped(converted, stored)
         with self._database.reading() as rows:
             select = "SELECT times FROM hl7_event WHERE record = ?"
             found = rows.one(select, (self._tag("hl7v2", record),))
         if found is None:
             return stored
-        event, sent = (Moment(at, at) for at in map(datetime.fromisoformat, found[0].split()))
+        event, sent = (Moment(it, it) for it in map(datetime.fromisoformat, found[0].split()))
+        if is_plausible and event.earliest > at:
+            return stored
         latest = replace(converted, event_time=event, message_time=sent, changes={})
         return stored if is_older(latest, stored) else stamped(latest, stored)
 

@@ -16,7 +16,7 @@ from client import fhir_json
 from client.bundle import objects_at
 from client.crypto.sealing import Random, seeded
 from client.wire import IDEMPOTENCY_HEADER
-from gateway.errors import ReadError, Retracted
+from gateway.errors import Denied, ReadError, Retracted
 from gateway.fhir.http.errors import to_problem
 from gateway.fhir.http.negotiation import Prefer
 from gateway.fhir.http.search_results import ATTEMPTS_MAX
@@ -86,7 +86,13 @@ class Intake:
                 filing = await _file(partial(_Filing, feed, sender, conversion, person))
                 warnings += filing.warnings
                 events |= filing.events
-            await in_thread(lambda: history.add(digest, now_ms, events))
+
+            def remember() -> None:
+                # A repeated message derives the same ids, and those records may have been erased.
+                kept = {it: events[it] for it in events if identity.is_own(gateway, it)}
+                history.add(digest, now_ms, kept)
+
+            await in_thread(remember)
         return tuple(warnings)
 
 
@@ -208,8 +214,12 @@ class _Filing:
         if other is not None and self._conversion.event != "ADT^A40":
             raise identity.another_person(("identifier",))
         records = {} if known is None else {person.patient.placeholder: known.record}
+        permissions = self.feed.permissions(self._state)
         for each in self._conversion.resources:
             if (record := identity.find_record(gateway, each, known)) is not None:
+                # If only a change were denied, an AA would confirm a guess of the stored value.
+                if (decision := permissions.decision(record)) is not None and not decision.permit:
+                    raise Denied(decision)
                 records[each.placeholder] = record
         return known, other, records
 
@@ -280,8 +290,8 @@ class _Filing:
     def _before(self, converted: Converted) -> Resource | None:
         if (stored := self._stored.get(converted.placeholder)) is None:
             return None
-        history = self._gateway.message_history
-        return history.with_latest_time(stored.record, stored.resource, converted)
+        history, now_ms = self._gateway.message_history, self._gateway.submitter.next_block_ms()
+        return history.with_latest_time(stored.record, stored.resource, converted, now_ms)
 
     def _patient_writes(self, known: Known | None) -> tuple[dict[str, Resource], list[Converted]]:
         """Returns the new version of the Patient, if any, and the PID if it is the latest word."""

@@ -1,7 +1,7 @@
 """Sends HL7 v2 messages to a hospital's intake, and reads what it has stored."""
 
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -83,11 +83,14 @@ class Ward:
         for each in messages:
             assert await self.send(each) == "AA", each
 
-    async def restart(self, *, lose_database: bool = False) -> None:
+    async def restart(
+        self, *, lose_database: bool = False, meanwhile: Callable[[], object] = lambda: None
+    ) -> None:
         harness, old = self.harness, self.harness.a
         await old.stop()
         if lose_database:
             rmtree(self.path / old.member)
+        meanwhile()
         again = hospital(
             harness.hospitals, self.path, harness.solo, old.member, old.session, DEFAULTS
         )

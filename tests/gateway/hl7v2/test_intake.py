@@ -2,20 +2,26 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from dataclasses import replace
+from itertools import count
 from json import dumps
 from pathlib import Path
+from shutil import copytree
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
 
 from client.builder import Provision
-from gateway.database import DatabaseProblem
+from gateway import follower
+from gateway.database import DatabaseProblem, retry
+from gateway.fhir.http.negotiation import Prefer
+from gateway.hl7v2 import intake
 from gateway.hl7v2.intake import SENDER_TAG, Intake
 from gateway.hl7v2.message import parse
 from gateway.records import index_status, patient_repairs
-from ledger.access import patient_queries
+from ledger.access import decision, patient_queries
 from ledger.access.task_queries import identity_changes_open
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
@@ -41,6 +47,14 @@ async def with_keys(ward: Ward, number: str = "1") -> bytes:
     """Registers the patient of `pid(number)` by FHIR, which gives them a demo wallet."""
     resource = patient("Ames", identifier=[{"system": MRN, "value": number}])
     return bytes.fromhex((await ward.harness.a.post("/Patient", resource)).document["id"])[:16]
+
+
+async def erase(ward: Ward, person: bytes) -> None:
+    case, harness = new_case_id(person, bytes(16)), ward.harness
+    await harness.submit(harness.wallet(person), ErasureRequest(case, None, None))
+    while (entry := patient_queries.erasure(ward.state, case)) and entry.status != "erased":
+        await harness.submit(harness.a.staff["administrator"], ErasureApprove(case))
+    await harness.settled()
 
 
 async def values(ward: Ward) -> list[str]:
@@ -237,14 +251,25 @@ async def test_patient_who_denies_the_hospital_is_still_treated(ward: Ward) -> N
 
 
 @pytest.mark.long
+async def test_answer_does_not_confirm_a_guess_that_the_hospital_may_not_read(
+    ward: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    anna, harness = await with_keys(ward), ward.harness
+    await ward.accept(oru(1, pid(), "O1", HIV="positive"))
+    builder = harness.builder(harness.wallet(anna))
+    builder.grant_consent(anna, harness.a.gateway.submitter.owner, Provision("deny"))
+    await harness.finish(builder)
+    monkeypatch.setattr(decision, "has_duty_to_treat", lambda *_: False)
+    wrong, right = [await ward.send(oru(2, pid(), "O1", HIV=it)) for it in ("negative", "positive")]
+    assert (right, wrong[:2]) == (wrong, "AE")
+    await ward.accept(oru(3, pid(), "O2", K="1"))
+
+
+@pytest.mark.long
 async def test_erased_patient_stays_erased_and_new_care_gets_a_new_pseudonym(ward: Ward) -> None:
     anna, harness, admission = await with_keys(ward), ward.harness, adt("A01", 1, pid(), "V1")
     await ward.accept(admission)
-    case = new_case_id(anna, bytes(16))
-    await harness.submit(harness.wallet(anna), ErasureRequest(case, None, None))
-    while (entry := patient_queries.erasure(ward.state, case)) and entry.status != "erased":
-        await harness.submit(harness.a.staff["administrator"], ErasureApprove(case))
-    await harness.settled()
+    await erase(ward, anna)
     with harness.a.gateway.database.reading() as rows:
         assert rows.value("SELECT count(*) FROM hl7_event") == 0
     await ward.accept(admission)
@@ -252,6 +277,52 @@ async def test_erased_patient_stays_erased_and_new_care_gets_a_new_pseudonym(war
     await ward.accept(adt("A03", 2, pid(), "V1"))
     (person,) = await ward.people("Patient", "Encounter")
     assert person != anna
+
+
+@pytest.mark.long
+async def test_old_message_that_registered_an_erased_patient_leaves_no_trace(
+    ward: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    admission = adt("A01", 1, pid(), "V1")
+    with monkeypatch.context() as patch:  # Only a patient with keys can request an erasure.
+        patch.setattr(intake._Feed, "prefer", Prefer(None, lenient=False, demo_wallet=True))
+        await ward.accept(admission)
+    await erase(ward, *await ward.people("Patient"))
+    ward.expire_hashes()
+    before = ward.height
+    await ward.accept(admission)
+    with ward.harness.a.gateway.database.reading() as rows:
+        assert (ward.height, rows.value("SELECT count(*) FROM hl7_event")) == (before, 0)
+
+
+@pytest.mark.parametrize("kinds", ["DiagnosticReport", "DiagnosticReport Observation Patient"])
+@pytest.mark.long
+async def test_repeated_message_does_not_bring_back_what_staff_deleted(
+    ward: Ward, kinds: str
+) -> None:
+    report = oru(1, pid(), "O1", K="1")
+    await ward.accept(report)
+    for kind in kinds.split():
+        (found,) = (await ward.harness.a.get(f"/{kind}", who="service")).resources
+        assert (await ward.harness.a.delete(f"/{kind}/{found['id']}")).status == 204
+    before = ward.versions()
+    await ward.restart(lose_database=True)
+    await ward.accept(report)
+    assert ward.versions() == before
+
+
+@pytest.mark.long
+async def test_time_in_the_future_does_not_make_later_messages_late(ward: Ward) -> None:
+    def mistyped(data: bytes) -> bytes:
+        return data.replace(b"|20230301", b"|22230301")
+
+    await ward.accept(mistyped(oru(1, pid(), "O1", K="1")), oru(2, pid(), "O1", K="2"))
+    assert await values(ward) == ["2"]
+    await ward.accept(mistyped(oru(3, pid(), "O1", K="2")), oru(4, pid(), "O1", K="4"))
+    assert await values(ward) == ["4"]
+    await ward.accept(mistyped(oru(5, pid(), "O1", K="5")), oru(7, pid(), "O1", K="5"))
+    await ward.accept(oru(6, pid(), "O1", K="6"))
+    assert await values(ward) == ["5"]
 
 
 @pytest.mark.long
@@ -344,6 +415,48 @@ async def test_is_unavailable_until_it_knows_what_is_stored(
     await ward.restart(lose_database=True)
     await ward.accept(admission)
     assert (ward.versions(), len(before)) == (before, 2)
+
+
+@pytest.mark.long
+async def test_database_outage_at_any_moment_rejects_and_doubles_nothing(
+    ward: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(retry, "RETRY_S_MAX", 0.01)
+    monkeypatch.setattr(follower, "RETRY_S_MAX", 0.01)
+    database = ward.harness.a.gateway.database
+    begin, turns = database._begin, iter(())
+
+    def begin_or_fail(*, writes: bool) -> Any:
+        if next(turns, None) is None:
+            raise DatabaseProblem("database.unreachable")
+        return begin(writes=writes)
+
+    for number in count():
+        report, turns = oru(1, pid(f"{number}"), f"O{number}", K="1"), iter(range(number))
+        with monkeypatch.context() as outage, suppress(Busy):
+            outage.setattr(database, "_begin", begin_or_fail)
+            await ward.accept(report)
+            break
+        await ward.harness.settled()
+        await async_until(lambda: database.problem is None)
+        await ward.accept(report)
+    assert number > 3
+    assert len(ward.versions()) == 3 * (number + 1)
+
+
+@pytest.mark.long
+async def test_restored_database_doubles_nothing_and_sets_nothing_back(
+    ward: Ward, tmp_path: Path
+) -> None:
+    sent = [oru(1, pid(), "O1", K="1"), oru(3, pid(), "O1", K="3"), adt("A01", 4, pid("2"), "V1")]
+    folder, backup = tmp_path / ward.harness.a.member, tmp_path / "backup"
+    await ward.accept(sent[0])
+    await ward.restart(meanwhile=lambda: copytree(folder, backup))
+    await ward.accept(*sent)
+    before = ward.versions()
+    await ward.restart(lose_database=True, meanwhile=lambda: backup.rename(folder))
+    await ward.accept(*reversed(sent), oru(2, pid(), "O1", K="2"))
+    assert (ward.versions(), await values(ward)) == (before, ["3"])
 
 
 def sample(path: Path) -> tuple[bytes, Any]:

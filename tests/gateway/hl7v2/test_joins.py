@@ -9,12 +9,12 @@ import pytest
 from client.builder import Provision
 from client.wallets.wallet import load_wallet
 from gateway.records import patient_repairs
+from ledger.schema.identity_change import IdentityComplete
 from node.backend import Busy
 from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import Ward, adt, open_ward, oru, pid
 from tests.gateway.http.harness import SECRET, patient
 from tests.gateway.http.patients import approve, repair
-from ledger.schema.identity_change import IdentityComplete
 
 ADMISSION, EARLIER = adt("A01", 1, pid(), "V1"), oru(2, pid(), "O1", K="earlier")
 

@@ -131,12 +131,9 @@ async def port(caplog: pytest.LogCaptureFixture) -> AsyncIterator[Port]:
 async def skip_time(monkeypatch: pytest.MonkeyPatch) -> Callable[[float], None]:
     """A function that moves the event loop's clock forward by some seconds."""
     loop = asyncio.get_running_loop()
-
-    def skip(seconds: float) -> None:
-        before = loop.time
-        monkeypatch.setattr(loop, "time", lambda: before() + seconds)
-
-    return skip
+    real_time, skipped = loop.time, list[float]()
+    monkeypatch.setattr(loop, "time", lambda: real_time() + sum(skipped))
+    return skipped.append
 
 
 async def test_acknowledges_only_after_the_commit_and_one_message_at_a_time(port: Port) -> None:
@@ -315,6 +312,8 @@ async def test_a_sender_that_never_reads_is_paused_and_then_dropped(
     port.server.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4_096)
     port.result = [Problem("hl7v2.x", "x" * 50_000)] * 20
     deaf = await port.connect()
+    # Otherwise the kernel may enlarge the buffer until it holds a whole ACK.
+    deaf.writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65_536)
     deaf.writer.write((START + message() + END) * 100)
     await async_until(lambda: port.server.traffic.document()["ward"]["last_message_ms"])
     port.result = ()
@@ -425,6 +424,15 @@ async def test_a_replaced_certificate_takes_effect_without_a_restart(
     keys["lab"].certificate.write_bytes(renewed.certificate.read_bytes())
     assert await port.send(message(), renewed) == ["MSA|AA|1"]
     assert (await former.send(message()))[0] == "MSA|AR|1"
+
+
+async def test_a_certificate_that_cannot_be_looked_at_does_not_stop_the_port(
+    port: Port, tmp_path: Path, keys: dict[str, TlsFiles]
+) -> None:
+    port.start(pinned(tmp_path, keys))
+    keys["lab"].certificate.unlink()
+    keys["lab"].certificate.symlink_to("x" * 300)  # Unlike a permission, this also stops root.
+    assert await port.send(message(), keys["ward"]) == ["MSA|AA|1"]
 
 
 def test_senders_must_be_distinct_and_their_certificates_readable(
