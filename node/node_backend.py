@@ -208,14 +208,16 @@ class NodeBackend:
         await self.in_thread(self.attachments.finish_erasures)
         if (objects := self._node.parts.objects) is not None:
             erased: Sequence[bytes] = ()
+            erased_ms = 0
             if erasure is not None:
                 erased = await self.in_thread(partial(erased_by, self.store, erasure))
                 entry = await self.in_thread(
                     partial(ERASURE.get, decoded(self.store.state), erasure)
                 )
                 tip_ms = self._node.engine.tip.header.timestamp_ms
-                objects.request_comparison((entry and entry.ended_ms) or tip_ms, tip_ms)
-            await objects.finish_erasures(erased)
+                erased_ms = (entry and entry.ended_ms) or tip_ms
+                objects.request_comparison(erased_ms, tip_ms)
+            await objects.finish_erasures(erased, erased_ms)
         if erasure and any(self._node.unreached()):
             if self.health.is_behind():
                 raise Busy("chain.behind", "this node has content of blocks that it has not seen")

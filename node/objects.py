@@ -55,6 +55,8 @@ RECONCILE_ROUNDS: Final = 172_800
 """An idle node compares all objects with its index once a day, in case the bucket was restored."""
 FRESH_ROUNDS: Final = 600
 """For how many rounds, about five minutes, attestations may rely on a comparison."""
+RETRY_ROUNDS: Final = 14_400
+"""The same after an attestation has given up waiting, because its retry can be an hour later."""
 GUEST_S: Final = 0.2
 """How long a thread of another pool waits for its turn to read from the object store."""
 LOCAL: Final = "local"
@@ -80,10 +82,10 @@ class ObjectMover:
         self.backlog = 0
         """How many attachments are waiting on the local disk to be moved."""
         self._problem: ObjectStoreProblem | None = None
-        self._is_reconciled = self._is_requested = self._is_closed = self._may_move = False
-        self._rounds = self._reconciled_round = 0
-        self._requested_ms = 0
-        """The block time at which an attestation last requested a comparison."""
+        self._is_reconciled = self._is_closed = self._may_move = False
+        self._rounds = self._fresh_until = 0
+        self._requested_ms = self._compared_ms = 0
+        """The block times of the last request for a comparison, and of the last fulfilled one."""
         self._retried_up_to = b""
 
     def readers_for(self, hashes: Iterable[bytes]) -> Workers | None:
@@ -123,15 +125,15 @@ class ObjectMover:
         self.backlog, self._may_move = len(waiting), may_move
         self._rounds += 1
         is_periodic = self._rounds % CHECK_ROUNDS == 0
-        if self._rounds % RECONCILE_ROUNDS == 0 or self._is_requested:
-            self._is_reconciled = False  # Comes first, because `_is_clean` runs in another thread.
-            self._is_requested = False
+        if self._rounds % RECONCILE_ROUNDS == 0:
+            self._is_reconciled = False
+        must_compare = not self._is_reconciled or self._compared_ms < self._requested_ms
         is_due = self._problem or not self._objects.is_usable or is_periodic
         try:
-            if waiting or is_due or not self._is_reconciled:
+            if waiting or is_due or must_compare:
                 self.check()
             self._delete_erased()
-            if not self._is_reconciled:
+            if must_compare:
                 self._reconcile()
             if is_periodic:
                 self._retry_awaited()
@@ -152,30 +154,34 @@ class ObjectMover:
         """Makes `finish_erasures` wait for a recent comparison of all objects that began after an
         erasure ended, in case the bucket was restored. Both times are block times. Listing a
         large bucket takes minutes, so the erasures up to `tip_ms` share that comparison."""
-        is_old = self._is_reconciled and self._rounds > self._reconciled_round + FRESH_ROUNDS
-        if is_old or erased_ms > self._requested_ms:
-            self._requested_ms, self._is_requested = max(erased_ms, tip_ms), True
+        if self._rounds > self._fresh_until:
+            self._is_reconciled = False
+        if erased_ms > self._requested_ms:
+            self._requested_ms = max(erased_ms, tip_ms)
 
-    async def finish_erasures(self, erased: Collection[bytes]) -> None:
+    async def finish_erasures(self, erased: Collection[bytes], erased_ms: int = 0) -> None:
         """Returns once the object store has no erased attachment and keeps no deleted objects.
         It is asked again for those in `erased`, in case it was restored since their deletion.
+        The comparison that was requested for `erased_ms` must be complete, but not later ones.
         Raises `Busy` if that cannot be confirmed now."""
         try:
             for _ in range(ERASURE_ROUNDS):
-                if await self._readers.run(lambda: self._is_clean(erased)):
+                if await self._readers.run(lambda: self._is_clean(erased, erased_ms)):
                     return
                 await asyncio.sleep(ROUND_S)
         except ObjectStoreProblem as problem:
             raise Busy(problem.code, problem.what) from None
+        if erased_ms:
+            self._fresh_until = self._rounds + RETRY_ROUNDS
         raise Busy("objects.failing", "the object store may still have erased attachments")
 
-    def _is_clean(self, erased: Collection[bytes]) -> bool:
+    def _is_clean(self, erased: Collection[bytes], erased_ms: int) -> bool:
         self._objects.check()
         self._check_unnamed()
         if self._attachments.erased_objects():
             return False
         probes = (self._objects.read(each, 0, 1) for each in self._until_closed(erased))
-        if self._is_requested or not self._is_reconciled:
+        if self._compared_ms < erased_ms or not self._is_reconciled:
             return False
         if is_restored := any(probes):
             self._is_reconciled = False
@@ -223,7 +229,7 @@ class ObjectMover:
 
     def _reconcile(self) -> None:
         """Compares the objects with the index, because either may come from an older copy."""
-        attachments, unnamed = self._attachments, None
+        attachments, unnamed, requested_ms = self._attachments, None, self._requested_ms
         indexed = ((digest, -1) for digest in attachments.moved())
         merged = self._until_closed(heapq.merge(indexed, self._objects.listing()))
         for digest, group in groupby(merged, key=lambda each: each[0]):
@@ -237,7 +243,8 @@ class ObjectMover:
                 attachments.mark_moved(digest, size)
             elif not (unnamed or attachments.is_moved(digest) or attachments.committed([digest])):
                 unnamed = digest
-        self.unnamed, self._reconciled_round, self._is_reconciled = unnamed, self._rounds, True
+        self._fresh_until = max(self._fresh_until, self._rounds + FRESH_ROUNDS)
+        self.unnamed, self._compared_ms, self._is_reconciled = unnamed, requested_ms, True
 
     def _retry_awaited(self) -> None:
         """Takes over objects that were wrong or missing only for a while. The peers may use the

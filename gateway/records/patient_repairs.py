@@ -36,7 +36,14 @@ from ledger.access.decision import Actor
 from ledger.access.task_queries import identity_changes
 from ledger.actions import Action
 from ledger.governance.succession import acting_for
-from ledger.identity.persons import are_separated, join_of, links_of, same_person, survivor
+from ledger.identity.persons import (
+    are_separated,
+    join_of,
+    joined_to,
+    links_of,
+    same_person,
+    survivor,
+)
 from ledger.identity.proxies import check_registered
 from ledger.ids import counterpart, new_record_id, owner_of
 from ledger.records.legal_holds import is_held
@@ -153,7 +160,9 @@ class PatientRepairs:
         found = await anext(self._patients(actor, theirs, required=False), None)
         card = [it for _, it in found or ()]
         current = [it for each, it in own if owner_of(each.id) == patient and not each.retracted]
-        for one in current or [{}]:
+        # A join that is repeated for the remaining records may have no Patient left to compare.
+        is_repeated = joined_to(decoded(self._backend.store.state), patient) == into
+        for one in current or ([] if is_repeated else [{}]):
             differing = [unproven(one, other, now_ms) for other in card or [{}]]
             if all(differing):
                 raise AnotherPerson(min(differing, key=len))

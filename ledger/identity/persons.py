@@ -107,7 +107,7 @@ def check_separation(state: EntryReader, entry: IdentityChangeEntry) -> None:
         raise Rejected("patient.separated_already", "other")
     if survivor(state, patient) == survivor(state, other) not in {patient, other}:
         raise Rejected("patient.merged_already", "other")
-    if joined_to(state, other) != patient:
+    if joined_to(state, other) != patient or survivor(state, other) != other:
         check_not_joined(state, other, "other")
 
 

@@ -77,7 +77,7 @@ def move(request: Request, action: RecordMove) -> None:
     if (
         change is None
         or change.status != "completed"
-        or change.patients[1] != other
+        or change.patients[1:2] != (other,)  # A change of keys may name only one patient.
         or not _assigns(request.state, action.change, change, action.record)
     ):
         raise Rejected("record.not_separated", "change")

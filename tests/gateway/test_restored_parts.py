@@ -30,6 +30,7 @@ from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureAttest, ErasureRequest
 from ledger.schema.consortium import StorageDeclare
 from node.assembly import assemble
+from node.backend import Busy
 from node.blocks.mempool import Mempool, MempoolLimits
 from node.blocks.references import catch_up_attachments, follow_block
 from node.clock import SystemClock
@@ -43,6 +44,7 @@ from node.operator.directory import Directory
 from node.operator.errors import AttachmentsOfOtherHistory
 from node.peer_events import PeerEvents
 from node.workers import ThreadWorkers
+from storage.attachments import AttachmentStore
 from storage.protocols import Position
 from storage.votes import VoteStore
 from tests.gateway.following import on_disk, running, settled
@@ -481,3 +483,30 @@ async def test_parts_of_another_history_are_refused(
             catch_up_attachments(fork.solo.store, harness.solo.attachments, header, None)
         with pytest.raises(AttachmentsOfOtherHistory):
             follow_block(harness.solo.attachments, header, (), ())
+
+
+@pytest.mark.parametrize("meanwhile", ["another erasure", "a long pause"])
+async def test_an_attestation_that_is_retried_can_use_the_listing_that_it_missed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, meanwhile: str
+) -> None:
+    for name, value in (("ERASURE_ROUNDS", 1), ("ROUND_S", 0), ("FRESH_ROUNDS", 2)):
+        monkeypatch.setattr(f"node.objects.{name}", value)
+    bucket: Any = Bucket("https://s3.example/documents")
+
+    async def attest(erased_ms: int) -> None:
+        mover.request_comparison(erased_ms, erased_ms)
+        await mover.finish_erasures((), erased_ms)
+
+    with (
+        closing(AttachmentStore.create(tmp_path / "attachments", lambda: 0)) as store,
+        closing(ObjectMover(store, bucket, tmp_path / "objects")) as mover,
+    ):
+        mover.work()
+        with pytest.raises(Busy):
+            await attest(1)
+        for _ in range(10 if meanwhile == "a long pause" else 1):
+            mover.work()
+        if meanwhile == "another erasure":
+            with pytest.raises(Busy):
+                await attest(2)
+        await attest(1)

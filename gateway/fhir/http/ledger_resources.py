@@ -67,6 +67,7 @@ from gateway.records.record_index_view import View
 from ledger import queries
 from ledger.access import patient_queries, task_queries
 from ledger.access.care_relationships import is_grantee, may_know_of
+from ledger.access.decision import EMERGENCY_PURPOSE
 from ledger.ids import grantee_of, new_case_id, owner_of, restricted_category
 from ledger.schema.consent import (
     ACCESS,
@@ -226,8 +227,7 @@ async def _confirm_consents(context: RequestContext, resource_type: str) -> None
     the access log rests on no consent, so it stays available."""
     if resource_type == "AuditEvent" and context.call.may(Scope.LEDGER_AUDIT):
         return
-    await context.confirm_consents()
-    if context.omitted.unconfirmed:
+    if not await context.call.is_current():
         raise Unavailable(NO_QUORUM, "too few validators are connected to confirm the consents")
 
 
@@ -396,7 +396,12 @@ def _unpaged(query: Query) -> Query:
 
 
 async def _find_others(context: RequestContext, query: Query) -> list[_Candidate]:
-    await _confirm_consents(context, query.type)
+    if (query.type, context.requester.purpose) != ("Consent", EMERGENCY_PURPOSE):
+        await _confirm_consents(context, query.type)
+    elif not await context.call.backend.confirm_current():
+        # An emergency must still find the Consents that are records, such as advance directives.
+        context.omitted.undecided = True
+        return []
 
     def fetch() -> list[_Candidate]:
         with context.view(logged_only=False) as view:

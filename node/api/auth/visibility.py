@@ -10,6 +10,7 @@ not unfiltered lists. Denied requests get the same response as entries that do n
 from typing import Final
 
 from ledger.access.care_relationships import may_know_of
+from ledger.identity.persons import same_person
 from ledger.identity.proxies import PROXY_KINDS, covers, is_active
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.schema.consent import APPOINTMENT
@@ -59,7 +60,7 @@ async def may_see(
                 state, caller, owner, call.next_block_ms(state), as_author=own
             ),
         )
-    await _confirm_appointments(call)
+    await confirm_appointment(call, owner)
     return await read_state(
         call,
         lambda state: acts_for(state, caller, owner, call.next_block_ms(state), power, category),
@@ -95,13 +96,16 @@ async def is_or_acts_for(call: Call, patient: bytes) -> bool:
 
     if caller == patient:
         return True
-    await _confirm_appointments(call)
+    await confirm_appointment(call, patient)
     return await read_state(call, is_appointed)
 
 
-async def _confirm_appointments(call: Call) -> None:
-    """Raises `Busy` if this node may have missed the end of a proxy's appointment."""
-    if not await call.is_current():
+async def confirm_appointment(call: Call, patient: bytes) -> None:
+    """Raises `Busy` if this node may have missed the end of the caller's appointment as a proxy.
+    Patients need no quorum to see their own records, including those under merged IDs."""
+    caller = call.authenticated.principal
+    own = await read_state(call, lambda state: same_person(decoded(state), caller))
+    if patient not in own and not await call.is_current():
         cause = "this node cannot reach enough validators to confirm the proxy's appointment"
         raise Busy("quorum.out_of_reach", cause)
 

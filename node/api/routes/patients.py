@@ -21,6 +21,7 @@ from ledger.authority import PRIVACY_OFFICER_KINDS, treats_patients
 from ledger.identity import key_changes
 from ledger.identity.changes import may_object
 from ledger.identity.persons import same_person
+from ledger.identity.proxies import PROXY_KINDS
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.care import CARE_PLAN, EMERGENCY, ERASURE, GOAL_REPORT, HOLD, CarePlanEntry
 from ledger.schema.consent import ACCESS_REQUEST, APPOINTMENT
@@ -34,7 +35,7 @@ from ledger.schema.identity_change import (
 from ledger.schema.table import Table
 from ledger.state import StateReader, decoded
 from node.api.auth.access import PATIENT_DATA, Scope
-from node.api.auth.visibility import check_owner, may_see, only_author
+from node.api.auth.visibility import check_owner, confirm_appointment, may_see, only_author
 from node.api.server.calls import Call
 from node.api.server.limits import RECORDS_SCAN_MAX
 from node.api.server.paging import or_404, read_page, read_state, to_page
@@ -188,7 +189,8 @@ async def get_identity_change(call: Call) -> ListedChange:
     change = call.arguments["id"]
     found = await read_state(call, lambda state: IDENTITY_CHANGE.get(decoded(state), change))
     entry = or_404(found, "change", "path.id")
-    for patient in entry.patients:
+    # The caller's own ID comes first, because only that needs no quorum.
+    for patient in sorted(entry.patients, key=lambda it: it != call.authenticated.principal):
         is_proposer = entry.proposer.principal == call.authenticated.principal
         if is_proposer or await _may_see_changes(call, patient):
             return ListedChange(change, entry)
@@ -197,6 +199,8 @@ async def get_identity_change(call: Call) -> ListedChange:
 
 async def _may_see_changes(call: Call, patient: bytes) -> bool:
     caller = call.authenticated
+    if caller.kind in PROXY_KINDS:
+        await confirm_appointment(call, patient)
 
     def is_involved(state: StateSnapshot) -> bool:
         view = decoded(state)

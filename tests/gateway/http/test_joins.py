@@ -178,3 +178,20 @@ async def test_officer_sees_who_made_the_details_fit_the_card(harness: Harness) 
     change = (await repair(harness, "join", pair, hospital=harness.b)).document["change"]
     (correction,) = change_of(harness, change).corrections
     assert correction.principal == harness.b.staff["clinician"].principal
+
+
+async def test_colleague_can_repeat_a_join_after_the_patient_resource_has_moved(
+    harness: Harness,
+) -> None:
+    card, wallet = await harness.liz()
+    guest = await admitted(harness)
+    await harness.grant(wallet)
+    pair = {"patient": guest[:32], "into": card.hex()}
+    first = (await repaired(harness, "join", pair, harness.b)).document["change"]
+    again = await repaired(harness, "join", pair, harness.b)
+    assert again.status == 200, again.body
+    assert again.document["change"] != first
+    await written(harness.b, result("late", f"Patient/{guest[:32]}"))
+    await harness.settled()
+    await harness.settled()
+    assert await results(harness.b, card) == ["late"]

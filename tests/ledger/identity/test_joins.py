@@ -155,3 +155,17 @@ def test_undoing_a_join_is_a_separation_under_the_same_rule(harness: Harness) ->
         == OK
     )
     assert not persons.are_separated(DecodedState(harness.state), person("anna"), person("guest"))
+
+
+def test_move_that_cites_a_change_of_keys_is_rejected(harness: Harness) -> None:
+    move = replace(move_of(harness), change=first_keys("anna").change)
+    assert harness.submit("gateway-b", move).code == "record.not_separated"
+
+
+def test_join_is_undone_only_through_the_id_that_was_joined(harness: Harness) -> None:
+    """A separation from a merged id would not end the join, so the records would return."""
+    assert harness.submit("gateway-b", registration("twin")).ok
+    assert harness.approved("gateway-b", merger("twin", "guest", "doctor-b")).ok
+    assert harness.approved("gateway-b", JOIN, "anna").code == OK
+    undo = separation("anna", "twin", NEW, actor="doctor-b")
+    assert harness.submit("doctor-b", undo).code == "patient.joined"

@@ -240,7 +240,9 @@ export function describe(resource, around = ALONE) {
     (each) => !each?.category || text(each, "category.coding.code") === "submitted",
   );
   const [value, exact] = [false, true].map((isExact) =>
-    isVoid(resource) ? "" : valueOf(resource, isExact) || money(total?.amount ?? total ?? resource?.totalGross),
+    isVoid(resource)
+      ? ""
+      : valueOf(resource, isExact) || money(total?.amount ?? total ?? resource?.totalGross),
   );
   const facts = {
     description: [text(resource, "description", "conclusion", "detail", "payload.contentString")],

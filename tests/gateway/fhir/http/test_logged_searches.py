@@ -386,3 +386,11 @@ async def test_a_cut_off_node_does_not_report_a_consent_as_active(
     monkeypatch.setattr(harness.b.solo, "confirm_current", AsyncMock(return_value=False))
     assert [(await harness.b.get(each)).status for each in paths] == [503] * 4
     assert (await harness.b.get(paths[1], who="auditor")).status == 200
+
+    # Anyone can claim an emergency. The search stays available, for advance directives.
+    emergency = {"Purpose-Of-Use": "ETREAT"}
+    search, *others = [await harness.b.get(each, headers=emergency) for each in paths]
+    assert [each.status for each in others] == [503] * 3
+    assert search.status == 200
+    assert b'"resourceType":"Consent"' not in search.body
+    assert b"search.incomplete" in search.body

@@ -1,9 +1,11 @@
 """Who is alerted to an identity change, and who can list it."""
 
+from unittest.mock import AsyncMock
+
 import pytest
 
 from client.wallets.wallet import Wallet
-from ledger.schema.identity_change import IdentityCancel
+from ledger.schema.identity_change import IdentityApprove, IdentityCancel, IdentityComplete
 from ledger.schema.person import PatientMerge, PatientSeparate
 from node.api.routes.alerts import alerts_of
 from tests.node.api.conftest import Node
@@ -53,3 +55,27 @@ async def test_every_id_concerned_is_alerted_and_sees_the_change(node: Node, kin
         assert await pending(path, each) == [(change.hex(), "objected")]
         assert (await node.get(single, each)).status == 200
     assert (await node.get(path, cast.patient)).status == 404
+
+
+async def test_a_merged_patient_needs_no_quorum_to_see_either_id(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cast = node.cast
+    patients = (cast.patient, cast.other_patient)
+    for each in patients:
+        assert (await node.solo.committed_now(node.transactions.register(each)[0])).ok
+    change = node.transactions.builder(cast.clinician).new_case(cast.patient.principal)
+    merge = PatientMerge(change, cast.clinician.principal, cast.other_patient.principal)
+    monkeypatch.setattr(node.solo, "confirm_current", AsyncMock(return_value=False))
+    for wallet, step in (
+        (cast.clinician, merge),
+        (cast.auditor, IdentityApprove(change, cast.auditor.principal)),
+        *((each, IdentityComplete(change)) for each in patients),
+    ):
+        builder = node.transactions.builder(wallet)
+        builder.add(step)
+        await committed(node, builder)
+        reply = await node.get(f"/v1/identity-changes/{change.hex()}", cast.other_patient)
+        assert reply.status == 200
+    path = f"/v1/patients/{cast.patient.principal.hex()}/records"
+    assert (await node.get(path, cast.other_patient)).status == 200

@@ -2,6 +2,7 @@
 and which of them a proxy can see."""
 
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -309,3 +310,15 @@ async def test_a_proxy_is_not_answered_from_before_a_revocation(
         await appointed(node, ProxyScope(("read",)), proxy, new=path == paths[0])
         assert (await node.get(path, node.cast.patient)).status == 200
         assert (await node.get(path, proxy)).status == (503 if is_cut_off else 404), path
+
+
+async def test_a_cut_off_node_shows_a_guardian_no_identity_changes(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    owner, _ = await with_a_record(node)
+    path = f"/v1/patients/{owner}/identity-changes"
+    await appointed(node, ProxyScope(("care",), guardian=True), node.cast.proxy)
+    assert (await node.get(path, node.cast.proxy)).status == 200
+    monkeypatch.setattr(node.solo, "confirm_current", AsyncMock(return_value=False))
+    assert (await node.get(path, node.cast.proxy)).status == 503
+    assert (await node.get(path, node.cast.patient)).status == 200
