@@ -39,7 +39,7 @@ from gateway.records.permitted_periods import GroupKey
 from gateway.records.reading import Opened
 from gateway.records.record_index_view import View
 from ledger.access.decision import EMERGENCY_PURPOSE
-from ledger.identity.persons import same_person
+from ledger.identity.persons import join_of, same_person
 from ledger.schema.fields import RESEARCH
 from ledger.state import StateReader, decoded
 from node.api.server.bodies import read_bounded, read_pairs
@@ -56,13 +56,15 @@ class OmittedRecords:
     A record may be corrupt, or its author's node may be down. The search then returns the other
     records with a warning. `undecided` is true if some consents have not been evaluated yet, and
     `unconfirmed` if the node may have missed a revocation. `unopened` is true if the patient whom a
-    search describes may have records that this gateway has not indexed.
+    search describes may have records that this gateway has not indexed. `joined` is true if it
+    names a pseudonym whose records move to another one.
     """
 
     def __init__(self) -> None:
         self.undecided = False
         self.unconfirmed = False
         self.unopened = False
+        self.joined = False
         self._errors: dict[bytes, ReadError] = {}
 
     def __contains__(self, record: bytes) -> bool:
@@ -103,6 +105,10 @@ class OmittedRecords:
         if self.unopened:
             text = "these details match no known patient, or records of theirs were not searched"
             fix = "find the Patient first, then search by their id"
+            yield Issue("incomplete", "search.incomplete", text, ("http.query",), fix, "warning")
+        if self.joined:
+            text = "this patient was joined to the id on their card, and records have moved there"
+            fix = "search by the id on the card, or by the patient's number once the move is done"
             yield Issue("incomplete", "search.incomplete", text, ("http.query",), fix, "warning")
         causes = Counter(errors.to_problem(each).issues[0] for each in self._errors.values())
         for cause, count in causes.items():
@@ -235,6 +241,7 @@ class RequestContext:
         ids = await self.in_thread(
             lambda: {one for it in patients for one in same_person(state, it)}
         )
+        self.omitted.joined |= await self.in_thread(lambda: any(join_of(state, it) for it in ids))
         groups, failed = await self.gateway.reader.log_search(
             self.requester, sorted(ids), self.gateway.record_index.inventory.covering
         )

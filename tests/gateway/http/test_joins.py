@@ -18,6 +18,8 @@ from tests.gateway.http.patients import agree, approve, change_of, repair, repai
 
 NO_KEYS = {"headers": {"Prefer": "no-demo-wallet"}}
 BY_NUMBER = "Patient?identifier=urn:hospital-a|Liz-b"
+NUMBERED = BY_NUMBER.replace("Patient?", "patient.")
+MOVED = b"joined to the id on their card"
 RESTRICTED = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "R"}
 
 
@@ -73,6 +75,11 @@ async def test_join_moves_everything_and_later_writes_follow(harness: Harness) -
     await harness.settled()
     await written(harness.b, result("earlier", "Patient/p-b", status="amended"))
     assert await results(harness.b, card) == ["earlier", "late", "later", "meanwhile", "secret"]
+    old = f"Patient/{guest[:32]}"
+    for path in (f"/AllergyIntolerance?patient={old}", f"/{old}/$everything", f"/{old}/$summary"):
+        assert MOVED in (await harness.b.get(path)).body, path
+    by_number = await harness.b.get(f"/AllergyIntolerance?{NUMBERED}")
+    assert (by_number.document["total"], b"incomplete" in by_number.body) == (1, False)
     assert (await harness.b.get("/Observation/earlier/_history")).document["total"] == 3
     assert (await harness.b.get(f"/Observation/{earlier}")).status == 410
     records = RECORD.page(harness.solo.store.state, card, 99)
@@ -117,6 +124,7 @@ async def test_write_during_a_move_is_repeated_and_the_move_resumes_after_a_rest
     await approve(harness, change)
     await agree(harness, change)
     await stuck.wait()
+    assert MOVED in (await harness.b.get(f"/Observation?{NUMBERED}")).body
     for subject in (BY_NUMBER, "Patient/p-b"):
         assert (await harness.b.put("/Observation/three", result("three", subject))).status == 503
     assert (await harness.b.post("/Patient", patient("Liz", "b"))).status == 503
