@@ -87,7 +87,7 @@ def _add_encounter(builder: Builder, pv1: Segment, trigger: str, visit: str) -> 
     period = builder.period(pv1, 44, 45)
     if trigger == "A13":
         period["end"] = DELETED
-    has_ended = isinstance(period.get("end"), str) and trigger != "A11"
+    has_ended = isinstance(period.get("end"), str) and trigger not in ("A11", "A38")
     doctors = builder.each(pv1, 7, datatypes.staff)
     elements = {
         "identifier": [{"type": coded("v2-0203", "VN"), "value": visit}],

@@ -5,7 +5,7 @@ import json
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from datetime import tzinfo
+from datetime import timedelta, tzinfo
 from typing import Any, Final
 
 from gateway.fhir.model.invariants import violations
@@ -18,6 +18,8 @@ from node.operator.hl7_senders import Sender
 
 RESOURCES_MAX: Final = 1_000
 WARNINGS_MAX: Final = 20
+_AHEAD_MAX: Final = timedelta(days=1)
+"""How far an event may be after its message, which allows for a wrong time zone."""
 DELETED: Final = object()
 """Stands for the value of a null field while a resource is built."""
 
@@ -33,14 +35,14 @@ class Builder:
         self._zone = zone
         self._added: dict[str, tuple[Converted, Segment]] = {}
         self._counts: Counter[str] = Counter()
-        sent = self.moment(message.header, 7)
-        event_time = self.moment(message.first("EVN"), 2) or sent
+        sent = self._sent = self.moment(message.header, 7)
+        event_time = self.past_moment(message.first("EVN"), 2) or sent
         if event_time is None:
             text = "the message has no valid time, so it cannot be ordered; send YYYYMMDDHHMMSS"
             raise Rejected(message.header.problem("hl7v2.no_time", text, 7))
         self._event_time, self._message_time = event_time, sent or event_time
         self._is_restricted = is_restricted(message.all("MSH", "ARV"))
-        self._is_visit_restricted = is_restricted(message.all("PV2"))
+        self._is_visit_restricted = is_restricted(message.all("PD1", "PV2"))
 
     def warn(self, segment: Segment, position: int, code: str, text: str) -> None:
         problem = segment.problem(code, text, position)
@@ -79,6 +81,12 @@ class Builder:
     def moment(self, segment: Segment, position: int) -> Moment | None:
         found = self.one(segment, position, lambda field: datatypes.moment(field, self._zone))
         return found if isinstance(found, Moment) else None
+
+    def past_moment(self, segment: Segment, position: int) -> Moment | None:
+        """Returns the time of an event, unless it is after its message and would block updates."""
+        found = self.moment(segment, position)
+        is_ahead = found and self._sent and found.earliest > self._sent.latest + _AHEAD_MAX
+        return None if is_ahead else found
 
     def time(self, segment: Segment, position: int) -> Any:
         """Converts a field to a dateTime, which may be only a date."""

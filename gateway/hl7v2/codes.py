@@ -45,7 +45,7 @@ YES_OR_NO: Final = {"Y": True, "N": False}
 
 PATIENT_CLASSES: Final = _table(EMER="E", IMP="I", AMB="O", PRENC="P")
 VISIT_STATUSES: Final = _table(
-    in_progress="A01 A02 A04 A06 A07 A12 A13", finished="A03", planned="A05", cancelled="A11"
+    in_progress="A01 A02 A04 A06 A07 A12 A13", finished="A03", planned="A05", cancelled="A11 A38"
 )
 """The status of a visit after each event. An update (A08) does not say what the status is."""
 ALLERGY_CATEGORIES: Final = _table(
@@ -89,6 +89,7 @@ _USUAL: Final = ("U", "L", "M", "N")
 CONFIDENTIALITY: Final = {
     "MSH": (26, _USUAL),
     "ARV": (3, ("DEM", "LOC", "PID-7", "PID-17", "NO", "OI")),
+    "PD1": (12, ("N",)),
     "PV2": (22, ("N",)),
     "DG1": (18, ("N",)),
     "ORC": (28, _USUAL),

@@ -14,20 +14,20 @@ from node.operator.hl7_senders import NEVER_IGNORED, Sender
 
 MERGES: Final = ("ADT^A40", "ADT^A47")
 _PERSONS_MAX: Final = 16
-_ADMISSIONS: Final = [f"ADT^A{each:02}" for each in (*range(1, 9), 11, 12, 13, 28, 31, 60)]
+_ADMISSIONS: Final = [f"ADT^A{each:02}" for each in (*range(1, 9), 11, 12, 13, 28, 31, 38, 60)]
 _MAPPERS: Final = {
     **dict.fromkeys(_ADMISSIONS, add_admission),
-    **dict.fromkeys(("MDM^T02", "MDM^T04", "MDM^T06", "MDM^T08", "MDM^T10"), add_document),
+    **dict.fromkeys((f"MDM^T{each:02}" for each in range(1, 12)), add_document),
     "ORU^R01": add_reports,
     "VXU^V04": add_vaccinations,
     "RDE^O11": add_prescriptions,
 }
 _COMMANDS: Final = {
     "ADT^A29": "erasure request",
-    "ADT^A41": "patient merge",
-    "ADT^A42": "patient merge",
+    "ADT^A23": "erasure request",
+    **dict.fromkeys((f"ADT^A{each}" for each in (37, 43, 44, 45)), "patient separate"),
 }
-"""The command that replaces an event of `NEVER_IGNORED`, unless it is `patient separate`."""
+"""The command that replaces an event of `NEVER_IGNORED`, unless it is `patient merge`."""
 
 
 def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
@@ -38,11 +38,11 @@ def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
     header = message.header
     kind = header.value(9)
     event = f"{kind}^{message.trigger}"
-    if event in NEVER_IGNORED:
-        command = _COMMANDS.get(event, "patient separate")
-        text = f"a message may not move, unlink or delete records; use `medlock {command}`"
+    if event in NEVER_IGNORED and event not in MERGES:
+        command = _COMMANDS.get(event, "patient merge")
+        text = f"this event may not merge, move, unlink or delete records; use `medlock {command}`"
         raise Rejected(header.problem("hl7v2.needs_staff", text, 9))
-    if kind in sender.ignore or event in sender.ignore:
+    if event not in MERGES and (kind in sender.ignore or event in sender.ignore):
         return Conversion(event)
     if event not in _MAPPERS and event not in MERGES:
         text = "the message type is not supported; stop sending it, or add it to the ignore setting"
@@ -50,6 +50,9 @@ def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
     if not re.fullmatch(r"2\.[3-8](\.[0-9])?", header.value(12)):
         text = "the version is not supported; send a version from 2.3 to 2.8"
         raise Rejected(header.problem("hl7v2.unsupported_version", text, 12), "AR")
+    if continued := message.all("ADD", "DSC"):
+        text = "a segment or the message is continued, so a value would be cut; send it whole"
+        raise Rejected(continued[0].problem("hl7v2.malformed", text))
     builder = Builder(message, sender, time_zone)
     persons = _persons(builder, message, event)
     if event in _MAPPERS:

@@ -79,10 +79,19 @@ def ordinal(field: Field) -> Number:
 
 def quantity(amount: str, unit: Field) -> Element:
     code = _code(unit.component(1))
-    if code and unit.component(3).upper() == "UCUM":
+    if code and unit.component(3).upper() == "UCUM" and not _has_exponent(unit):
         system = codes.SYSTEMS["UCUM"]
         return {"value": number(amount), "unit": code, "system": system, "code": code}
-    return {"value": number(amount), "unit": label(unit)}
+    return {"value": number(amount), "unit": unit_name(unit)}
+
+
+def unit_name(unit: Field) -> str:
+    return f"{unit.component(1)}^{unit.component(2)}" if _has_exponent(unit) else label(unit)
+
+
+def _has_exponent(unit: Field) -> bool:
+    """Returns whether the first delimiter is an unescaped power, as in `10^9/L` or `kg/m^2`."""
+    return bool(unit.component(1).endswith(("10", "m")) and re.match(r"-?\d", unit.component(2)))
 
 
 def quantity_range(low: str, high: str, unit: Field) -> Element:

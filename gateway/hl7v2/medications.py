@@ -4,15 +4,24 @@ from typing import Final
 
 from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import Builder, comment, is_restricted, key_of, required
-from gateway.hl7v2.datatypes import Element, identity, quantity, words
+from gateway.hl7v2.datatypes import Element, identity, quantity, unit_name, words
 from gateway.hl7v2.message import Message, Rejected, Segment
 from gateway.hl7v2.results import add_observations
 
 _UNKNOWN_AMOUNT: Final = "999"
-_TIMINGS_MAX: Final = 100
+_TIMINGS_MAX: Final = 1_000
 _AMOUNTS: Final = {23: "Rate", 25: "Strength"}
 """The further amounts in RXE, each of which is followed by its unit."""
-_TIMING_DETAILS: Final = {2: "Quantity", 4: "Times", 5: "Interval", 6: "Duration", 10: "Condition"}
+_TIMING_DETAILS: Final = {
+    2: "Quantity",
+    4: "Times",
+    5: "Interval",
+    6: "Duration",
+    9: "Priority",
+    10: "Condition",
+    14: "Total occurrences",
+}
+_DOSE_DETAILS: Final = {6: "Form", 19: "Total daily dose", 22: "Dose per"}
 
 
 def add_vaccinations(builder: Builder, message: Message) -> None:
@@ -32,6 +41,7 @@ def _add_vaccination(builder: Builder, group: Message, options: Element) -> None
     day = builder.one(rxa, 3, datatypes.date)
     key = key_of(vaccine, required(day if isinstance(day, str) else "", rxa, 3, "date"))
     status = builder.code(rxa, 20, codes.VACCINATION_STATUSES)
+    status = status or ("not-done" if identity(rxa.field(18)) else None)  # The patient declined it.
     if rxa.value(21) == "D":
         status = "entered-in-error"
     elif rxa.value(21) == "A":  # The vaccination may have been deleted before.
@@ -61,6 +71,9 @@ def _add_vaccination(builder: Builder, group: Message, options: Element) -> None
 
 def add_prescriptions(builder: Builder, message: Message) -> None:
     """Adds the resources of an RDE message."""
+    if len(message.all("TQ1")) > _TIMINGS_MAX:
+        text = f"the message has over {_TIMINGS_MAX} TQ1 segments; send it in several parts"
+        raise Rejected(message.first("TQ1").problem("hl7v2.too_large", text))
     for order in message.split("ORC"):
         if order.header.name == "ORC":
             _add_prescription(builder, order)
@@ -75,8 +88,8 @@ def _add_prescription(builder: Builder, order: Message) -> None:
     number = required(orc.value(2), orc, 2, "order number")
     # What precedes the RXE is the request, which the pharmacy may have changed.
     encoded = order.split("RXE")[-1]
-    if len(order.all("RXE")) > 1 or len(encoded.all("TQ1")) > _TIMINGS_MAX:
-        text = f"an order may have one RXE and {_TIMINGS_MAX} TQ1 segments; send further orders"
+    if len(order.all("RXE")) > 1:
+        text = "the order has several RXE segments; send an ORC before each"
         raise Rejected(orc.problem("hl7v2.malformed", text))
     status = codes.ORDER_CONTROLS.get(orc.value(1)) or builder.code(orc, 5, codes.ORDER_STATUSES)
     ingredients = [
@@ -127,10 +140,11 @@ def _dosages(builder: Builder, encoded: Message, orc: Segment) -> list[Element]:
             rxe, 3, "hl7v2.kept_as_text", "the dose is not a number, so it is kept as text"
         )
         amount = " to ".join(filter(None, (rxe.text(3), rxe.text(4))))
-        details.append({"text": f"Dose: {amount} {datatypes.label(unit)}"})
+        details.append({"text": f"Dose: {amount} {unit_name(unit)}"})
     for position, name in _AMOUNTS.items():
         if amount := rxe.text(position):
-            details.append({"text": f"{name}: {amount} {datatypes.label(rxe.field(position + 1))}"})
+            details.append({"text": f"{name}: {amount} {unit_name(rxe.field(position + 1))}"})
+    details += _details(rxe, _DOSE_DETAILS)
     # Instructions are coded values, but most senders put free text there.
     instructions = rxe.text(7, lines=True).lstrip(rxe.encoding.component)
     route = builder.concept(encoded.first("RXR"), 1)
@@ -138,12 +152,15 @@ def _dosages(builder: Builder, encoded: Message, orc: Segment) -> list[Element]:
     return dosages
 
 
-def _timed_dosage(builder: Builder, tq1: Segment) -> Element:
-    details = [
-        f"{name}: {words(each)}"
-        for position, name in _TIMING_DETAILS.items()
-        for each in tq1.repetitions(position)
+def _details(segment: Segment, names: dict[int, str]) -> list[Element]:
+    return [
+        {"text": f"{name}: {words(each)}"}
+        for position, name in names.items()
+        for each in segment.repetitions(position)
     ]
+
+
+def _timed_dosage(builder: Builder, tq1: Segment) -> Element:
     pattern = ", ".join(words(each) for each in tq1.repetitions(3))
     return {
         "timing": {
@@ -151,5 +168,8 @@ def _timed_dosage(builder: Builder, tq1: Segment) -> Element:
             "repeat": {"boundsPeriod": builder.period(tq1, 7, 8)},
         },
         "asNeededBoolean": tq1.value(9) == "PRN" or None,
-        "additionalInstruction": [{"text": each} for each in (*details, tq1.text(11, lines=True))],
+        "additionalInstruction": [
+            *_details(tq1, _TIMING_DETAILS),
+            {"text": tq1.text(11, lines=True)},
+        ],
     }

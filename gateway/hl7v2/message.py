@@ -23,6 +23,7 @@ NULL: Final = '""'
 
 _HEADER: Final = re.compile(r"MSH([!#-/:-@\[-`{-~])([!#-/:-@\[-`{-~]{4,5}?)\1")
 _SEGMENT_NAME: Final = re.compile(r"[A-Z][A-Z0-9]{2}")
+_MAPPED: Final = "MSH|EVN|PID|PD1|MRG|ARV|PV[12]|AL1|IAM|DG1|ORC|OB[RX]|NTE|TXA|RX[ACEOR]|TQ1"
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 
 
@@ -68,10 +69,14 @@ class Encoding:
         self._meanings |= {".br": "\n", ".sp": "\n", "H": "", "N": ""}
         escape = re.escape(self.escape)
         self._sequence = re.compile(rf"{escape}([FSRETHN]|\.br|\.sp|X[0-9A-Fa-f]{{2,64}}){escape}")
+        # The mapping reads a field several times, and a long one can be full of escapes.
+        self._unescaped: dict[str, str] = {}
 
     def unescape(self, text: str) -> str:
         """Resolves the known escape sequences and keeps all others. The text never grows."""
-        return self._sequence.sub(self._meaning, text) if self.escape in text else text
+        if self.escape in text and text not in self._unescaped:
+            self._unescaped[text] = self._sequence.sub(self._meaning, text)
+        return self._unescaped.get(text, text)
 
     def _meaning(self, sequence: re.Match[str]) -> str:
         if sequence[1] in self._meanings:
@@ -208,8 +213,11 @@ def parse(data: bytes, charset: str = "UTF-8") -> Message:
         text = "the message does not start with MSH and five different delimiters, such as |^~\\&"
         raise Rejected(header.problem("hl7v2.malformed", text), "AR")
     delimiters = header.encoding.delimiters
-    if len(data) > MESSAGE_BYTES_MAX or sum(map(data.count, delimiters.encode())) > DELIMITERS_MAX:
-        text = f"the message has over 8 MiB or {DELIMITERS_MAX} delimiters; send it in parts"
+    counts = [data.count(each) for each in delimiters.encode()]
+    # A repetition takes about as long to convert as a segment.
+    if len(data) > MESSAGE_BYTES_MAX or sum(counts) > DELIMITERS_MAX or counts[2] > SEGMENTS_MAX:
+        text = f"the message has over 8 MiB, {DELIMITERS_MAX} delimiters or {SEGMENTS_MAX} "
+        text += "repetitions; send it in parts"
         raise Rejected(Problem("hl7v2.too_large", text))
     codec = CHARSETS.get((header.value(18) or charset).upper(), "")
     content = _decoded(data, codec)
@@ -235,8 +243,8 @@ def _decoded(data: bytes, codec: str) -> str | None:
 
 def _lines(content: str, separator: str) -> list[str]:
     if re.match(r"[^\r\n]*+\r", content):
-        # A line feed is then part of a text, unless it would hide a patient or a result.
-        ending = rf"\r[\r\n]*|\n(?=(?:MSH|PID|ORC|OBR|OBX){re.escape(separator)})"
+        # A line feed is then part of a text, unless it would hide a segment that is mapped.
+        ending = rf"\r[\r\n]*|\n(?=(?:{_MAPPED}){re.escape(separator)})"
     else:
         ending = r"[\r\n]+"
     lines = re.split(ending, content.rstrip("\r\n"), maxsplit=SEGMENTS_MAX)

@@ -20,6 +20,10 @@ RESTRICTED: Final[Resource] = {
     "system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality",
     "code": "R",
 }
+NO_CONTENT: Final[list[Value]] = [{"attachment": {"title": "The content was not received"}}]
+"""The content of a document that only a notification, replacement or withdrawal has named."""
+UNIT_NOTE: Final = "Unit: "
+"""The start of the note that has the unit of a value that is kept as text."""
 _CHOICES: Final = ("value", "deceased", "occurrence")
 _UNFINISHED: Final = ("registered", "partial", "preliminary")
 _ATTACHMENTS: Final = ("content.attachment", "presentedForm")
@@ -112,7 +116,8 @@ def apply(
     urls = {each.get("id"): each.get("url") for _, each in objects_at(before, _ATTACHMENTS)}
     known = {name: str(urls[name[-36:]]) for name in converted.binaries if name[-36:] in urls}
     changes = _resolved(converted.changes, {**references, **known})
-    if is_older(converted, before):
+    is_late = is_older(converted, before)
+    if is_late and before.get("content") != NO_CONTENT:
         # A late report can bring a result that no other had, and the stored report must list it.
         results = _union(before.get("result"), changes.get("result"))
         return (
@@ -121,11 +126,13 @@ def apply(
             else {}
         )
     after = _merged(converted, before, changes)
+    if is_late:  # A late document brings its content, but not its former status.
+        after |= {name: each for name, each in before.items() if name not in ("content", "meta")}
     if after == before:
         return {}
     new = {name: each for name, each in converted.binaries.items() if name not in known}
     binaries = {name: _resolved(each, references) for name, each in new.items()}
-    return {converted.placeholder: stamped(converted, after), **binaries}
+    return {converted.placeholder: after if is_late else stamped(converted, after), **binaries}
 
 
 def is_older(converted: Converted, stored: Resource) -> bool:
@@ -166,6 +173,8 @@ def _merged(converted: Converted, stored: Resource, changes: Resource) -> Resour
     merged = {"resourceType": converted.type, **converted.defaults, **stored}
     if _value(changes) not in ({}, _value(stored)):
         merged.pop("interpretation", None)  # The flag of the earlier value would be misleading.
+        notes = objects_at(stored, ("note",))
+        merged["note"] = [it for _, it in notes if not str(it.get("text")).startswith(UNIT_NOTE)]
     statuses = objects_at(stored, ("verificationStatus.coding",))
     if any(each.get("code") == "entered-in-error" for _, each in statuses):
         del merged["verificationStatus"]  # An allergy or diagnosis that is sent again is valid.

@@ -12,13 +12,15 @@ from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import DELETED, Builder, comment, is_restricted, key_of, required
 from gateway.hl7v2.datatypes import Element, coded, identity, quantity
 from gateway.hl7v2.message import Field, Message, Rejected, Segment
-from gateway.hl7v2.resources import placeholder_of
+from gateway.hl7v2.resources import NO_CONTENT, UNIT_NOTE, placeholder_of
 
 _NUMBER_LENGTH_MAX: Final = 256
 _LINES: Final = ("TX", "FT")
 _COMPARATORS: Final = ("", "=", "<", "<=", ">", ">=")
 _WITHDRAWN: Final = ("D", "W")
 _DEFAULTS: Final = {"status": "unknown", "code": {"text": "Unnamed"}}
+_DOCUMENT_DEFAULTS: Final = {"status": "current", "content": NO_CONTENT}
+_WITH_CONTENT: Final = ("T02", "T04", "T06", "T08", "T10")
 
 
 def add_reports(builder: Builder, message: Message) -> None:
@@ -52,7 +54,7 @@ def _add_report(
     # The susceptibility reports of one culture differ only in their parent result.
     parent = (obr.field(26).component(1, 1), obr.value(26, 2))
     key = builder.numbered(number[1], identity(obr.field(4)), *parent)
-    options: Element = {"event_time": builder.moment(obr, 22), "is_restricted": restricted}
+    options: Element = {"event_time": builder.past_moment(obr, 22), "is_restricted": restricted}
     code = builder.concept(obr, 4)
     shared = {"effectiveDateTime": builder.time(obr, 7), "issued": builder.instant(obr, 22)}
     files = _Files(builder, key)
@@ -91,11 +93,10 @@ def add_observations(
         files = _Files(builder, own)
         if not files.add(obx):
             _add_observation(builder, each, key, shared, options)
-        elif files.binaries:
-            elements = {"status": "current", "type": builder.concept(obx, 3), **files.document()}
-            builder.add(
-                each, "DocumentReference", own, elements, binaries=files.binaries, **options
-            )
+        else:
+            status = "current" if files.binaries else "entered-in-error"
+            elements = {"status": status, "type": builder.concept(obx, 3)}
+            files.add_document(each, elements, **options)
 
 
 def _results(group: Message) -> Iterator[Message]:
@@ -116,7 +117,7 @@ def _add_observation(
 ) -> Element:
     obx = result.header
     value = _value(builder, result)
-    unit = datatypes.label(obx.field(6)) if isinstance(value.get("valueString"), str) else ""
+    unit = datatypes.unit_name(obx.field(6)) if isinstance(value.get("valueString"), str) else ""
     elements = {
         **shared,
         **value,
@@ -127,7 +128,7 @@ def _add_observation(
         "referenceRange": [{"text": builder.one(obx, 7, lambda _: obx.text(7))}],
         "interpretation": builder.each(obx, 8, _interpretation),
         "performer": builder.each(obx, 16, datatypes.staff),
-        "note": [{"text": comment(result)}, {"text": unit and f"Unit: {unit}"}],
+        "note": [{"text": comment(result)}, {"text": unit and UNIT_NOTE + unit}],
     }
     key = builder.numbered(parent, identity(obx.field(3)), obx.value(4))
     return builder.add(result, "Observation", key, elements, defaults=_DEFAULTS, **options)
@@ -182,22 +183,21 @@ def _typed_value(builder: Builder, obx: Segment, kind: str) -> Element:
 def add_document(builder: Builder, message: Message) -> None:
     """Adds the document of an MDM message. Its text is the first attachment."""
     txa = message.first("TXA")
-    number = required(identity(txa.field(12)) or txa.value(12, 3), txa, 12, "document number")
-    key = key_of(*(txa.value(12, position) for position in (1, 2, 3)))
+    (number, key), (parent, parent_key) = _document_number(txa, 12), _document_number(txa, 13)
+    required(number, txa, 12, "document number")
     files = _Files(builder, key)
     lines = []
     for result in message.groups("OBX"):
         if not files.add(result.header) and result.header.value(11) not in _WITHDRAWN:
-            unit = datatypes.label(result.header.field(6))
+            unit = datatypes.unit_name(result.header.field(6))
             lines.append(f"{_text(result)} {unit}" if unit else _text(result))
         lines += [each.text(3, lines=True) for each in result.all("NTE")]
     if (text := "\n".join(lines)).strip():
         files.attach("text/plain; charset=utf-8", text.encode(), "", position=0)
-    if not files.binaries:
+    if not files.binaries and message.trigger in _WITH_CONTENT:
         warning = "the document has no content; send it in OBX-5"
         raise Rejected(message.first("OBX").problem("hl7v2.no_content", warning, 5))
     elements = {
-        **files.document(),
         "masterIdentifier": {"value": number},
         "status": builder.code(txa, 19, codes.DOCUMENT_AVAILABILITIES),
         "docStatus": builder.code(txa, 17, codes.DOCUMENT_STATUSES),
@@ -205,12 +205,22 @@ def add_document(builder: Builder, message: Message) -> None:
         "date": builder.instant(txa, 6) or builder.instant(txa, 4),
         "author": builder.each(txa, 9, datatypes.staff),
     }
-    if parent := txa.value(13):
-        code = "replaces" if message.trigger == "T10" else "appends"
-        elements["relatesTo"] = [{"code": code, "target": {"identifier": {"value": parent}}}]
     source = Message([txa, *message.all("ORC", "TXA")])
-    options = {"defaults": {"status": "current"}, "binaries": files.binaries}
-    builder.add(source, "DocumentReference", key, elements, **options)
+    if message.trigger == "T11":
+        elements["status"] = "entered-in-error"
+    if parent not in ("", number) and message.trigger in ("T02", "T05", "T06", "T09", "T10"):
+        code = "replaces" if message.trigger in ("T09", "T10") else "appends"
+        elements["relatesTo"] = [{"code": code, "target": {"identifier": {"value": parent}}}]
+        if code == "replaces":
+            replaced = {"masterIdentifier": {"value": parent}, "status": "superseded"}
+            _Files(builder, parent_key).add_document(source, replaced)
+    files.add_document(source, elements)
+
+
+def _document_number(txa: Segment, position: int) -> tuple[str, str]:
+    """Returns a document's number, which may be empty, and its key."""
+    parts = [txa.value(position, each) for each in (1, 2, 3)]
+    return identity(txa.field(position)) or parts[2], key_of(*parts)
 
 
 class _Files:
@@ -225,17 +235,22 @@ class _Files:
 
     def add(self, obx: Segment) -> bool:
         """Attaches the encapsulated data in `obx`. Returns false if it has none that is valid."""
+        if obx.value(2) != "ED":
+            return False
         try:
-            files = [_decoded(each) for each in obx.repetitions(5)] if obx.value(2) == "ED" else []
+            files = [_decoded(each) for each in obx.repetitions(5)]
         except ValueError:
             return False
-        for media_type, data in files:
-            if obx.value(11) in _WITHDRAWN:
-                self.attachments.append(DELETED)
-            else:
-                self.attach(media_type, data, datatypes.label(obx.field(3)), len(self.attachments))
-            self._sequences.add(obx.sequence)
-        return bool(files)
+        if obx.value(11) in _WITHDRAWN:
+            self.attachments.append(DELETED)
+        elif files:
+            title = datatypes.label(obx.field(3))
+            for media_type, data in files:
+                self.attach(media_type, data, title, len(self.attachments))
+        else:
+            return False
+        self._sequences.add(obx.sequence)
+        return True
 
     def covers(self, group: Message) -> bool:
         """Returns whether the comments in `group` belong to no Observation."""
@@ -254,9 +269,12 @@ class _Files:
             link = {"id": url.removeprefix("urn:uuid:"), "url": url, "size": Number(str(len(data)))}
             self.attachments.insert(position, {**link, "contentType": media_type, "title": title})
 
-    def document(self) -> Element:
-        content = [{"attachment": each} for each in self.attachments]
-        return {"subject": self._builder.patient, "content": content}
+    def add_document(self, source: Message, elements: Element, **options: Any) -> None:
+        """Adds the owner as a DocumentReference. Without files, its stored content stays."""
+        content = [{"attachment": each} for each in self.attachments if each is not DELETED]
+        elements = {**elements, "subject": self._builder.patient, "content": content}
+        options |= {"defaults": _DOCUMENT_DEFAULTS, "binaries": self.binaries}
+        self._builder.add(source, "DocumentReference", self._owner, elements, **options)
 
 
 def _decoded(field: Field) -> tuple[str, bytes]:

@@ -17,8 +17,10 @@ CHARSETS: Final = {
     **{f"8859/{part}": f"iso8859-{part}" for part in (*range(1, 10), 15)},
 }
 """The Python codec for each supported character set of HL7 table 0211."""
-NEVER_IGNORED: Final = frozenset(f"ADT^A{each}" for each in (29, 37, 41, 42, 43, 44, 45))
-"""The events that move, unlink or delete data. Ignoring one would leave wrong records."""
+NEVER_IGNORED: Final = frozenset(
+    f"ADT^A{each}" for each in (18, 23, 24, 29, 30, *range(34, 38), *range(39, 52))
+)
+"""The events that merge, move, unlink or delete data. Ignoring one would leave wrong records."""
 
 
 @dataclass(frozen=True, slots=True)

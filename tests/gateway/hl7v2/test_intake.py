@@ -509,3 +509,22 @@ async def test_preliminary_and_final_reports_end_the_same_in_any_order(
     assert [each["status"] for each in results] == ["final"] * 10
     listed = sorted(it["reference"] for each in reports for it in each["result"])
     assert (len(reports), listed) == (2, sorted(f"Observation/{it['id']}" for it in results))
+
+
+@pytest.mark.long
+async def test_late_original_of_a_replaced_document_stays_superseded(ward: Ward) -> None:
+    def document(trigger: str, minute: int, numbers: str, *more: str) -> bytes:
+        return message(f"MDM^{trigger}", minute, pid(), f"TXA|1|DS{'|' * 10}{numbers}", *more)
+
+    await ward.accept(
+        document("T10", 2, "D2|D1", "OBX|1|TX|T||second"),
+        document("T02", 1, "D1|||||||AV", "OBX|1|TX|T||first"),
+        document("T11", 3, "D2||||||R"),
+    )
+    found = {
+        each["masterIdentifier"]["value"]: (each["status"], each["restricted"])
+        for each in await ward.stored("DocumentReference")
+        if each["content"][0]["attachment"]["url"].startswith("Binary/")
+    }
+    assert found == {"D1": ("superseded", False), "D2": ("entered-in-error", True)}
+    assert sorted(each["restricted"] for each in await ward.stored("Binary")) == [False, True]

@@ -13,7 +13,7 @@ import pytest
 from client.fhir_json import Number, canonical
 from gateway.fhir.model.labels import is_labeled
 from gateway.fhir.model.validation import validate
-from gateway.hl7v2.conversion import convert
+from gateway.hl7v2.conversion import MERGES, convert
 from gateway.hl7v2.message import Rejected, parse, read_header
 from gateway.hl7v2.resources import Conversion, apply
 from node.operator.hl7_senders import NEVER_IGNORED, Sender
@@ -164,6 +164,11 @@ def test_results_are_updated_by_key_and_stay_listed() -> None:
     assert len(store.one("DiagnosticReport")["result"]) == 4
 
 
+def test_a_new_value_does_not_inherit_the_unit_of_a_text() -> None:
+    sent = (frame("ORU^R01", OBR, f"OBX|1|NM|GLU||{each}") for each in ("high|mmol/L", "540|mg/dL"))
+    assert "note" not in Store(*sent).one("Observation")
+
+
 def test_a_deleted_value_takes_its_flag_along() -> None:
     sent = (frame("ORU^R01", OBR, f"OBX|1|NM|NA||{each}") for each in ("160|||H", '""'))
     assert not {"valueQuantity", "interpretation"} & Store(*sent).one("Observation").keys()
@@ -253,6 +258,78 @@ def test_a_binary_is_written_only_when_its_content_is_new() -> None:
     assert Store().send(frame("ORU^R01", OBR, PDF)) == ["Patient", "DiagnosticReport", "Binary"]
 
 
+@pytest.mark.parametrize(
+    "first",
+    [
+        frame("ORU^R01", segment("OBR", f3="F1", f22="20420301100000"), "OBX|1|ST|K||old"),
+        frame("ORU^R01", "EVN||20240401080000", "OBR|1||F1", "OBX|1|ST|K||old"),
+    ],
+    ids=range(2),
+)
+def test_a_time_in_the_future_does_not_block_later_messages(first: bytes) -> None:
+    later = ("EVN||20240301100000", "OBR|1||F1", "OBX|1|ST|K||new")
+    store = Store(first, frame("ORU^R01", *later, at="20240301100500"))
+    assert store.one("Observation")["valueString"] == "new"
+
+
+@pytest.mark.parametrize("unit", ["10^9/L", "x10^3/uL", "kg/m^2", "/mm^3", "10^-3"])
+def test_an_unescaped_exponent_stays_in_its_unit(unit: str) -> None:
+    results = (f"OBX|1|NM|A||4|{unit}", f"OBX|2|NM|B||4|{unit}^UCUM", f"OBX|3|ST|C||few|{unit}")
+    *numbers, text = Store(frame("ORU^R01", OBR, *results)).all("Observation")
+    assert [each["valueQuantity"] for each in numbers] == [amount("4") | {"unit": unit}] * 2
+    assert text["note"] == [{"text": f"Unit: {unit}"}]
+
+
+@pytest.mark.parametrize(
+    ("event", "txa", "expected"),
+    [
+        ("T11", [TXA], {"status": "entered-in-error"}),
+        ("T10", ["TXA|1|DS||||||||||D2|D1", PDF], {"status": "superseded"}),
+        ("T09", ["TXA|1|DS||||||||||D2|D1"], {"status": "superseded"}),
+        ("T10", [f"{TXA}|D1", PDF], {"status": "current"}),
+        ("T06", ["TXA|1|DS||||||||||D2|D1", PDF], {"status": "current"}),
+        ("T03", [f"{TXA}|||||LA"], {"status": "current", "docStatus": "final"}),
+    ],
+)
+def test_a_document_follows_its_events_in_any_order(
+    event: str, txa: list[str], expected: dict[str, str]
+) -> None:
+    original = frame("MDM^T02", f"{TXA}|||||PA||AV", PDF)
+    change = frame(f"MDM^{event}", *txa, at="20240301110000")
+    for store in (Store(original, change), Store(change, original)):
+        documents = store.all("DocumentReference")
+        (first,) = (each for each in documents if each["masterIdentifier"]["value"] == "D1")
+        assert expected.items() <= first.items()
+        assert first["content"][0]["attachment"]["url"] in store.resources
+        assert store.send(original) == store.send(change) == []
+
+
+@pytest.mark.parametrize("value", [PDF.rpartition("|")[2], "", '""'])
+def test_a_withdrawn_file_is_no_longer_current(value: str) -> None:
+    withdrawn = f"OBX|1|ED|REP^Report||{value}||||||D"
+    store = Store(frame("ORU^R01", PDF, OBR, PDF), frame("ORU^R01", withdrawn, OBR, withdrawn))
+    assert store.one("DocumentReference")["status"] == "entered-in-error"
+    assert "presentedForm" not in store.one("DiagnosticReport")
+    assert store.all("Observation") == []
+
+
+def test_a_refused_vaccination_and_a_canceled_preadmission_did_not_happen() -> None:
+    refused = segment("RXA", f3="20240101", f5="03^MMR^CVX", f18="00^Parental decision")
+    assert Store(frame("VXU^V04", refused)).one("Immunization")["status"] == "not-done"
+    store = Store(*(frame(f"ADT^{each}", segment("PV1", f19="V1")) for each in ("A05", "A38")))
+    assert store.one("Encounter")["status"] == "cancelled"
+
+
+def test_a_prescription_keeps_what_limits_its_dose() -> None:
+    drug = segment("RXE", f2="M^Morphine", f3="2", f5="mg", f6="^Retard", f19="20^mg", f22="H1")
+    timing = segment("TQ1", f9="S~PRN", f14="6")
+    order = Store(frame("RDE^O11", "ORC|NW|P1", drug, timing)).one("MedicationRequest")
+    assert [each["text"] for each in order["dosageInstruction"][0]["additionalInstruction"]] == [
+        *("Priority: S", "Priority: PRN", "Total occurrences: 6"),
+        *("Form: Retard", "Total daily dose: 20 mg", "Dose per: H1"),
+    ]
+
+
 def test_a_prescription_keeps_its_dose_until_it_is_stopped() -> None:
     drug = segment("RXE", f1="1^BID", f2="A^Aspirin", f3="1-2", f5="tablet", f25="81", f26="mg")
     store = Store(frame("RDE^O11", "ORC|NW|P1", drug), frame("RDE^O11", "ORC|DC|P1"))
@@ -279,8 +356,11 @@ VISIT = (segment("PV1", f19="V1"), "AL1|1||P", "DG1|1||X")
         (frame("MDM^T02", SECRET_ORDER, TXA, PDF), "R"),
         (frame("ADT^A01", *VISIT, segment("DG1", f3="Y", f18="Y")), "---R"),
         (frame("ADT^A01", *VISIT, segment("PV2", f22="Y")), "R-R"),
+        (frame("ADT^A01", segment("PD1", f12="Y"), *VISIT), "R-R"),
+        (frame("ADT^A01", "\n".join((*VISIT, "ARV|1|A|PSY"))), "RRR"),
+        (frame("MDM^T03", f"{TXA}||||||V"), "R"),
     ],
-    ids=range(9),
+    ids=range(12),
 )
 def test_what_a_message_restricts_gets_a_security_label(data: bytes, expected: str) -> None:
     conversion = converted(data)
@@ -306,13 +386,15 @@ def test_a_doubtful_time_gets_a_warning(time: str, code: str) -> None:
 VALID = frame("ORU^R01", OBR, RESULT)
 REJECTED = {
     "AR malformed": [b"", b"PID|1", VALID.replace(b"^~", b"^^", 1), VALID.replace(b"|", b"a")],
-    "AE malformed": [VALID + b"\rsecond line of a text"],
+    "AE malformed": [VALID + b"\r" + each for each in (b"second line", b"ADD|0.5", b"DSC|1")],
     "AE charset": [VALID + b"\xe4", VALID + b"\x00", VALID.replace(b"2.5", b"2.5||||||EBCDIC")],
     "AE several_messages": [VALID + joint + VALID for joint in (b"\r", b"\n", b"")],
     "AE several_patients": [VALID + joint + PID.encode() for joint in (b"\r", b"\n", b"\r\n ")],
     "AE too_large": [
         frame("ORU^R01", OBR, *[RESULT] * 999),
         frame("ADT^A28", pid=PID + "~F" * 100),
+        frame("ORU^R01", OBR, *[f"{RESULT}|||{'H~' * 99}"] * 102),
+        frame("RDE^O11", *["ORC|NW|P1", "RXE||A", *["TQ1|1"] * 100] * 11),
     ],
     "AE invalid": [frame("ORU^R01", OBR, "OBX|1|TX|K||" + "x" * (1 << 20) + "x")],
     "AE no_patient_number": [
@@ -341,10 +423,17 @@ def test_a_faulty_message_is_rejected(expected: str) -> None:
 def test_an_event_that_moves_records_cannot_be_ignored() -> None:
     sender = replace(SENDER, ignore=("ADT",))
     assert converted(frame("ADT^A20"), sender) == Conversion("ADT^A20")
-    for event in NEVER_IGNORED:
+    older = (f"ADT^A{each}" for each in (18, 23, 24, 30, 34, 35, 36, 39, 46, 48, 49, 50, 51))
+    for event in (*NEVER_IGNORED.difference(MERGES), *older):
         with pytest.raises(Rejected) as caught:
             converted(frame(event), sender)
         assert "use `medlock " in caught.value.problem.text
+
+
+def test_ignoring_a_type_does_not_ignore_its_merges() -> None:
+    sender = replace(SENDER, ignore=("ADT",))
+    for event in MERGES:
+        assert converted(frame(event, "MRG|8^^^HOSP"), sender).persons
 
 
 def test_other_delimiters_and_character_sets_give_the_same_resources() -> None:
