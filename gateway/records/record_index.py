@@ -28,7 +28,7 @@ from gateway.fhir.index.index import Index, IndexedRecord, PastVersion
 from gateway.fhir.index.search import SEARCH_S_MAX
 from gateway.fhir.model.demographics import demographics_of
 from gateway.fhir.model.identity import to_pseudonym, to_record
-from gateway.fhir.model.meta import with_meta
+from gateway.fhir.model.meta import is_ledgers, with_meta, with_origin
 from gateway.fhir.model.names import source_of
 from gateway.fhir.model.ownership import SHAREABLE_TYPES
 from gateway.fhir.model.search.entry import Entry
@@ -103,7 +103,9 @@ def _resource(content: bytes) -> dict[str, Value] | None:
     if not isinstance(resource, dict):
         return None
     name = resource.get("resourceType")
-    return resource if isinstance(name, str) and _TYPE.fullmatch(name) else None
+    # Another member's software may have sealed a record that poses as one of the ledger's.
+    is_record = isinstance(name, str) and _TYPE.fullmatch(name) and not is_ledgers(resource)
+    return with_origin(resource) if is_record else None
 
 
 class RecordIndex:

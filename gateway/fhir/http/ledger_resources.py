@@ -16,7 +16,6 @@ from typing import Final
 
 from msgspec.structs import replace as replace_fields
 
-from client.bundle import is_privacy_consent, objects_at
 from gateway.errors import NO_QUORUM, Denied, Erased, ReadError, Unavailable
 from gateway.fhir.http import patient_searches
 from gateway.fhir.http.context import RequestContext, Resource
@@ -45,7 +44,6 @@ from gateway.fhir.model.identity import (
     to_provenance,
     to_record,
 )
-from gateway.fhir.model.names import LEDGER_POLICY, MEMBER
 from gateway.fhir.model.outcome import FhirProblem, problem
 from gateway.fhir.model.planning import Step
 from gateway.fhir.model.provenance import provenance as provenance_resource
@@ -67,7 +65,7 @@ from gateway.records.record_index_view import View
 from ledger import queries
 from ledger.access import patient_queries, task_queries
 from ledger.access.care_relationships import is_grantee, may_know_of
-from ledger.access.decision import EMERGENCY_PURPOSE
+from ledger.access.decision import EMERGENCY_PURPOSE, Decision
 from ledger.ids import grantee_of, new_case_id, owner_of, restricted_category
 from ledger.schema.consent import (
     ACCESS,
@@ -100,6 +98,7 @@ class LedgerFound:
 
     found: SearchResult
     resources: tuple[Resource, ...]
+    denials: tuple[Decision, ...]
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -207,7 +206,8 @@ async def read(context: RequestContext, resource_type: str, fhir_id: str) -> Led
         await context.logged([] if named is None else [owner_of(named[0])])
         context.omitted.raise_if_unavailable()
         return await _read_provenance(context, fhir_id)
-    await _confirm_consents(context, resource_type)
+    if not await _is_confirmed(context, resource_type):
+        raise _unconfirmed()
 
     def fetch() -> Resource | None:
         with context.view(logged_only=False) as view:
@@ -222,13 +222,16 @@ async def read(context: RequestContext, resource_type: str, fhir_id: str) -> Led
     return _ledger_resource(found)
 
 
-async def _confirm_consents(context: RequestContext, resource_type: str) -> None:
-    """Raises `Unavailable` if this node may have missed a revocation. A privacy officer's view of
-    the access log rests on no consent, so it stays available."""
+async def _is_confirmed(context: RequestContext, resource_type: str) -> bool:
+    """Returns False if this node may have missed a revocation. A privacy officer's view of the
+    access log rests on no consent, so it stays available."""
     if resource_type == "AuditEvent" and context.call.may(Scope.LEDGER_AUDIT):
-        return
-    if not await context.call.is_current():
-        raise Unavailable(NO_QUORUM, "too few validators are connected to confirm the consents")
+        return True
+    return await context.call.is_current()
+
+
+def _unconfirmed() -> Unavailable:
+    return Unavailable(NO_QUORUM, "too few validators are connected to confirm the consents")
 
 
 def _ids(query: Query) -> list[str]:
@@ -281,16 +284,6 @@ def exists(state: EntryReader, resource_type: str, fhir_id: str) -> bool:
             return request is not None and ACCESS_REQUEST.get(state, request) is not None
 
 
-def is_ledgers(resource: Resource) -> bool:
-    """Returns whether a written resource claims to be one of the ledger's, and so is no record."""
-    marks = objects_at(resource, ("policy", "source.observer.identifier"))
-    names = (each.get("uri", each.get("system")) for _, each in marks)
-    is_marked = resource["resourceType"] in LEDGER_TYPES and not {LEDGER_POLICY, MEMBER}.isdisjoint(
-        names
-    )
-    return is_marked or is_privacy_consent(resource)
-
-
 def to_access_request(context: RequestContext, step: Step) -> AccessRequest:
     """Converts a posted, `proposed` Consent to an access request. Raises `FhirProblem` for any
     other write of the ledger's resources, because only patients grant consent."""
@@ -338,8 +331,10 @@ async def find(context: RequestContext, query: Query, position: Position | None)
     _check_bounded(candidates)
     built = {each.key: each.resource for each in candidates}
     for _ in range(ATTEMPTS_MAX):
-        opened, _denials = await opened_for(context, scope_of(query))
+        opened, denials = await opened_for(context, scope_of(query))
         stored = await _stored(context, query)
+        if context.omitted.unconfirmed and not (candidates or stored or is_provenance):
+            raise _unconfirmed()
         found = await context.in_search_thread(partial(_page, candidates, stored, query, position))
         records = [each[:-1] for each in found.matches if each not in built]
         if (page := await read_page(context, records, opened)) is not None:
@@ -355,7 +350,8 @@ async def find(context: RequestContext, query: Query, position: Position | None)
         elif key[:-1] in page:
             convert = partial(to_response_resource, context.gateway, page[key[:-1]])
             resources.append(await context.in_thread(convert))
-    return LedgerFound(found, tuple(resources))
+    # An empty list must not suggest that the patient has no advance directive.
+    return LedgerFound(found, tuple(resources), denials if query.type == "Consent" else ())
 
 
 async def _stored(context: RequestContext, query: Query) -> list[SearchItem]:
@@ -396,11 +392,14 @@ def _unpaged(query: Query) -> Query:
 
 
 async def _find_others(context: RequestContext, query: Query) -> list[_Candidate]:
-    if (query.type, context.requester.purpose) != ("Consent", EMERGENCY_PURPOSE):
-        await _confirm_consents(context, query.type)
-    elif not await context.call.backend.confirm_current():
-        # An emergency must still find the Consents that are records, such as advance directives.
-        context.omitted.undecided = True
+    """Returns the ledger's Consents or AuditEvents, or none if it cannot confirm them. Records,
+    such as advance directives, must still be found then."""
+    if (query.type, context.requester.purpose) == ("Consent", EMERGENCY_PURPOSE):
+        if not await context.call.backend.confirm_current():
+            context.omitted.undecided = True
+            return []
+    elif not await _is_confirmed(context, query.type):
+        context.omitted.unconfirmed = True
         return []
 
     def fetch() -> list[_Candidate]:

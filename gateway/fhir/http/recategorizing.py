@@ -31,6 +31,7 @@ from ledger.state import DecodedState, decoded
 _FOLLOWERS: Final = (
     ("Binary", SECURITY_CONTEXT),
     ("Provenance", "target"),
+    ("Provenance", "entity"),
     ("AuditEvent", "entity"),
 )
 """The types that follow a record into restriction, with the search parameter that names it."""

@@ -175,7 +175,7 @@ async def _of_ledger(
     found = await ledger_resources.find(context, query, position)
     log_search(context, query, found.found.at_least)
     includes = await ledger_includes(context, query, found.resources)
-    page = Page(replace(found.found, truncated=includes.truncated), {}, ())
+    page = Page(replace(found.found, truncated=includes.truncated), {}, found.denials)
 
     def make() -> Resource:
         included = [to_response_resource(context.gateway, each) for each in includes.opened]

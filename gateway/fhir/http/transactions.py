@@ -27,6 +27,7 @@ from gateway.fhir.model.bundles import Entry
 from gateway.fhir.model.careplans import without_ledger_extensions
 from gateway.fhir.model.categories import categories
 from gateway.fhir.model.identity import is_ledger_id, record_id, to_pseudonym, to_record
+from gateway.fhir.model.meta import is_ledgers
 from gateway.fhir.model.outcome import FhirProblem, Issue, problem, problem_for
 from gateway.fhir.model.ownership import KnownPatient, NewPatient, Owner, OwnOrganization
 from gateway.fhir.model.patient_links import without_links
@@ -300,7 +301,7 @@ class TransactionWriter:
         chosen = categories(written, self._gateway.category_rules, stored)
         for step in steps:
             self._check_put_creates(step)
-            if step.resource is not None and ledger_resources.is_ledgers(step.resource):
+            if step.resource is not None and is_ledgers(step.resource):
                 drafts.append((step, ledger_resources.to_access_request(self._request, step)))
             elif step.action == "create":
                 created = self._creation(step, chosen)

@@ -1,24 +1,63 @@
 """Finds out whom a document Bundle (FHIR R4 §3.3) is about. References in a document resolve only
 within it, so only a patient number can tie it to a patient on this server."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
+from typing import Final
 
 from client.bundle import objects_at
+from gateway.fhir.model.definitions import objects_in
 from gateway.fhir.model.names import Resource
 from gateway.fhir.model.outcome import FhirProblem, problem
-from gateway.fhir.model.references import type_of
+from gateway.fhir.model.references import stated_type
+
+_SUBJECT: Final = "entry[0].resource.subject"
 
 Mentions = Callable[[Resource], Iterable[tuple[str, Resource, bool]]]
 """A function that yields (path, Reference, is_subject) for each element that may name a patient."""
+Numbered = Callable[[Resource], bool]
+"""A function that returns whether a Reference has a trusted identifier."""
 
 
-def subject_of(bundle: Resource, where: str, mentions: Mentions) -> tuple[Resource, list[Resource]]:
+def subject_of(
+    bundle: Resource, where: str, mentions: Mentions, is_numbered: Numbered
+) -> tuple[Resource, list[Resource]]:
     """Returns the Patient in a validated document, which may be empty, and the References to that
     patient. Raises `FhirProblem` unless it is a document about one patient."""
     if bundle.get("type") != "document":
         text, fix = "only documents are stored", "post a transaction or batch to the base URL"
         raise problem(400, "bundle.unsupported_type", text, f"{where}.type", fix=fix)
-    resources = list(_resources(bundle, where))
+    objects, target = list(objects_in(bundle, where)), _resolver(bundle)
+    resources = [each for _, each, element in objects if element.kind == "Resource"]
+    subject = dict(objects_at(bundle, ("entry.resource.subject",))).get(_SUBJECT, {})
+    own = target(subject)
+    is_patient = isinstance(own, dict) and own["resourceType"] == "Patient"
+    if not is_patient and (isinstance(own, dict) or "identifier" not in subject):
+        text = "the Composition's subject is not a Patient in the document, and has no identifier"
+        fix = "include the Patient, with a patient number, and make it the subject"
+        raise problem(400, "bundle.no_patient", text, f"{where}.{_SUBJECT}", fix=fix)
+    patient = own if isinstance(own, dict) else {}
+    roles = {id(it): is_subject for each in resources for _, it, is_subject in mentions(each)}
+    links = {id(each) for _, each in objects_at(patient, ("link.other",))}
+    found = []
+    for path, each, element in objects:
+        if each.get("resourceType") == "Patient" and each is not own:
+            raise several_patients(path)
+        if element.kind != "Reference" or id(each) in links:
+            continue
+        other, kind = target(each), stated_type(each)
+        is_subject = roles.get(id(each), False) or element.targets == ("Patient",)
+        must_be = kind == "Patient" or (kind is None and is_subject and _is_outside(other))
+        # In other elements, a national number may just as well identify a Practitioner.
+        may_be = must_be or (kind is None and (id(each) in roles or not element.targets))
+        if each is subject or (other == own if other else may_be and is_numbered(each)):
+            found.append(each)
+        elif must_be and (other or _numbers(each).isdisjoint(_numbers(patient))):
+            raise several_patients(path)
+    return patient, found
+
+
+def _resolver(bundle: Resource) -> Callable[[Resource], Resource | str]:
+    """Returns a function from a Reference to the entry that it points to, or else to its text."""
     named = {
         name: each
         for _, entry in objects_at(bundle, ("entry",))
@@ -29,28 +68,10 @@ def subject_of(bundle: Resource, where: str, mentions: Mentions) -> tuple[Resour
     roots = {""} | {str(name).rsplit("/", 2)[0] + "/" for name in list(named)[:1]}
 
     def target(mention: Resource) -> Resource | str:
-        """Returns the entry that a Reference points to, or else its literal text."""
         text = str(mention.get("reference", "")).partition("/_history/")[0]
         return next((named[root + text] for root in sorted(roots) if root + text in named), text)
 
-    subject = dict(objects_at(resources[0][1], ("subject",))).get("subject", {})
-    own = target(subject)
-    is_patient = isinstance(own, dict) and own["resourceType"] == "Patient"
-    if not is_patient and (isinstance(own, dict) or "identifier" not in subject):
-        text = "the Composition's subject is not a Patient in the document, and has no identifier"
-        fix = "include the Patient, with a patient number, and make it the subject"
-        raise problem(400, "bundle.no_patient", text, f"{resources[0][0]}.subject", fix=fix)
-    found = []
-    for place, resource in resources:
-        if resource["resourceType"] == "Patient" and resource is not own:
-            raise several_patients(place)
-        for path, mention, is_subject in mentions(resource):
-            other = target(mention)
-            if other in ("", own):
-                found.append(mention)
-            elif isinstance(other, str) and _may_be_patient(other, is_subject=is_subject):
-                raise several_patients(f"{place}.{path}")
-    return own if isinstance(own, dict) else {}, found
+    return target
 
 
 def several_patients(where: str) -> FhirProblem:
@@ -58,13 +79,10 @@ def several_patients(where: str) -> FhirProblem:
     return problem(400, "bundle.several_patients", cause, where, code="business-rule", fix=fix)
 
 
-def _may_be_patient(reference: str, *, is_subject: bool) -> bool:
-    kind = type_of(reference)
-    return kind == "Patient" or (kind is None and is_subject and not reference.startswith("#"))
+def _numbers(value: Resource) -> set[tuple[object, object]]:
+    found = objects_at(value, ("identifier",))
+    return {(each.get("system"), each["value"]) for _, each in found if "value" in each}
 
 
-def _resources(resource: Resource, where: str) -> Iterator[tuple[str, Resource]]:
-    """Yields the resources inside `resource`, at any depth, with their FHIRPaths."""
-    for path, each in objects_at(resource, ("entry.resource", "parameter.resource", "contained")):
-        yield f"{where}.{path}", each
-        yield from _resources(each, f"{where}.{path}")
+def _is_outside(target: Resource | str) -> bool:
+    return isinstance(target, str) and not target.startswith("#")

@@ -6,13 +6,21 @@ author in `meta.source`. Everything else is kept exactly as the author wrote it.
 
 from typing import Final
 
-from client.bundle import objects_at
+from client.bundle import is_privacy_consent, objects_at
 from client.fhir_json import Value
 from gateway.fhir.model.identity import instant, version_id
-from gateway.fhir.model.names import NOT_ENFORCED
+from gateway.fhir.model.names import LEDGER_POLICY, MEMBER, NOT_ENFORCED, TRANSACTION
+from gateway.fhir.model.provenance import RECEIPT_FORMAT
 
 Resource = dict[str, Value]
 
+_LEDGER_MARKS: Final = (
+    ("AuditEvent", "source.observer.identifier", "system", MEMBER),
+    ("Consent", "policy", "uri", LEDGER_POLICY),
+    ("Provenance", "entity.what.identifier", "system", TRANSACTION),
+    ("Provenance", "signature", "sigFormat", RECEIPT_FORMAT),
+)
+"""The (type, path, field, value) that only the resources built from the ledger may have."""
 _SERVER_MANAGED: Final = (
     "versionId",
     "lastUpdated",
@@ -25,17 +33,31 @@ _SERVER_MANAGED: Final = (
 
 def without_server_elements(resource: Resource) -> Resource:
     """Returns `resource` without the elements that the server controls. A contained resource has
-    the author of its container, so it cannot name another. A Consent or AuditEvent gets the tag
-    that tells it from the ledger's."""
+    the author of its container, so it cannot name another. Also applies `with_origin`."""
     kept = {name: value for name, value in resource.items() if name not in {"id", "_id"}}
     if isinstance(contained := kept.get("contained"), list):
         kept["contained"] = [
             _without_server_meta(each) if isinstance(each, dict) else each for each in contained
         ]
-    if kept.get("resourceType") in ("AuditEvent", "Consent"):
-        tags = [each for _, each in objects_at(kept, ("meta.tag",)) if each != NOT_ENFORCED]
-        kept = with_meta(kept, tag=[*tags, dict(NOT_ENFORCED)])
-    return _without_server_meta(kept)
+    return _without_server_meta(with_origin(kept))
+
+
+def with_origin(resource: Resource) -> Resource:
+    """Returns a record with the tag that tells it from the ledger's Consents and AuditEvents. The
+    tag comes first, because only so many tags are indexed."""
+    if resource.get("resourceType") not in ("AuditEvent", "Consent"):
+        return resource
+    tags = [each for _, each in objects_at(resource, ("meta.tag",)) if each != NOT_ENFORCED]
+    return with_meta(resource, tag=[dict(NOT_ENFORCED), *tags])
+
+
+def is_ledgers(resource: Resource) -> bool:
+    """Returns whether a resource claims to be one of the ledger's, and so is no record."""
+    return is_privacy_consent(resource) or any(
+        resource.get("resourceType") == kind and each.get(name) == mark
+        for kind, path, name, mark in _LEDGER_MARKS
+        for _, each in objects_at(resource, (path,))
+    )
 
 
 def _without_server_meta(resource: Resource) -> Resource:

@@ -14,10 +14,11 @@ from typing import Final, NamedTuple, Protocol
 from client.bundle import objects_at
 from client.fhir_json import Value
 from gateway.fhir.model.bundles import Entry, Resource
+from gateway.fhir.model.definitions import objects_in
 from gateway.fhir.model.documents import several_patients, subject_of
 from gateway.fhir.model.names import CATEGORY
 from gateway.fhir.model.outcome import FhirProblem, Issue, problem
-from gateway.fhir.model.references import conditional, references, type_of
+from gateway.fhir.model.references import conditional, references, stated_type, type_of
 from gateway.fhir.model.supported import TRAILS
 
 SUBJECT_ELEMENTS: Final = ("subject", "patient", "beneficiary", "for")
@@ -41,6 +42,7 @@ ADMINISTRATIVE_TYPES: Final = frozenset(
     {
         "CapabilityStatement",
         "CodeSystem",
+        "DeviceDefinition",
         "Endpoint",
         "HealthcareService",
         "InsurancePlan",
@@ -144,9 +146,10 @@ def _mentions(resource: Resource) -> Iterator[tuple[str, Resource, bool]]:
     for path, each in objects_at(resource, SUBJECT_ELEMENTS):
         yield path, each, True
     parties = PARTY_ELEMENTS.get(str(resource.get("resourceType")), ())
-    contained = [f"contained.{each}" for each in SUBJECT_ELEMENTS]
-    for path, each in objects_at(resource, (*parties, *contained)):
+    for path, each in objects_at(resource, parties):
         yield path, each, False
+    for place, inner in objects_at(resource, ("contained",)):
+        yield from ((f"{place}.{path}", each, False) for path, each, _ in _mentions(inner))
 
 
 def attachment_urls(value: Value) -> Iterator[str]:
@@ -245,7 +248,7 @@ class Ownership:
 
     def _read_document(self, entry: Entry, bundle: Resource) -> Iterator[tuple[Referent, str]]:
         where = entry.resource_expression
-        patient, mentions = subject_of(bundle, where, _mentions)
+        patient, mentions = subject_of(bundle, where, _mentions, self._is_numbered)
         numbered = [each for it in mentions if (each := self._numbered(it)) is not None]
         found = [referent for each in numbered for referent in each.values()]
         found += map(_holder, self._people.described(patient, entry))
@@ -384,10 +387,27 @@ class Ownership:
         if is_update and person == OwnOrganization() and (others or evidence.unclear):
             raise _owner_changed(here)
         resource = self._written[index].resource or {}
+        if person == OwnOrganization():
+            self._check_names_nobody(resource, here)
         if person == OwnOrganization() and _is_revealing(resource) and not _is_public(resource):
             cause = "every member could read this Device or Medication, which names no patient"
             fix = f"send it with its patient's resources, or add the meta.tag {CATEGORY}|{PUBLIC}"
             raise problem(400, "record.not_public", cause, here, code="business-rule", fix=fix)
+
+    def _check_names_nobody(self, resource: Resource, where: str) -> None:
+        """Raises `FhirProblem` if a resource that every member will read points to a patient or
+        their data other than by a URL, in any element or extension."""
+        for path, each, element in objects_in(resource, where):
+            if element.name == "valueIdentifier" and self._is_numbered({"identifier": each}):
+                raise _no_patient(path)
+            if element.kind != "Reference" or (kind := stated_type(each)) in SHAREABLE_TYPES:
+                continue
+            may_be_patient = "Patient" in (element.targets or ("Patient",))
+            if kind is not None or (may_be_patient and self._is_numbered(each)):
+                raise _no_patient(path)
+
+    def _is_numbered(self, mention: Resource) -> bool:
+        return self._numbered(mention) is not None
 
     def _check_matches(self, index: int, person: Owner | None) -> None:
         """Raises `FhirProblem` (409) if a condition found another patient's resource, and only the

@@ -63,6 +63,12 @@ def type_of(reference: str) -> str | None:
     return None if named is None else str(named.group(1))
 
 
+def stated_type(reference: dict[str, Value]) -> str | None:
+    """Returns the type that a Reference states in its URL or else in `type`, or None."""
+    named = type_of(str(reference.get("reference", "")))
+    return named or str(reference.get("type", "")).rpartition("/")[2] or None
+
+
 def relative(reference: str, base: str = "") -> tuple[str, str, str | None] | None:
     """Returns (type, id, version) for a reference to this server, or None. An absolute reference
     under `base`, this server's URL, counts as relative."""

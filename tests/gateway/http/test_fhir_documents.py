@@ -1,9 +1,12 @@
 """Document Bundles, and the Provenances, Consents and AuditEvents that clients write."""
 
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
+from gateway.fhir.http import transactions
+from gateway.fhir.model import planning
 from gateway.fhir.model.ownership import ADMINISTRATIVE_TYPES
 from gateway.fhir.model.supported import SUPPORTED
 from ledger.access.decision import target_of
@@ -143,8 +146,7 @@ async def test_other_systems_consents_and_audit_events_are_not_the_ledgers(
 ) -> None:
     pseudonym, wallet = await harness.liz()
     liz, request = f"Patient/{pseudonym.hex()}", proposed(pseudonym)
-    scope = {"coding": [{**request["scope"]["coding"][0], "code": "adr"}]}
-    order = request | {"status": "active", "scope": scope, "policy": [{"uri": "urn:law"}]}
+    order = advance_directive(pseudonym)
     stored = await write(harness, order, audit_event(liz))
     assert (await harness.b.get(f"/{stored[0]}")).status == 403, "the Consent permits nothing"
     assert await listed(harness.b, f"/Consent?patient={liz}") == []
@@ -157,7 +159,9 @@ async def test_other_systems_consents_and_audit_events_are_not_the_ledgers(
         again = await harness.a.put(f"/{each}", read)
         assert again.document["meta"]["tag"] == [NOT_ENFORCED]
     (granted,) = await listed(harness.a, f"/Consent?patient={liz}&scope=patient-privacy")
-    shouted = {"coding": [*scope["coding"], {"system": "urn:x", "code": "Patient-Privacy"}]}
+    shouted = {
+        "coding": [*order["scope"]["coding"], {"system": "urn:x", "code": "Patient-Privacy"}]
+    }
     for name, changes in (
         (stored[0], {"scope": request["scope"]}),
         (stored[0], {"scope": shouted}),
@@ -259,3 +263,125 @@ async def test_further_types_are_stored_searched_and_contained(harness: Harness)
     assert set(map(owner, shared)) == {harness.a.gateway.submitter.owner.hex()}
     reply = await harness.a.post("", transaction(form, about("Schedule", to(liz)), slot))
     assert (reply.status, reply.reason) == (400, "bundle.no_patient"), "the Slot would be public"
+
+
+async def test_patient_named_by_number_stays_out_of_organization_records(harness: Harness) -> None:
+    await write(harness, patient("Liz"))
+    number = patient("Liz")["identifier"][0]
+    liz, foreign = {"identifier": number}, {"identifier": {"system": "urn:x", "value": "7"}}
+    room = {"resourceType": "Location", "name": "Isolation"}
+    form = {"resourceType": "Questionnaire", "status": "active"}
+    item = {"linkId": "1", "type": "reference", "initial": [{"valueReference": liz}]}
+    slot = {"resourceType": "Slot", "status": "busy", "schedule": to("#s")}
+    slot |= dict.fromkeys(("start", "end"), "2020-02-03T10:00:00Z")
+
+    def extended(**value: Any) -> dict[str, Any]:
+        return {"extension": [{"url": "urn:occupant", **value}]}
+
+    (stored,) = await write(harness, room | extended(valueReference=foreign))
+    accepted = []
+    for bad in (
+        room | extended(valueReference=liz),
+        room | {"_name": extended(valueIdentifier=number)},
+        room | extended(valueReference={"type": "Patient", "display": "Liz"}),
+        room | extended(valueReference=foreign | {"type": "Encounter"}),
+        form | {"item": [{"linkId": "0", "type": "group", "item": [item]}]},
+        slot | {"contained": [about("Schedule", foreign, id="s")]},
+    ):
+        reply = await harness.a.post("", transaction(bad))
+        accepted += [] if reply.status == 400 and reply.reason == "bundle.no_patient" else [bad]
+    assert accepted == []
+    update = room | extended(valueReference=liz) | {"id": stored[-64:]}
+    assert (await harness.a.put(f"/{stored}", update)).reason == "bundle.no_patient"
+    (hers,) = await write(harness, slot | {"contained": [about("Schedule", liz, id="s")]})
+    assert owner(hers) != owner(stored)
+
+
+async def test_second_patient_cannot_hide_in_a_document(harness: Harness) -> None:
+    liz = patient("Liz")
+    _, bob = await write(harness, liz, patient("Bob"))
+    bobs, local = {"identifier": patient("Bob")["identifier"][0]}, {"system": "urn:x", "value": "7"}
+    part = {"name": "a", "part": [{"name": "b", "resource": patient("Bob")}]}
+    masked = document(liz, observation("https://x.example/Patient/2"), {"resourceType": "Device"})
+    masked["entry"][-1]["fullUrl"] = "https://x.example/Patient/2"
+    accepted = []
+    for index, bad in enumerate(
+        (
+            document(liz, {"resourceType": "Parameters", "parameter": [part]}),
+            document(liz, section=[{"focus": to(bob), "entry": [LIZ]}]),
+            document(liz, observation(focus=[bobs])),
+            document(liz, about("Condition", {"display": "Bob"})),
+            document(liz, about("Condition", {"identifier": local})),
+            masked,
+        )
+    ):
+        reply = await harness.a.post("/Bundle", bad)
+        is_rejected = reply.status == 400 and reply.reason == "bundle.several_patients"
+        accepted += [] if is_rejected else [(index, reply.status)]
+    assert accepted == []
+    known = liz | {"identifier": [*liz["identifier"], local]}
+    known["link"] = [{"other": to("Patient/old"), "type": "replaces"}]
+    result = observation(performer=[{"display": "Dr. Who"}])
+    await write(harness, document(known, about("Condition", {"identifier": local}), result))
+
+
+def advance_directive(pseudonym: bytes) -> dict[str, Any]:
+    request = proposed(pseudonym)
+    scope = {"coding": [{**request["scope"]["coding"][0], "code": "adr"}]}
+    return request | {"status": "active", "scope": scope, "policy": [{"uri": "urn:law"}]}
+
+
+async def test_own_advance_directive_is_found_without_a_quorum(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    liz, wallet = await harness.liz()
+    (order,) = await write(harness, advance_directive(liz))
+    search = f"/Consent?patient={liz.hex()}"
+    await harness.grant(wallet)
+    assert order in await listed(harness.b, search)
+    for side in (harness.a, harness.b):
+        monkeypatch.setattr(side.solo, "confirm_current", AsyncMock(return_value=False))
+        monkeypatch.setattr(side.solo, "can_commit", lambda: False)
+    for who in ("clinician", "service"):
+        assert (await harness.a.get(f"/{order}", who=who)).status == 200
+        reply = await harness.a.get(search, who=who)
+        assert reply.status == 200
+        assert [each["id"] for each in reply.resources] == [order[-64:]]
+        assert b"search.incomplete" in reply.body
+        assert (await harness.b.get(search, who=who)).reason == "network.no_quorum"
+
+
+async def test_consent_search_says_when_records_were_withheld(harness: Harness) -> None:
+    liz, _ = await harness.liz()
+    await write(harness, advance_directive(liz))
+    kinds = ("Flag", "Consent")
+    usual, found = [(await harness.b.get(f"/{it}?patient={liz.hex()}")).document for it in kinds]
+    assert found.get("entry") == usual["entry"]
+
+
+async def test_forged_record_is_not_found_as_the_ledgers(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    liz, wallet = await harness.liz()
+    await harness.grant(wallet)
+    search = f"/Consent?patient={liz.hex()}"
+    granted = await listed(harness.b, search)
+    tags = [{"system": "urn:x", "code": str(each)} for each in range(300)]
+    await write(harness, advance_directive(liz) | {"meta": {"tag": tags}})
+    with monkeypatch.context() as patch:  # A member with its own software seals what it likes.
+        patch.setattr(planning, "without_server_elements", lambda resource: resource)
+        patch.setattr(transactions, "is_ledgers", lambda _: False)
+        await write(harness, advance_directive(liz), proposed(liz) | {"status": "active"})
+    for only in ("_tag:not=not-enforced", "scope=patient-privacy"):
+        assert await listed(harness.b, f"{search}&{only}") == granted
+    copied, *_ = (await harness.a.get(f"/Provenance?patient={liz.hex()}")).resources
+    for mark in ("entity", "signature"):
+        forged = provenance(f"Patient/{liz.hex()}") | {mark: copied[mark]}
+        assert (await harness.a.post("/Provenance", forged)).status == 405
+
+
+async def test_provenance_follows_its_source_into_restriction(harness: Harness) -> None:
+    derived = provenance(entry(0)) | {"entity": [{"role": "source", "what": to(entry(1))}]}
+    _, source, trail = await write(harness, patient("Liz"), observation(), derived)
+    assert (await harness.a.ask("PATCH", f"/{source}", resource={"meta": RESTRICTED})).status == 200
+    assert category(harness, trail) == "restricted"
