@@ -18,9 +18,10 @@ from gateway.fhir.model.demographics import (
     contradictions,
     identity_conflicts,
     issued_by,
+    losses,
     says_less,
 )
-from gateway.keys.vault import Correction, Vault
+from gateway.keys.vault import Correction, PatientEntry, Vault
 from gateway.turns import awaiting_turn
 from ledger.identity.persons import are_separated, join_of, same_person, survivor
 from ledger.ids import owner_of
@@ -179,24 +180,34 @@ class KnownPatients:
         if elements := elements or tuple(it for it in differing if not current.values(it)):
             raise AnotherPerson(elements)
 
-    def check_correction(
-        self, record: bytes, person: Demographics, more: Iterable[Demographics]
+    def check_stays_apart(
+        self,
+        stored: PatientEntry,
+        person: Demographics,
+        more: Iterable[Demographics],
+        *,
+        is_correction: bool,
     ) -> None:
-        """Raises `AnotherPerson` unless a declared correction may replace the Patient in `record`
-        with `person`. It must not take the number or the details of another known patient, or of
-        one of `more`, the other people in the current transaction."""
-        self.check_matches_record(record, person, len(DETAILS))
-        current, state = self._stored(record), self._state()
-        changed, numbers = changes(current, person), self.numbers(person)
-        own = survivor(state, owner_of(record))
-        taken = numbers if changed else numbers - self.numbers(current)
-        if any(patient != own for each in taken for patient, _ in self._with_number(state, each)):
-            raise AnotherPerson(("identifier",))
+        """Raises `AnotherPerson` if replacing `stored` with `person` would take the number or the
+        details of another known patient, or of one of `more`, the transaction's other people."""
+        current, state, numbers = stored.person, self._state(), self.numbers(person)
+        own = survivor(state, owner_of(stored.record))
+        # A correction that left too little to compare is finished by the update that adds the rest.
+        is_unfinished = not current.similarity_keys() and any(
+            {"name", "birthDate"}.intersection(each.elements) for each in stored.corrections
+        )
+        changed = losses(current, person) or (losses(person, current) if is_unfinished else ())
+        if is_correction or is_unfinished:
+            taken = numbers if changes(current, person) else numbers - self.numbers(current)
+            if any(patient != own for it in taken for patient, _ in self._with_number(state, it)):
+                raise AnotherPerson(("identifier",))
+        if not changed:
+            return
         alike = {survivor(state, each) for each in self._vault.patients_like(person)} - {own}
         others = [self._details(state, each) for each in alike]
         keys = set(person.similarity_keys())
         others += [[each] for each in more if keys.intersection(each.similarity_keys())]
-        if changed and not all(contradictions(person, *each) for each in others):
+        if not all(contradictions(person, *each) for each in others):
             raise AnotherPerson(changed)
 
     def corrections(self, patient: bytes | None = None) -> list[Correction]:

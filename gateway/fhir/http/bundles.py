@@ -78,7 +78,7 @@ async def _transaction(context: RequestContext, parsed: BundleRequest) -> list[E
         if entry.request is None or entry.request.query is None:
             return entry
         try:
-            search = with_ids(Lookup(entry.request.type, entry.request.query), target)
+            search = with_ids(Lookup(entry.request.type, entry.request.query), names, target)
         except SearchProblem as error:
             return replace(entry, problem=errors.to_problem(error))
         return replace(entry, request=replace(entry.request, query=search.query))

@@ -53,7 +53,7 @@ async def match_entries(
         for each, source in conditions.items():
             try:
                 if each not in found:
-                    searches[each] = with_ids(each, partial(target, source))
+                    searches[each] = with_ids(each, names, partial(target, source))
             except _Unresolved:
                 continue
         return searches
@@ -84,22 +84,30 @@ def _stored_target(entry: Entry, found: _Found, people: People) -> str:
     return f"{request.type}/{fhir_id or _NO_RECORD}"
 
 
-def with_ids(search: Lookup, target: Callable[[str], str | None]) -> Lookup:
+def with_ids(search: Lookup, names: EntryNames, target: Callable[[str], str | None]) -> Lookup:
     """Returns `search` with each value of a reference parameter replaced by its `target`, if it
     has one. Other values stay, because an identifier is often the same URN as a fullUrl."""
     pairs = decode_pairs(search.query)
+
+    def resolved(value: str, types: set[str]) -> str:
+        typed = (f"{each}/{value}" for each in sorted(types & names.types.get(value, set())))
+        return next(filter(None, map(target, (value, *typed))), value)
+
     replaced = tuple(
-        (name, ",".join(target(each) or each for each in split(value, ",")))
-        if _is_reference(search.type, name)
+        (name, ",".join(resolved(each, types) for each in split(value, ",")))
+        if (types := _target_types(search.type, name))
         else (name, value)
         for name, value in pairs
     )
     return search if replaced == pairs else Lookup(search.type, urlencode(replaced))
 
 
-def _is_reference(resource_type: str, name: str) -> bool:
+def _target_types(resource_type: str, name: str) -> set[str]:
+    """Returns the types that the parameter `name` can refer to, if it is a reference."""
     *chain, last = _LINK.split(name)
     stem, _, modifier = last.partition(":")
     types = (resource_type,) if resource_type in TYPES and not chain else TYPES
     found = (find_parameter(each, stem) for each in types)
-    return modifier != "identifier" and any(each and each.kind == "reference" for each in found)
+    references = (each for each in found if each and each.kind == "reference")
+    targets = set[str]().union(*(each.targets or TYPES for each in references))
+    return targets & {modifier} if modifier else targets

@@ -79,4 +79,4 @@ def _update(entry: Entry, request: Request, current: Opened) -> Entry:
     update = replace(
         request, method="PUT", id=str(before["id"]), query=None, based_on=current.entry.version
     )
-    return replace(entry, resource=after, request=update)
+    return replace(entry, resource=after, request=replace(update, matched=request.id is None))

@@ -14,6 +14,7 @@ from gateway.fhir.http.context import Caller
 from gateway.fhir.model.bundles import Entry, Resource
 from gateway.fhir.model.categories import tagged_category
 from gateway.fhir.model.demographics import (
+    DETAILS,
     Demographics,
     contradictions,
     demographics_of,
@@ -192,20 +193,19 @@ class PatientEntries:
         request = step.entry.request
         assert request is not None, "a validated bundle entry must have a request"
         patients = self._gateway.known_patients
+        changes_max = len(DETAILS) if request.correction else int(request.if_match is not None)
+        numbers = patients.numbers(person)
+        more = (it for it in self.people if it is not person and numbers.isdisjoint(it.numbers))
+        advice = _NO_CORRECTION if request.correction else _OVERWRITTEN
         try:
-            if request.correction:
-                numbers = patients.numbers(person)
-                more = (
-                    each
-                    for each in self.people
-                    if each is not person and numbers.isdisjoint(each.numbers)
-                )
-                patients.check_correction(record, person, more)
-            else:
-                patients.check_matches_record(record, person, int(request.if_match is not None))
+            patients.check_matches_record(record, person, changes_max)
+            advice = _NO_CORRECTION
+            if request.correction or request.if_match is None:
+                patients.check_stays_apart(known, person, more, is_correction=request.correction)
         except AnotherPerson as other:
-            advice = _NO_CORRECTION if request.correction else _OVERWRITTEN
             raise _conflict(step.entry, other, *advice) from None
+        if request.query is not None:
+            self._check_holds_number(step.entry, record)
         self._check_bundle_agrees(step.entry, record)
         self._check_numbers(step.entry, owner_of(record))
 
@@ -235,7 +235,17 @@ class PatientEntries:
             self._gateway.known_patients.check_matches_record(record, person)
         except AnotherPerson as other:
             raise _conflict(step.entry, other, *_MATCHED_ANOTHER) from None
+        self._check_holds_number(step.entry, record)
         self._check_bundle_agrees(step.entry, record)
+
+    def _check_holds_number(self, entry: Entry, record: bytes) -> None:
+        """Raises `FhirProblem` (409) if the entry's patient numbers identify a known patient, but
+        its condition matched someone else."""
+        known = self._gateway.known_patients
+        numbers = known.numbers(self._people[entry.index])
+        holders = {holder for each in numbers for holder in known.holders(each) or ()}
+        if holders and self.person(owner_of(record)) not in holders:
+            raise _conflict(entry, AnotherPerson(("identifier",)), *_MATCHED_ANOTHER)
 
     def _check_bundle_agrees(self, entry: Entry, record: bytes) -> None:
         """Raises `FhirProblem` (409) if two people in the bundle match one stored Patient,

@@ -33,7 +33,8 @@ class Request:
     `query` is the text after `?`. `if_match` is the version that the client expects. `based_on` is
     the version that a patch was applied to. `own_id` is the target's client-assigned id. For a
     conditional update, `claimed_id` is the body's `id`, resolved to a ledger id. `correction`
-    declares that an update of a Patient changes the person's details deliberately.
+    declares that an update of a Patient changes the person's details deliberately. `matched` says
+    that a patch found its target, `id`, by a condition.
     """
 
     method: Method
@@ -49,6 +50,7 @@ class Request:
     own_id: str | None = None
     claimed_id: str | None = None
     correction: bool = False
+    matched: bool = False
 
     @property
     def path(self) -> str:

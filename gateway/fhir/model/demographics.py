@@ -13,6 +13,7 @@ from msgspec import Meta
 from client.fhir_json import Value
 from client.redacted import Redacted
 from gateway.fhir.model.identity import instant
+from gateway.fhir.model.r4 import R4
 from gateway.fhir.model.search.text import fold
 
 NUMBERS_MAX: Final = 64
@@ -21,6 +22,7 @@ NAMES_MAX: Final = 16
 DETAILS: Final = ("birthDate", "gender", "name", "name.given")
 """The Patient elements that are compared. `name` stands for the family name."""
 _BOOKKEEPING: Final = frozenset({"active", "id", "link", "meta", "resourceType", "text"})
+_CHOICES: Final = R4.resources["Patient"].choices
 _NUMBER_TYPES: Final = frozenset({"MR", "PI"})
 _NUMBER_TYPE_SYSTEM: Final = "http://terminology.hl7.org/CodeSystem/v2-0203"
 _SEXES: Final = frozenset({"female", "male", "other"})
@@ -76,7 +78,7 @@ def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | No
         _text(resource.get("birthDate"))[:10],
         sex if sex in _SEXES else "",
         _names(resource, "given"),
-        tuple(sorted(resource.keys() - _BOOKKEEPING)),
+        tuple(sorted({_CHOICES.get(each, each) for each in resource} - _BOOKKEEPING)),
     )
 
 
@@ -102,6 +104,15 @@ def changes(current: Demographics, new: Demographics) -> tuple[str, ...]:
     )
 
 
+def losses(current: Demographics, new: Demographics) -> tuple[str, ...]:
+    """Returns the `changes`, and also the details in which `new` lacks one of several names."""
+    return tuple(
+        detail
+        for detail in DETAILS
+        if not all(_implies(detail, new.values(detail), (it,)) for it in current.values(detail))
+    )
+
+
 def says_less(current: Demographics, new: Demographics, systems: Collection[str]) -> bool:
     """Returns whether replacing `current` with `new` would lose a detail, one of several names or
     identifiers, or an element. Elements do not count if `new` is the first to have a name."""
@@ -111,11 +122,7 @@ def says_less(current: Demographics, new: Demographics, systems: Collection[str]
         len(after) < len(before)
         or not issued_by(before, systems).issubset(after)
         or not (is_named_now or set(current.elements).issubset(new.elements))
-        or any(
-            not _implies(detail, new.values(detail), (value,))
-            for detail in DETAILS
-            for value in current.values(detail)
-        )
+        or bool(losses(current, new))
     )
 
 

@@ -215,6 +215,13 @@ class Ownership:
             raise FhirProblem(found[0].status, *(issue for each in found for issue in each.issues))
         return {index: self._owners[index] for index in self._written if index not in self._stored}
 
+    def check_deleted(self, entry: Entry, owner: bytes) -> None:
+        """Raises `FhirProblem` (409) if a conditional delete found a resource whose `owner` is a
+        patient, but none of the bundle's Patients. Call `owners` first."""
+        person = self._person(self._stored_owner(owner))
+        if self._persons and person not in {*self._persons, OwnOrganization()}:
+            raise _matched_another(entry.request_expression("url"))
+
     def _each(self, work: Callable[[int], None], indexes: Collection[int]) -> None:
         for index in indexes:
             try:
@@ -428,8 +435,9 @@ class Ownership:
         if index not in self._stored or index not in self._evidence:
             return False
         request = self._written[index].request
-        is_conditional = request and (request.if_none_exist or request.query)
-        return bool(is_conditional) and not self._evidence[index].binding
+        assert request is not None, "a validated bundle entry must have a request"
+        is_conditional = bool(request.if_none_exist or request.query)
+        return request.matched or (is_conditional and not self._evidence[index].binding)
 
     def _is_personal(self, found: Referent) -> bool:
         """Returns whether a reference's target is a Patient, or a resource about one."""

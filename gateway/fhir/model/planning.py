@@ -104,10 +104,13 @@ class EntryNames:
     def __init__(self, entries: Sequence[Entry]) -> None:
         by_id = defaultdict(list)
         self.entries: dict[str, Entry] = {}
+        self.types: dict[str, set[str]] = {}
+        """The types of the resources that have each id."""
         for entry in entries:
             match entry.resource:
                 case {"resourceType": kind, "id": str(own_id)} if to_owner(own_id) is None:
                     by_id[f"{kind}/{own_id}"].append(entry)
+                    self.types.setdefault(own_id, set()).add(str(kind))
             if entry.resource is not None and entry.full_url is not None:
                 self.entries[entry.full_url] = entry
         unique = {name: found[0] for name, found in by_id.items() if len(found) == 1}
@@ -217,7 +220,8 @@ class _Planning:
         """Checks that no resource is changed twice in one FHIR transaction (FHIR R4
         §3.1.0.11.2)."""
         seen: set[tuple[str, str]] = set()
-        conditions: set[Lookup] = set()
+        conditions: set[tuple[str, Pairs]] = set()
+        deleted = {fhir_id for action, fhir_id in self.actions.values() if action == "delete"}
         for entry in self.entries:
             action, existing_id = self.actions[entry.index]
             request = entry.request
@@ -226,9 +230,11 @@ class _Planning:
                 if (request.type, existing_id) in seen:
                     self.issues.append(_repeated(entry.request_expression("url")))
                 seen.add((request.type, existing_id))
+            if action == "keep" and existing_id in deleted:
+                self.issues.append(_repeated(entry.request_expression("ifNoneExist")))
             condition = request.if_none_exist or request.query
             if action == "create" and condition is not None:
-                lookup = Lookup(request.type, condition)
+                lookup = (request.type, _criteria(condition))
                 if lookup in conditions:
                     self.issues.append(_repeated(f"{entry.expression}.request"))
                 conditions.add(lookup)
@@ -311,7 +317,14 @@ class _Planning:
                 written[index] = self.by_index[index]
         kept = {index for index in stored if self.actions[index][0] == "keep"}
         ownership = Ownership(written, stored, kept, self.locate, self.people)
-        return ownership.owners([each.index for each in arriving])
+        owners = ownership.owners([each.index for each in arriving])
+        for index, (action, existing_id) in self.actions.items():
+            entry, owner = self.by_index[index], to_owner(existing_id or "")
+            request = entry.request
+            assert request is not None, "a validated bundle entry must have a request"
+            if action == "delete" and owner and request.query and request.type != "Patient":
+                ownership.check_deleted(entry, owner)
+        return owners
 
     def locate(self, reference: str, source: Entry) -> Referent:
         """Resolves a reference in the entry `source` to a bundle entry or a stored record."""

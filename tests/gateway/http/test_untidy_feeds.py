@@ -191,3 +191,83 @@ async def test_correction_cannot_turn_one_known_patient_into_another(harness: Ha
     unclear = await feed.send("PUT", by("1"), married, **{"Medlock-Correction": "no"})
     assert unclear.status == 400
     assert await feed.version(anna) == "1"
+
+
+async def test_correction_in_steps_cannot_reach_another_known_patient(harness: Harness) -> None:
+    feed = Feed(harness)
+    anna = await feed.create(named("1", "Anna Ames"))
+    berta = named("2", "Berta Cole")
+    await feed.create(berta)
+    copy = berta | stub("1")
+    # Adding a name and then dropping the first one changes no detail in either step.
+    both = copy | {"name": [*named("1", "Anna Ames")["name"], *copy["name"]]}
+    assert (await feed.send("PUT", by("1"), both)).status == 200
+    for headers in ({}, CORRECTION):
+        await feed.refused("PUT", by("1"), copy, **headers)
+    # Without a birth date, the Patient resembles nobody until the date is added again.
+    undated = copy | {"birthDate": "1990"}
+    assert (await feed.send("PUT", by("1"), undated, **CORRECTION)).status == 200
+    for headers in ({}, CORRECTION):
+        await feed.refused("PUT", by("1"), copy, **headers)
+        await feed.refused("PUT", by("1"), undated | stub("1", "2"), **headers)
+    await feed.refused("POST", "Patient", copy)
+    assert await feed.version(anna) == "3"
+    assert (await feed.send("PUT", by("1"), copy | {"birthDate": "1990-05-05"})).status == 200
+
+
+async def test_condition_never_overrules_a_patient_number(harness: Harness) -> None:
+    feed = Feed(harness)
+    await feed.create({"resourceType": "Patient", "identifier": [POLICY]})
+    await feed.create(named("2", "Bo Cole"))
+    bo = stub("2") | {"identifier": [*stub("2")["identifier"], POLICY]}
+    policy = f"identifier={POLICY['system']}|{POLICY['value']}"
+    for request in ({"ifNoneExist": policy}, {"method": "PUT", "url": f"Patient?{policy}"}):
+        await feed.refused("POST", "", requesting(transaction(bo, observation()), 0, **request))
+
+
+async def test_conditional_patch_or_delete_stays_with_its_patient(harness: Harness) -> None:
+    feed = Feed(harness)
+    result = await feed.create(observation(await feed.create(named("1", "Anna Ames")), **SAMPLE))
+    parts = [
+        {"name": "type", "valueCode": "replace"},
+        {"name": "path", "valueString": "Observation.status"},
+        {"name": "value", "valueCode": "cancelled"},
+    ]
+    patch = {"resourceType": "Parameters", "parameter": [{"name": "operation", "part": parts}]}
+    for method, body in (("PATCH", {"resource": patch}), ("DELETE", {})):
+        entry = {"request": {"method": method, "url": f"Observation?{BY_SAMPLE}"}, **body}
+        wrong, right = transaction(stub("2")), transaction(stub("1"))
+        wrong["entry"].append(entry)
+        right["entry"].append(entry)
+        await feed.refused("POST", "", wrong)
+        assert (await feed.send("POST", "", right)).status == 200
+    assert (await feed.send("GET", result)).status == 410
+
+
+async def test_repeated_transaction_neither_loses_nor_doubles_a_result(harness: Harness) -> None:
+    feed = Feed(harness)
+    anna = await feed.create(named("1", "Anna Ames"))
+    twice = transaction(*[observation(anna, **SAMPLE)] * 2)
+    requesting(twice, 0, ifNoneExist=BY_SAMPLE)
+    requesting(twice, 1, ifNoneExist=BY_SAMPLE.replace("|", "%7C"))
+    assert (await feed.send("POST", "", twice)).status == 400
+    replacing = requesting(transaction(observation(anna, **SAMPLE)), 0, ifNoneExist=BY_SAMPLE)
+    replacing["entry"].append({"request": {"method": "DELETE", "url": f"Observation?{BY_SAMPLE}"}})
+    assert [(await feed.send("POST", "", replacing)).status for _ in range(2)] == [200, 400]
+    assert len((await feed.send("GET", f"Observation?patient={anna}")).resources) == 1
+
+
+async def test_create_may_change_the_type_of_a_choice_element(harness: Harness) -> None:
+    feed, anna = Feed(harness), named("1", "Anna Ames")
+    path = await feed.create(anna | {"deceasedBoolean": False})
+    await feed.send("POST", "Patient", anna | {"deceasedDateTime": "2020-01-01"})
+    assert await feed.version(path) == "2"
+
+
+async def test_condition_may_name_an_entry_by_its_bare_id(harness: Harness) -> None:
+    feed = Feed(harness)
+    bundle = transaction(stub("1") | {"id": "p1"}, observation("Patient/p1", **SAMPLE))
+    for parameter in ("patient", "patient", "subject:Patient", "subject"):
+        requesting(bundle, 1, ifNoneExist=f"{parameter}=p1&{BY_SAMPLE}")
+        assert (await feed.send("POST", "", bundle)).status == 200
+    assert len((await feed.send("GET", f"Observation?{BY_SAMPLE}")).resources) == 1

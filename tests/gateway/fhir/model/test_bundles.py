@@ -91,9 +91,10 @@ def test_conditional_updates_and_deletes() -> None:
         request_entry("DELETE", "Observation?code=b"),
     )
     one, other = lookups(request.entries)
-    found = {one: [KNOWN], other: ["cd" * 32]}
+    result = KNOWN[:32] + "cd" * 16
+    found = {one: [KNOWN], other: [result]}
     deleted, updated = planned(request, found).steps
-    assert (deleted.action, deleted.id) == ("delete", "cd" * 32)
+    assert (deleted.action, deleted.id) == ("delete", result)
     assert (updated.action, updated.id) == ("update", KNOWN)
     nothing, created = planned(request, {one: [], other: []}).steps
     assert (nothing.action, nothing.id) == ("delete", None)
