@@ -362,7 +362,9 @@ async def test_messages_during_a_join_wait_and_then_follow_the_card(
         await agree(harness, change)
         for _ in range(2):
             await harness.settled()
-    assert {type(each) for each in answers} == {Busy}
+    assert [type(each) for each in answers[:-2]] == [Busy] * 4
+    # After the last transaction, the answer depends on whether the index has seen it yet.
+    assert all(isinstance(each, Busy) or each == "AA" for each in answers[-2:]), answers
     await ward.accept(*later)
     assert [record[:16] for record in ward.versions()] == [card] * 7
     found = (await harness.b.get(f"/Observation?patient={card.hex()}")).resources
