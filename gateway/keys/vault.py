@@ -49,6 +49,7 @@ SCHEMA: Final = Schema(
 _NUMBER: Final = 0
 _SIMILARITY: Final = 1
 _CORRECTED: Final = 2
+_RETIRED: Final = 3
 CORRECTIONS_MAX: Final = 1_024
 """The number of corrections that are remembered for each Patient, counting from the latest."""
 VAULT_KEY: Final = "gateway.key"
@@ -196,6 +197,7 @@ class Vault(Cursors):
             rows.run("INSERT INTO person VALUES (?, ?, ?, ?)", row)
             if entry.is_ours:
                 terms = {(_NUMBER, self._term(each), tag) for each in person.numbers}
+                terms |= {(_RETIRED, self._term(each), tag) for each in person.former}
                 terms |= {(_SIMILARITY, self._term(each), tag) for each in person.similarity_keys()}
                 if corrections:
                     terms.add((_CORRECTED, self._term(""), tag))
@@ -221,6 +223,11 @@ class Vault(Cursors):
             for each in found
             if each.is_ours and number in each.person.numbers
         )
+
+    def patients_who_had(self, number: str) -> list[PatientEntry]:
+        """Returns this organization's Patient records in which `number` is no longer valid."""
+        found = self._with_term(_RETIRED, number)
+        return [each for each in found if each.is_ours and number in each.person.former]
 
     def patients_like(self, person: Demographics) -> set[bytes]:
         """Returns the owners of this organization's Patient records with the family name and birth

@@ -105,7 +105,10 @@ class KnownPatients:
         known = [each for number in numbers for each in self._with_number(state, number)]
         known += [(patient, other) for patient, other in more if numbers & self.numbers(other)]
         if not known:
-            return None
+            retired = {survivor(state, owner_of(each)) for each in self._retired(state, person)}
+            if len(retired) > 1:
+                raise AnotherPerson(("identifier",))
+            return min(retired, default=None)
         details = {patient: self._details(state, patient) for patient, _ in known}
         for patient, other in known:
             details[patient].append(other)
@@ -136,7 +139,7 @@ class KnownPatients:
             for number in self.numbers(person)
             for record, other in self._vault.patients_with_number(number)
             if owner_of(record) in owners and not contradictions(person, other)
-        }
+        } or {each for each in self._retired(state, person) if owner_of(each) in owners}
         return sorted(found, key=lambda each: (owner_of(each) != patient, each))
 
     def holders(self, number: str) -> set[bytes] | None:
@@ -173,7 +176,11 @@ class KnownPatients:
             before = self.numbers(current)
             is_other = before and before.isdisjoint((*person.numbers, *person.former))
             elements = contradictions(person, current)
-            if is_other and self.numbers(person):
+            if (
+                is_other
+                and (numbers := self.numbers(person))
+                and numbers.isdisjoint(current.former)
+            ):
                 elements = ("identifier",)
         # The person's other Patients may know details that this one lacks.
         differing = contradictions(person, *self._details(self._state(), owner_of(record)))
@@ -221,6 +228,14 @@ class KnownPatients:
         """Returns whether replacing the Patient in `record` with `person` would lose anything."""
         return says_less(self._stored(record), person, self._systems)
 
+    def identifies(self, record: bytes, person: Demographics) -> bool:
+        """Returns whether `person` has a family name or birth date, and the Patient in `record`
+        has neither."""
+        stored = self._stored(record)
+        return bool(person.families or person.birth_date) and not (
+            stored.families or stored.birth_date
+        )
+
     def has_number(self, record: bytes, number: str) -> bool:
         """Returns whether Patient `record` has this patient number of a configured issuer."""
         entry = self._vault.entry(record)
@@ -258,6 +273,15 @@ class KnownPatients:
         for record, person in self._vault.patients_with_number(number):
             self.check_moved(state, record)
             yield survivor(state, owner_of(record)), person
+
+    def _retired(self, state: DecodedState, person: Demographics) -> Iterator[bytes]:
+        """Yields the Patient records that once had a number of `person`, as late data uses it.
+        Numbers are also reassigned, so a Patient whose details differ is left out."""
+        for number in self.numbers(person):
+            for each in self._vault.patients_who_had(number):
+                self.check_moved(state, each.record)
+                if not contradictions(person, *self._details(state, owner_of(each.record))):
+                    yield each.record
 
     def _stored(self, record: bytes) -> Demographics:
         entry = self._vault.entry(record)

@@ -139,8 +139,12 @@ class PatientEntries:
             wanted = tagged_category(patient, entry.resource or {})
             usual = wanted is None and target.category != emergency_summary(patient)
             if usual or wanted == target.category:
-                says_less = self._gateway.known_patients.says_less(record, person)
-                return record_id(record), self._may_update and not says_less
+                known, request = self._gateway.known_patients, entry.request
+                # A Patient left without details would accept anyone who reuses the number.
+                is_conditional = request is not None and request.if_none_exist is not None
+                replaces = not is_conditional or known.identifies(record, person)
+                replaces = replaces and not known.says_less(record, person)
+                return record_id(record), self._may_update and replaces
         if self._is_repeatable:
             # The bundle's conditions may match what an earlier request stored for this Patient.
             random, writer = self._random_for(entry), self._gateway.writer

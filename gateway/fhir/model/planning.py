@@ -161,7 +161,7 @@ class _Planning:
         self.check_overlaps()
         self.raise_issues()
         arriving = [each for each in self.created() if _is_patient(each)]
-        self.recognize(arriving)
+        self.recognize()
         self.name_conditions()
         self.raise_issues()
         owners = self.owners(arriving)
@@ -292,18 +292,17 @@ class _Planning:
             if self.actions[entry.index][0] == "create":
                 yield entry
 
-    def recognize(self, arriving: Sequence[Entry]) -> None:
+    def recognize(self) -> None:
         """Turns a bundle entry that creates an already stored Patient into an update of that
         resource."""
         planned = set(self.actions.values())
-        for entry in arriving:
-            assert entry.request is not None
-            again = self.people.duplicate_of(entry)
-            if again is None or ("delete", again[0]) in planned:
+        for entry in filter(_is_patient, self.entries):
+            action, matched = self.actions[entry.index]
+            again = self.people.duplicate_of(entry) if action in {"create", "keep"} else None
+            if again is None or ("delete", again[0]) in planned or matched not in {None, again[0]}:
                 continue
             existing_id, may_update = again
-            first = ("update", existing_id) not in planned
-            updates = may_update and first and entry.request.if_none_exist is None
+            updates = may_update and ("update", existing_id) not in planned
             self.actions[entry.index] = ("update" if updates else "keep", existing_id)
             planned.add(self.actions[entry.index])
 

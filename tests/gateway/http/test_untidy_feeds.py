@@ -271,3 +271,27 @@ async def test_condition_may_name_an_entry_by_its_bare_id(harness: Harness) -> N
         requesting(bundle, 1, ifNoneExist=f"{parameter}=p1&{BY_SAMPLE}")
         assert (await feed.send("POST", "", bundle)).status == 200
     assert len((await feed.send("GET", f"Observation?{BY_SAMPLE}")).resources) == 1
+
+
+async def test_conditional_create_names_a_patient_known_only_by_number(harness: Harness) -> None:
+    feed, condition = Feed(harness), {"If-None-Exist": by("1").removeprefix("Patient?")}
+    anna = await feed.create(stub("1"))
+    for more in ({}, {}, {"address": [{"city": "Ulm"}]}):
+        reply = await feed.send("POST", "Patient", named("1", "Anna Ames") | more, **condition)
+        assert (reply.status, await feed.version(anna)) == (200, "2")
+    await feed.refused("POST", "Patient", named("1", "Bo Cole", "1931-01-01"), **condition)
+
+
+async def test_a_retired_number_leads_to_its_patient_until_it_is_reassigned(
+    harness: Harness,
+) -> None:
+    feed, renumbered = Feed(harness), named("2", "Anna Ames") | stub("2", "1")
+    anna = await feed.create(named("1", "Anna Ames"))
+    renumbered["identifier"][1]["use"] = "old"
+    assert (await feed.send("PUT", anna, renumbered | {"id": anna[8:]})).status == 200
+    for late in (stub("1"), named("1", "Anna Ames")):
+        assert (await feed.send("POST", "", transaction(late, observation()))).status == 200
+    await feed.create(named("1", "Bo Cole", "1931-01-01"))
+    assert (await feed.send("POST", "", transaction(stub("1"), observation()))).status == 200
+    assert len((await feed.send("GET", f"Observation?patient={anna}")).resources) == 2
+    assert await feed.version(anna) == "2"
