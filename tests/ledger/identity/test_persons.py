@@ -221,6 +221,11 @@ def test_admission_feed_only_proposes_to_merge_an_id_with_keys(harness: Harness)
     assert len(ids(harness, "anna")) == 2
 
 
+def test_admission_feed_cannot_merge_separated_patients(harness: Harness) -> None:
+    assert separate(harness, "anna", "bert") == OK
+    assert harness.submit("gateway-a", merger("anna", "bert", None)).code == "identity.needs_person"
+
+
 def test_merge_is_no_shortcut_to_other_authors_records(harness: Harness) -> None:
     carl = person("carl")
     assert harness.submit("gateway-a", registration("carl")).ok

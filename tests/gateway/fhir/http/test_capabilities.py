@@ -91,6 +91,13 @@ class Client:
     def example(self, kind: str) -> Any:
         members = {
             **ABOUT_LIZ,
+            "AuditEvent": {
+                "type": {"code": "rest"},
+                "recorded": "2020-02-03T10:00:00Z",
+                "agent": [{"requestor": True}],
+                "source": {"observer": {"display": "PACS"}},
+                "entity": [{"what": LIZ}],
+            },
             "Binary": {"contentType": "x/y", "data": "AAAA", "securityContext": LIZ},
             "Consent": proposed(bytes.fromhex(self.liz)[:16]),
         }[kind]
