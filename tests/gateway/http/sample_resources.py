@@ -201,6 +201,12 @@ def proposed(pseudonym: bytes, **more: Any) -> dict[str, Any]:
     }
 
 
+def advance_directive(pseudonym: bytes) -> dict[str, Any]:
+    request = proposed(pseudonym)
+    scope = {"coding": [{**request["scope"]["coding"][0], "code": "adr"}]}
+    return request | {"status": "active", "scope": scope, "policy": [{"uri": "urn:law"}]}
+
+
 def plan(pseudonym: bytes) -> dict[str, Any]:
     return {
         "resourceType": "CarePlan",

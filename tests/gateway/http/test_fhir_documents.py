@@ -14,7 +14,7 @@ from ledger.ids import restricted_category
 from ledger.state import decoded
 from tests.gateway.fhir.http.subjects import SENSITIVE, TAGGED, about, entry, owner, to, write
 from tests.gateway.http.harness import Harness, Hospital, observation, patient, transaction
-from tests.gateway.http.sample_resources import LIZ, document, proposed
+from tests.gateway.http.sample_resources import LIZ, advance_directive, document, proposed
 
 RESTRICTED = {"security": [{"code": "R"}]}
 NOT_ENFORCED = {"system": "urn:medlock:origin", "code": "not-enforced"}
@@ -323,12 +323,6 @@ async def test_second_patient_cannot_hide_in_a_document(harness: Harness) -> Non
     known["link"] = [{"other": to("Patient/old"), "type": "replaces"}]
     result = observation(performer=[{"display": "Dr. Who"}])
     await write(harness, document(known, about("Condition", {"identifier": local}), result))
-
-
-def advance_directive(pseudonym: bytes) -> dict[str, Any]:
-    request = proposed(pseudonym)
-    scope = {"coding": [{**request["scope"]["coding"][0], "code": "adr"}]}
-    return request | {"status": "active", "scope": scope, "policy": [{"uri": "urn:law"}]}
 
 
 async def test_own_advance_directive_is_found_without_a_quorum(
