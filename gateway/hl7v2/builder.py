@@ -36,11 +36,11 @@ class Builder:
         self._added: dict[str, tuple[Converted, Segment]] = {}
         self._counts: Counter[str] = Counter()
         sent = self._sent = self.moment(message.header, 7)
-        event_time = self.past_moment(message.first("EVN"), 2) or sent
-        if event_time is None:
+        self._event_time = self.past_moment(message.first("EVN"), 2)
+        if (message_time := sent or self._event_time) is None:
             text = "the message has no valid time, so it cannot be ordered; send YYYYMMDDHHMMSS"
             raise Rejected(message.header.problem("hl7v2.no_time", text, 7))
-        self._event_time, self._message_time = event_time, sent or event_time
+        self._message_time = message_time
         self._is_restricted = is_restricted(message.all("MSH", "ARV"))
         self._is_visit_restricted = is_restricted(message.all("PD1", "PV2"))
 
@@ -120,14 +120,16 @@ class Builder:
     def converted(self, kind: str, key: str, elements: Element, **options: Any) -> Converted:
         """Returns a resource without adding it. `options` are further fields of `Converted`."""
         changes = {name: _pruned(value) for name, value in elements.items()}
+        event_time = options.pop("event_time", None) or self._event_time
         return Converted(
             kind,
             placeholder_of(key),
             KEY_SYSTEM + self.sender.name,
             "" if kind == "Patient" else key,
             options.pop("per_patient", False),
-            options.pop("event_time", None) or self._event_time,
+            event_time or self._message_time,
             self._message_time,
+            event_time is not None,
             {
                 name: it
                 for name, it in changes.items()

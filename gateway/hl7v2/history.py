@@ -11,11 +11,12 @@ from typing import Final
 
 from gateway.database import Database, Schema
 from gateway.fhir.model.names import Resource
-from gateway.hl7v2.resources import Converted, Moment, is_older, stamped
+from gateway.hl7v2.resources import Conversion, Converted, Moment, is_older, stamped
 from ledger.ids import owner_of
 from ledger.schema.policies import DAY_MS
 
 KEPT_MS: Final = 30 * DAY_MS
+_FOREVER_MS: Final = 1 << 62
 SCHEMA: Final = Schema(
     "hl7v2",
     1,
@@ -74,12 +75,21 @@ class MessageHistory:
         latest = replace(converted, event_time=event, message_time=sent, changes={})
         return stored if is_older(latest, stored) else stamped(latest, stored)
 
-    def add(self, message: bytes, now_ms: int, events: Mapping[bytes, Converted]) -> None:
-        """Records an accepted message, which is the latest about the records in `events`."""
+    def add(
+        self, message: bytes, now_ms: int, events: Mapping[bytes, Converted], conversion: Conversion
+    ) -> None:
+        """Records an accepted message, which is the latest about the records in `events`.
+
+        The hash of a message that is dated over a day in the future never expires, because its time
+        cannot show that it is old.
+        """
+        parts = (*conversion.resources, *(each.patient for each in conversion.persons))
+        dated = max(it.earliest for each in parts for it in (each.event_time, each.message_time))
+        is_ahead = dated.timestamp() * 1_000 > now_ms + DAY_MS
         with self._database.writing() as rows:
             rows.run("DELETE FROM hl7_message WHERE accepted_ms <= ?", (now_ms - KEPT_MS,))
             insert = "INSERT INTO hl7_message VALUES (?, ?) ON CONFLICT DO NOTHING"
-            rows.run(insert, (message, now_ms))
+            rows.run(insert, (message, _FOREVER_MS if is_ahead else now_ms))
             for record, each in events.items():
                 moments = (each.event_time, each.message_time)
                 times = " ".join(it.earliest.isoformat() for it in moments)

@@ -90,7 +90,7 @@ class Intake:
             def remember() -> None:
                 # A repeated message derives the same ids, and those records may have been erased.
                 kept = {it: events[it] for it in events if identity.is_own(gateway, it)}
-                history.add(digest, now_ms, kept)
+                history.add(digest, now_ms, kept, conversion)
 
             await in_thread(remember)
         return tuple(warnings)
@@ -174,6 +174,8 @@ class _Filing:
         self._found: tuple[Known | None, Known | None, dict[str, bytes]] | None = None
         self._stored: dict[str, _Stored] = {}
         """The stored resources that the message concerns, by placeholder."""
+        self._inheriting: set[str] = set()
+        """The placeholders of the documents whose parent is restricted."""
         self.warnings: list[Problem] = []
         self.events: dict[bytes, Converted] = {}
         """What the message says about each record for which it is the latest."""
@@ -221,6 +223,10 @@ class _Filing:
                 if (decision := permissions.decision(record)) is not None and not decision.permit:
                     raise Denied(decision)
                 records[each.placeholder] = record
+            if each.parent:
+                parent = identity.find_record(gateway, replace(each, key=each.parent), known)
+                if parent is not None and is_restricted(self._state, parent):
+                    self._inheriting.add(each.placeholder)
         return known, other, records
 
     async def _open(self, records: Mapping[str, bytes]) -> None:
@@ -242,7 +248,9 @@ class _Filing:
         return [
             it
             for it in self._conversion.resources
-            if it.is_restricted or self._is_hidden(it.placeholder)
+            if it.is_restricted
+            or it.placeholder in self._inheriting
+            or self._is_hidden(it.placeholder)
         ]
 
     def _is_hidden(self, name: str) -> bool:

@@ -25,6 +25,7 @@ NO_CONTENT: Final[list[Value]] = [{"attachment": {"title": "The content was not 
 UNIT_NOTE: Final = "Unit: "
 """The start of the note that has the unit of a value that is kept as text."""
 _CHOICES: Final = ("value", "deceased", "occurrence")
+_FINAL: Final = ("final", "corrected", "amended")
 _UNFINISHED: Final = ("registered", "partial", "preliminary")
 _ATTACHMENTS: Final = ("content.attachment", "presentedForm")
 
@@ -64,9 +65,13 @@ class Converted:
     per_patient: bool
     event_time: Moment
     message_time: Moment
+    has_event_time: bool
+    """False if the message has no time for the event, so that `event_time` is that of MSH-7."""
     changes: Resource
     defaults: Resource = field(default_factory=dict)
     is_restricted: bool = False
+    parent: str = ""
+    """The key of the document that this one appends to or replaces."""
     binaries: Mapping[str, Resource] = field(default_factory=dict)
     """The Binaries that the resource attaches, by placeholder. They have no key of their own."""
 
@@ -136,7 +141,12 @@ def apply(
 
 
 def is_older(converted: Converted, stored: Resource) -> bool:
-    """Returns whether a later event than that of `converted` has already changed `stored`."""
+    """Returns whether a later event than that of `converted` has already changed `stored`.
+
+    A repeated message can have a new MSH-7, so only a later event reopens what is final.
+    """
+    name = "docStatus" if converted.changes.get("status") in (None, "current") else "status"
+    reopens = stored.get(name) in _FINAL and converted.changes.get(name) in _UNFINISHED
     times = {each.get("url"): each for _, each in objects_at(stored, ("extension",))}
     for url, moment in _times(converted).items():
         text = times.get(url, {}).get("valueInstant")
@@ -145,9 +155,9 @@ def is_older(converted: Converted, stored: Resource) -> bool:
         # A client can write a leap second, which `datetime` cannot represent.
         instant = datetime.fromisoformat(text.replace(":60", ":59"))
         if not moment.earliest <= instant <= moment.latest:
-            return moment.latest < instant
-    is_final = stored.get("status") in ("final", "corrected", "amended")
-    return is_final and converted.changes.get("status") in _UNFINISHED
+            is_event = url == EVENT_TIME and converted.has_event_time
+            return moment.latest < instant or (reopens and not is_event)
+    return reopens
 
 
 def _times(converted: Converted) -> dict[str, Moment]:

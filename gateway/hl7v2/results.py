@@ -214,7 +214,8 @@ def add_document(builder: Builder, message: Message) -> None:
         if code == "replaces":
             replaced = {"masterIdentifier": {"value": parent}, "status": "superseded"}
             _Files(builder, parent_key).add_document(source, replaced)
-    files.add_document(source, elements)
+    inherited = key_of("DocumentReference", parent_key) if parent not in ("", number) else ""
+    files.add_document(source, elements, parent=inherited)
 
 
 def _document_number(txa: Segment, position: int) -> tuple[str, str]:

@@ -239,6 +239,21 @@ async def test_restricting_a_document_restricts_its_content(ward: Ward) -> None:
     assert ([each["restricted"] for each in stored], ward.accesses) == ([True] * 4, 0)
 
 
+@pytest.mark.parametrize("trigger", ["T06", "T10"])
+@pytest.mark.long
+async def test_addendum_or_replacement_inherits_a_restriction(ward: Ward, trigger: str) -> None:
+    def document(event: str, numbers: str) -> bytes:
+        txa = f"TXA|1|DS{'|' * 10}{numbers}"
+        return message(f"MDM^{event}", 1, pid(), txa, f"OBX|1|TX|T||{numbers}")
+
+    await ward.accept(document("T02", "D1||||||R"), document("T02", "E1"))
+    await ward.accept(*(document(trigger, each) for each in ("D2|D1", "D3|D2", "E2|E1")))
+    documents = await ward.stored("DocumentReference")
+    hidden = {each["masterIdentifier"]["value"] for each in documents if each["restricted"]}
+    assert hidden == {"D1", "D2", "D3"}
+    assert sum(each["restricted"] for each in await ward.stored("Binary")) == 3
+
+
 @pytest.mark.long
 async def test_patient_who_denies_the_hospital_is_still_treated(ward: Ward) -> None:
     anna, harness = await with_keys(ward), ward.harness
@@ -322,6 +337,9 @@ async def test_time_in_the_future_does_not_make_later_messages_late(ward: Ward) 
     assert await values(ward) == ["4"]
     await ward.accept(mistyped(oru(5, pid(), "O1", K="5")), oru(7, pid(), "O1", K="5"))
     await ward.accept(oru(6, pid(), "O1", K="6"))
+    assert await values(ward) == ["5"]
+    ward.expire_hashes()
+    await ward.accept(mistyped(oru(1, pid(), "O1", K="1")))
     assert await values(ward) == ["5"]
 
 

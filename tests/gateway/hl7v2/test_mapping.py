@@ -192,6 +192,33 @@ def test_only_a_message_that_is_surely_older_is_skipped(
     assert bool(store.send(frame("ORU^R01", OBR, "OBX|1|NM|K||2", at=sent_at))) == is_applied
 
 
+@pytest.mark.parametrize("final", "FC")
+@pytest.mark.parametrize(
+    ("final_at", "preliminary_at", "is_applied"),
+    [
+        ("", "", False),
+        ("20240301090000", "", False),
+        ("20240301090000", "20240301090000", False),
+        ("20240301090000", "20240301", False),
+        ("20240301090000", "20240301110000", True),
+    ],
+)
+def test_only_a_later_event_makes_a_final_status_preliminary(
+    final: str, final_at: str, preliminary_at: str, is_applied: bool
+) -> None:
+    def report(status: str, event: str, sent: str) -> bytes:
+        obr = segment("OBR", f3="F1", f22=event, f25=status)
+        return frame("ORU^R01", obr, f"OBX|1|ST|K||{status}||||||{status}", at=sent)
+
+    def document(status: str, event: str, sent: str) -> bytes:
+        return frame("MDM^T02", f"EVN||{event}", f"{TXA}|||||{status}", PDF, at=sent)
+
+    for build, first, second, count in ((report, final, "P", 2), (document, "AU", "PA", 1)):
+        store = Store(build(first, final_at, "20240301100000"))
+        written = store.send(build(second, preliminary_at, "20240301110000"))
+        assert len(written) == (count if is_applied else 0)
+
+
 def test_a_visit_follows_its_events() -> None:
     def event(trigger: str, hour: int, **fields: str) -> list[str]:
         visit = segment("PV1", f19="V1", **fields)
