@@ -19,10 +19,10 @@ from gateway.records.permitted_periods import GroupKey
 from ledger import queries
 from ledger.access.decision import author_of
 from ledger.ids import owner_of
-from ledger.records.scopes import is_record_erased
+from ledger.records.scopes import is_erased, is_record_erased
 from ledger.schema.care import ErasureApprove
 from ledger.schema.person import RecordMove
-from ledger.schema.record import RECORD, RecordAmend, RecordEntry, RecordPut, RecordRetract
+from ledger.schema.record import RECORD, SCOPE, RecordAmend, RecordEntry, RecordPut, RecordRetract
 from ledger.state import DecodedState
 from node.backend import Backend
 
@@ -76,6 +76,11 @@ class Inventory:
             if {(owner, each.category, each.author) for each in plans} == wanted.keys():
                 return plans
         return permissions.plans_of(owner)
+
+    def has_records(self, state: DecodedState, owner: bytes) -> bool:
+        """Returns whether `owner` has a record that is not deleted, erased or moved."""
+        scope, (samples, _) = SCOPE.get(state, owner), self._look(owner, ())
+        return any(scope is None or not is_erased(scope, each.category) for each in samples)
 
     def forget(self, owner: bytes) -> None:
         """Makes the next request list the records of `owner` again."""

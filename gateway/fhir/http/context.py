@@ -39,6 +39,7 @@ from gateway.records.permitted_periods import GroupKey
 from gateway.records.reading import Opened
 from gateway.records.record_index_view import View
 from ledger.access.decision import EMERGENCY_PURPOSE
+from ledger.access.task_queries import joined_from
 from ledger.identity.persons import join_of, same_person
 from ledger.schema.fields import RESEARCH
 from ledger.state import StateReader, decoded
@@ -57,7 +58,8 @@ class OmittedRecords:
     records with a warning. `undecided` is true if some consents have not been evaluated yet, and
     `unconfirmed` if the node may have missed a revocation. `unopened` is true if the patient whom a
     search describes may have records that this gateway has not indexed. `joined` is true if it
-    names a pseudonym whose records move to another one.
+    names a pseudonym whose records move to another one, and `unmoved` if it names that other one
+    while records are left behind. `changed` is true if earlier pages are out of date.
     """
 
     def __init__(self) -> None:
@@ -65,6 +67,8 @@ class OmittedRecords:
         self.unconfirmed = False
         self.unopened = False
         self.joined = False
+        self.unmoved = False
+        self.changed = False
         self._errors: dict[bytes, ReadError] = {}
 
     def __contains__(self, record: bytes) -> bool:
@@ -110,6 +114,14 @@ class OmittedRecords:
             text = "this patient was joined to the id on their card, and records have moved there"
             fix = "search by the id on the card, or by the patient's number once the move is done"
             yield Issue("incomplete", "search.incomplete", text, ("http.query",), fix, "warning")
+        if self.unmoved:
+            text = "an earlier id of this patient has records that have not moved to this one"
+            fix = "search again later; if this persists, ask the hospital that proposed the join"
+            yield Issue("incomplete", "search.incomplete", text, ("http.query",), fix, "warning")
+        if self.changed:
+            text = "the record changed while it was read, so these pages may lack a resource"
+            fix = "start again from the first page"
+            yield Issue("incomplete", "search.incomplete", text, ("http._page",), fix, "warning")
         causes = Counter(errors.to_problem(each).issues[0] for each in self._errors.values())
         for cause, count in causes.items():
             text = f"at least {count} record(s) omitted: {cause.text}"
@@ -232,16 +244,28 @@ class RequestContext:
         """Authorizes, logs and decrypts each (record, version), with None for the latest."""
         return await self.gateway.reader.versions(self.requester, versions)
 
+    async def pseudonyms(self, patients: Collection[bytes]) -> tuple[bytes, ...]:
+        """Returns `patients` with those who were merged with them, and notes joins in `omitted`.
+        Call it before fetching their records, because a move can end in between."""
+
+        def fetch() -> tuple[bytes, ...]:
+            inventory = self.gateway.record_index.inventory
+            with self.call.backend.store.snapshot() as snapshot:
+                state = decoded(snapshot)
+                ids = tuple(dict.fromkeys(one for it in patients for one in same_person(state, it)))
+                self.omitted.joined |= any(join_of(state, it) for it in ids)
+                earlier = {one for it in ids for one in joined_from(state, it)}
+                self.omitted.unmoved |= any(inventory.has_records(state, it) for it in earlier)
+            return ids
+
+        return await self.in_thread(fetch) if patients else ()
+
     async def logged(self, patients: Collection[bytes]) -> "RequestContext":
         """Logs an access to the records of `patients`, and returns a context that can search them.
         Records whose access cannot be logged stay hidden and are added to `omitted`."""
         if not patients:
             return self
-        state = decoded(self.call.backend.store.state)
-        ids = await self.in_thread(
-            lambda: {one for it in patients for one in same_person(state, it)}
-        )
-        self.omitted.joined |= await self.in_thread(lambda: any(join_of(state, it) for it in ids))
+        ids = await self.pseudonyms(patients)
         groups, failed = await self.gateway.reader.log_search(
             self.requester, sorted(ids), self.gateway.record_index.inventory.covering
         )

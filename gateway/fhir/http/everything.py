@@ -24,7 +24,6 @@ from gateway.fhir.http.search_results import (
     index_opened,
     open_and_index,
     opened_for,
-    pseudonyms,
     read_page,
 )
 from gateway.fhir.http.searches import search_entry, warning_entries
@@ -111,6 +110,7 @@ async def _page(
         )
         read = await read_page(context, found.matches, opened, is_continued=True)
         if read is not None:
+            context.omitted.changed = found.changed
             page = tuple(each for each in found.matches if each in read)
             if not page:
                 context.omitted.raise_if_unavailable()
@@ -129,7 +129,7 @@ async def open_patient(context: RequestContext, patient: bytes, count: int) -> d
         return context.missing(owner) if is_long else None
 
     reader, covering = context.gateway.reader, context.gateway.record_index.inventory.covering
-    persons = await pseudonyms(context, [patient])
+    persons = await context.pseudonyms([patient])
     opened: list[Opened] = []
     denied: list[Denied | Erased] = []
     for each in persons:

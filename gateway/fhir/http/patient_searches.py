@@ -22,6 +22,7 @@ from gateway.fhir.model.outcome import problem
 from gateway.fhir.model.ownership import ADMINISTRATIVE_TYPES, SHAREABLE_TYPES
 from gateway.fhir.model.search.criteria import (
     Chain,
+    Composite,
     Criterion,
     DateOperand,
     Filter,
@@ -86,12 +87,24 @@ def note_unopened(context: RequestContext, view: View, query: Query, opened: set
     if not is_indirect(query) or not (details or query.type == "Patient"):
         return
     owners = view.owners(Query("Patient", details), NAMED_PATIENTS_MAX + 1)
-    if len(owners) > NAMED_PATIENTS_MAX or (not owners and query.type != "Patient"):
+    alone = (view.owners(Query("Patient", (each,)), 1) for each in _alternatives(details))
+    if len(owners) > NAMED_PATIENTS_MAX or not (query.type == "Patient" or (owners and all(alone))):
         context.omitted.unopened = True
         return
     for owner in {one for each in owners - opened for one in same_person(view.state, each)}:
         with suppress(ReadError):
             context.omitted.unopened |= bool(context.missing(owner))
+
+
+def _alternatives(details: Iterable[Criterion]) -> Iterator[Criterion]:
+    """Yields a criterion for each value in a list such as `identifier=a,b`, because each value can
+    stand for another patient."""
+    for each in details:
+        if isinstance(each, Composite) and len(each.alternatives) > 1:
+            yield from (replace(each, alternatives=(it,)) for it in each.alternatives)
+        elif isinstance(each, Filter) and len(each.operands) > 1:
+            is_naming = unqualified(each.parameter.name) in _OF_PEOPLE
+            yield from (replace(each, operands=(it,)) for it in each.operands if is_naming)
 
 
 def _details(resource_type: str, criterion: Criterion) -> Iterator[Criterion]:

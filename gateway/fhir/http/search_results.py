@@ -30,10 +30,9 @@ from gateway.records.reading import Opened
 from gateway.records.record_index import BATCH_RECORDS_MAX, index_item
 from gateway.records.record_index_view import View
 from ledger.access.decision import Decision
-from ledger.identity.persons import same_person, survivor
+from ledger.identity.persons import survivor
 from ledger.ids import owner_of
 from ledger.schema.person import LINKS_MAX
-from ledger.state import decoded
 
 ATTEMPTS_MAX: Final = 3
 """The most times that a request is tried when consents or records change while it runs."""
@@ -101,22 +100,12 @@ def check_scopes(context: RequestContext, query: Query) -> None:
             context.require("s", resource_type, f"http.{parameter.name}")
 
 
-async def pseudonyms(context: RequestContext, owners: Sequence[bytes]) -> tuple[bytes, ...]:
-    """Returns `owners` together with the patients who were merged with them."""
-
-    def fetch() -> tuple[bytes, ...]:
-        state = decoded(context.call.backend.store.state)
-        return tuple(dict.fromkeys(each for owner in owners for each in same_person(state, owner)))
-
-    return await context.in_thread(fetch) if owners else ()
-
-
 async def with_merged(context: RequestContext, query: Query) -> Query:
     """Returns `query` with the pseudonyms that were merged with each patient whom it refers to."""
     criteria: list[Criterion] = []
     for each in query.criteria:
         if isinstance(each, Filter) and each.parameter.compartment and not each.modifier:
-            owners = await pseudonyms(context, scope_of(Query(query.type, (each,))).owners)
+            owners = await context.pseudonyms(scope_of(Query(query.type, (each,))).owners)
             merged = (ReferenceOperand("Patient", owner.hex()) for owner in owners)
             criteria.append(replace(each, operands=(*each.operands, *merged)))
         else:
@@ -201,7 +190,7 @@ async def opened_for(
     """Decrypts and indexes the missing records in `scope`. Also returns the denials."""
     opened: dict[bytes, Opened] = {}
     denials: list[Decision] = []
-    for owner in await pseudonyms(context, scope.owners):
+    for owner in await context.pseudonyms(scope.owners):
         try:
             opened |= await open_missing(context, owner)
         except Denied as denied:

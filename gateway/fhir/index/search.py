@@ -34,6 +34,8 @@ ITERATIONS_MAX: Final = 3
 """The most times that `_include:iterate` or `_revinclude:iterate` is applied."""
 _FIRST_TYPES: Final = ("Patient", "AllergyIntolerance", "MedicationRequest", "MedicationStatement")
 """These come first in a compartment, so that a client can show a summary from the first page."""
+_SUMMED_BITS: Final = (1 << 32) - 1
+"""The part of each time that goes into `Position.checksum`, so that the sum cannot overflow."""
 
 
 class Compartment(NamedTuple):
@@ -118,17 +120,23 @@ class Search:
         totals = {kind: total for kind, total in counted if wanted.allows(kind)}
         if not totals:
             return SearchResult((), 0)
-        rest = "1 = 1"
+        listed = f"FROM ({select} LIMIT {1 << 62} OFFSET 0) found WHERE type {sql.among(totals)}"
+        rest, checksum, changed = "1 = 1", 0, False
         if position is not None:
             rest = f"(place, -id) > ({position.offset}, -{id_at(sql, position)})"
+            # An update moves a record to the front of its rank, where later pages do not look.
+            summed = f"COALESCE(sum((id >> {TIME_SHIFT}) & {_SUMMED_BITS}), 0)"
+            checksum = position.checksum
+            changed = sql.all(f"SELECT {summed} {listed} AND NOT ({rest})")[0][0] != checksum
         found = sql.all(
-            f"SELECT id, record, place FROM ({select} LIMIT {1 << 62} OFFSET 0) found"
-            f" WHERE type {sql.among(totals)} AND {rest} ORDER BY place, id DESC LIMIT {count + 1}"
+            f"SELECT id, record, place {listed} AND {rest}"
+            f" ORDER BY place, id DESC LIMIT {count + 1}"
         )
+        checksum += sum(_time(each[0]) & _SUMMED_BITS for each in found[:count])
         number, last, rank = found[:count][-1] if found else (0, b"", 0)
-        following = Position(0, rank, last, _time(number)) if len(found) > count else None
+        following = Position(0, rank, last, _time(number), checksum) if len(found) > count else None
         records = tuple(record for _, record, _ in found[:count])
-        return SearchResult(records, sum(totals.values()), next=following)
+        return SearchResult(records, sum(totals.values()), next=following, changed=changed)
 
     def history(
         self, types: Iterable[str], since_ms: int | None, count: int, position: Position | None

@@ -19,7 +19,6 @@ from gateway.fhir.http.search_results import (
     Scope,
     find,
     opened_for,
-    pseudonyms,
     read_page,
 )
 from gateway.fhir.model.identity import record_id, to_owner
@@ -47,7 +46,7 @@ async def summary(context: RequestContext) -> Resource:
     owner = await _patient(context)
     for _ in range(ATTEMPTS_MAX):
         opened = await open_patient(context, owner, MATCHES_MAX)
-        persons, logged = await pseudonyms(context, [owner]), await context.logged([owner])
+        persons, logged = await context.pseudonyms([owner]), await context.logged([owner])
         patients, selected = await context.in_search_thread(partial(_select, logged, persons))
         records = [*patients, *(each for found, _ in selected.values() for each in found)]
         read = await read_page(context, records, opened, is_continued=True)

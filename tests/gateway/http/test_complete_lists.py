@@ -131,6 +131,15 @@ async def test_search_by_number_follows_a_merge_until_it_is_undone(harness: Harn
     await change(harness, PatientSeparate, old, new, ())
     assert await total() == 0
     assert is_incomplete(await harness.b.get(f"/Observation?{by_number}")), "B knows no numbers"
+    for name in ("patient.identifier", "subject:identifier", "encounter.patient.identifier"):
+        for other, is_unknown in (("urn:hospital-b|7", True), ("urn:hospital-a|Liz-1", False)):
+            reply = await harness.a.get(f"/Observation?{name}={NUMBER},{other}")
+            assert (reply.status, is_incomplete(reply)) == (200, is_unknown), (name, other)
+    typed = "http://terminology.hl7.org/CodeSystem/v2-0203|MR|"
+    for other, is_unknown in (("7", True), ("Liz-1", False)):
+        path = f"/Observation?patient.identifier:of-type={typed}Liz-2,{typed}{other}"
+        reply = await harness.a.get(path, who="service")
+        assert (reply.status, is_incomplete(reply)) == (200, is_unknown), other
 
 
 async def test_empty_parameters_are_ignored_except_in_conditions(harness: Harness) -> None:
@@ -234,3 +243,23 @@ async def test_later_pages_fetch_what_the_index_lacks(harness: Harness) -> None:
     first = await harness.b.get(f"/Patient/{liz.hex()}/$everything?_count=2")
     harness.b.gateway.record_index.forget(liz)  # as when the database is rebuilt
     assert list(map(len, await pages(harness.b, first.link("next")))) == [2]
+
+
+async def test_later_pages_warn_of_an_update_that_they_skip(harness: Harness) -> None:
+    liz, wallet = await harness.liz()
+    await write(harness, *[observation(f"Patient/{liz.hex()}")] * 3)
+    await harness.grant(wallet)
+
+    async def rest(hospital: Hospital, reply: Reply) -> list[Reply]:
+        path = reply.link("next")
+        return [reply] if path is None else [reply, *await rest(hospital, await hospital.get(path))]
+
+    for hospital in (harness.a, harness.b):
+        first = await hospital.get(f"/Patient/{liz.hex()}/$everything?_count=1")
+        unchanged = await rest(hospital, first)
+        assert list(map(is_incomplete, unchanged)) == [False] * 5
+        (last,) = unchanged[-1].resources
+        harness.clock.now_s += 0.01
+        amended = last | {"status": "amended"}
+        assert (await harness.a.put(f"/Observation/{last['id']}", amended)).status == 200
+        assert list(map(is_incomplete, await rest(hospital, unchanged[1]))) == [False, True, True]

@@ -20,6 +20,7 @@ NO_KEYS = {"headers": {"Prefer": "no-demo-wallet"}}
 BY_NUMBER = "Patient?identifier=urn:hospital-a|Liz-b"
 NUMBERED = BY_NUMBER.replace("Patient?", "patient.")
 MOVED = b"joined to the id on their card"
+NOT_MOVED = b"have not moved"
 RESTRICTED = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "R"}
 
 
@@ -49,6 +50,15 @@ async def results(site: Hospital, card: bytes) -> list[str]:
         assert each["subject"]["reference"].startswith(f"Patient/{card.hex()}")
         assert (await site.get(f"/{each['subject']['reference']}")).status == 200
     return sorted(each["note"][0]["text"] for each in found if "note" in each)
+
+
+async def warned(card: bytes, *sites: Hospital) -> set[bool]:
+    """Returns whether the lists for the card's pseudonym say that records have not moved."""
+    person = f"Patient/{card.hex()}"
+    paths = (f"/Observation?patient={person}", f"/{person}/$everything", f"/{person}/$summary")
+    replies = [await site.get(path) for site in sites for path in paths]
+    assert {each.status for each in replies} == {200}
+    return {NOT_MOVED in each.body for each in replies}
 
 
 async def test_join_moves_everything_and_later_writes_follow(harness: Harness) -> None:
@@ -121,9 +131,11 @@ async def test_write_during_a_move_is_repeated_and_the_move_resumes_after_a_rest
 
     monkeypatch.setattr(patient_repairs, "_CHUNK_VERSIONS", 1)
     monkeypatch.setattr(harness.b.gateway.writer, "write", once)
+    assert await warned(card, harness.a) == {False}
     await approve(harness, change)
     await agree(harness, change)
     await stuck.wait()
+    assert await warned(card, harness.a, harness.b) == {True}
     assert MOVED in (await harness.b.get(f"/Observation?{NUMBERED}")).body
     for subject in (BY_NUMBER, "Patient/p-b"):
         assert (await harness.b.put("/Observation/three", result("three", subject))).status == 503
@@ -135,6 +147,7 @@ async def test_write_during_a_move_is_repeated_and_the_move_resumes_after_a_rest
             await settled(restarted)
         await written(restarted, result("three"))
         assert await results(restarted, card) == ["one", "three", "two"]
+        assert await warned(card, harness.a, restarted) == {False}
 
 
 async def test_join_rejects_a_relative_a_revoked_consent_a_hold_and_two_phones(

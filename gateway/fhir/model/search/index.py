@@ -39,25 +39,29 @@ class Position(NamedTuple):
     """A paging cursor. The previous page ended with the record `after`, written at `after_ms`.
 
     If that record no longer matches, a sorted search resumes at `offset` instead. Versions newer
-    than `bound_ms` are ignored, so that pages stay consistent.
+    than `bound_ms` are ignored, so that pages stay consistent. In a compartment, `checksum` is the
+    sum of the low 32 bits of the times of the versions on all earlier pages.
     """
 
     bound_ms: int
     offset: int
     after: bytes
     after_ms: int = 0
+    checksum: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class SearchResult:
     """One page of records. `total` counts all visible matches, or is None if they were not counted.
-    `truncated` means that there were more than `INCLUDED_MAX` included resources."""
+    `truncated` means that there were more than `INCLUDED_MAX` included resources, and
+    `changed` that a compartment's earlier pages would now have other versions."""
 
     matches: tuple[bytes, ...]
     total: int | None
     included: tuple[bytes, ...] = ()
     truncated: bool = False
     next: Position | None = None
+    changed: bool = False
 
     @property
     def at_least(self) -> int:

@@ -29,6 +29,7 @@ class _Page(Record, frozen=True):
     offset: _Unsigned
     after: Annotated[bytes, Meta(max_length=64)]
     after_ms: _Unsigned
+    checksum: _Unsigned
 
 
 _PAGE: Final = Codec[_Page](_Page, name="page", bytes_max=256)
@@ -61,7 +62,7 @@ def open_position(
         raise SearchProblem(
             "search.page_expired", PAGE, "the paging link has expired; search again", "expired"
         )
-    return Position(page.bound_ms, page.offset, page.after, page.after_ms)
+    return Position(page.bound_ms, page.offset, page.after, page.after_ms, page.checksum)
 
 
 def _wrong() -> SearchProblem:

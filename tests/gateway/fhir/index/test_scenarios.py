@@ -4,6 +4,7 @@ import pytest
 
 from gateway.database import Database
 from gateway.fhir.index import search as search_module
+from gateway.fhir.index.search import Compartment
 from tests.gateway.fhir.index.archive import (
     BOB,
     GENERAL,
@@ -314,6 +315,10 @@ def test_lists_all_records_of_a_patient(archive: Archive) -> None:
     assert archive.index.compartment(LIZ, everyone, since_ms=NOW_MS + 1) == ()
     general = Permissions(lambda owner, category, author: category == GENERAL)
     assert "weight" not in archive.names(archive.index.compartment(LIZ, general))
+    with archive.index.search(everyone) as search:
+        following = search.compartment(Compartment((LIZ,)), 4).next
+        assert not search.compartment(Compartment((LIZ,)), 4, following).changed
+        assert search.compartment(Compartment((LIZ,), types=["Patient"]), 4, following).changed
 
 
 def test_chains_ignore_hidden_resources(archive: Archive) -> None:
