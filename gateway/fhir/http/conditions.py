@@ -79,7 +79,8 @@ def _stored_target(entry: Entry, found: _Found, people: People) -> str:
         if Lookup(request.type, query) not in found:
             raise _Unresolved
         fhir_id = next(iter(found[Lookup(request.type, query)]), None)
-    if fhir_id is None and request.type == "Patient" and (known := people.duplicate_of(entry)):
+    is_patient = request.type == "Patient" and request.method != "PATCH"
+    if fhir_id is None and is_patient and (known := people.duplicate_of(entry)):
         fhir_id = known[0]
     return f"{request.type}/{fhir_id or _NO_RECORD}"
 

@@ -9,17 +9,18 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from client.fhir_json import canonical
+from gateway.fhir.http.conditions import match_entries
 from gateway.fhir.http.context import RequestContext
 from gateway.fhir.http.errors import unknown
 from gateway.fhir.http.limits import DOCUMENT_BYTES_MAX
+from gateway.fhir.http.patient_entries import PatientEntries
 from gateway.fhir.http.reads import resolve_record
 from gateway.fhir.http.resources import resource_of
-from gateway.fhir.http.search_results import match_conditions
 from gateway.fhir.model.bundles import Entry, Request
 from gateway.fhir.model.fhirpath_patch import too_costly
 from gateway.fhir.model.outcome import FhirProblem, problem
 from gateway.fhir.model.patches import patch_in, patched
-from gateway.fhir.model.planning import Lookup
+from gateway.fhir.model.planning import Lookup, lookups
 from gateway.fhir.model.validation import validate
 from gateway.records.reading import Opened
 
@@ -32,8 +33,12 @@ async def as_updates(context: RequestContext, entries: Sequence[Entry]) -> Seque
     ]
     if not patches:
         return entries
-    conditions = [Lookup(each.type, each.query) for _, each in patches if each.query is not None]
-    found = await match_conditions(context, conditions)
+    found: Mapping[Lookup, Sequence[str]] = {}
+    if any(each.query is not None for _, each in patches):
+        conditions, people = await context.in_thread(
+            lambda: (lookups(entries), PatientEntries(context, entries))
+        )
+        found = await match_entries(context, entries, conditions, people)
     records = [
         await resolve_record(context, request.type, _target(entry, request, found), own=True)
         for entry, request in patches

@@ -12,13 +12,18 @@ from types import MappingProxyType
 from typing import Final, NamedTuple, Protocol
 
 from client.bundle import objects_at
-from client.fhir_json import Value
 from gateway.fhir.model.bundles import Entry, Resource
 from gateway.fhir.model.definitions import objects_in
 from gateway.fhir.model.documents import several_patients, subject_of
 from gateway.fhir.model.names import CATEGORY
 from gateway.fhir.model.outcome import FhirProblem, Issue, problem
-from gateway.fhir.model.references import conditional, references, stated_type, type_of
+from gateway.fhir.model.references import (
+    attachment_urls,
+    conditional,
+    references,
+    stated_type,
+    type_of,
+)
 from gateway.fhir.model.supported import TRAILS
 
 SUBJECT_ELEMENTS: Final = ("subject", "patient", "beneficiary", "for")
@@ -69,6 +74,7 @@ SHAREABLE_TYPES: Final = ADMINISTRATIVE_TYPES | {"Device", "Group", "Schedule"}
 _REVEALING_TYPES: Final = frozenset({"Device", "Medication"})
 """Resource types that can be specific to one patient without naming them. An organization owns
 one only if it has the tag `PUBLIC`."""
+_PERSON_TYPES: Final = frozenset({"Patient", "Person", "RelatedPerson"})
 PUBLIC: Final = "public"
 
 
@@ -152,13 +158,11 @@ def _mentions(resource: Resource) -> Iterator[tuple[str, Resource, bool]]:
         yield from ((f"{place}.{path}", each, False) for path, each, _ in _mentions(inner))
 
 
-def attachment_urls(value: Value) -> Iterator[str]:
-    """Yields every `url` in `value`, including those by which an Attachment refers to a Binary."""
-    if isinstance(value, dict) and isinstance(url := value.get("url"), str):
-        yield url
-    if isinstance(value, dict | list):
-        for each in value.values() if isinstance(value, dict) else value:
-            yield from attachment_urls(each)
+def _contained(resource: Resource) -> Iterator[Resource]:
+    """Yields the contained resources, and those in a contained Bundle or Parameters."""
+    for _, inner in objects_at(resource, ("contained",)):
+        yield inner
+        yield from (it for _, it, element in objects_in(inner, "") if element.kind == "Resource")
 
 
 @dataclass(slots=True)
@@ -248,7 +252,8 @@ class Ownership:
             elif _type(entry) in TRAILS and found.type in _REVEALING_TYPES:
                 evidence.hints.append(found)
             elif found.type not in SHAREABLE_TYPES or _type(entry) == "Binary":
-                evidence.unclear = True
+                evidence.unclear |= not _is_local(mention)
+        self._read_nested(entry, entry.resource, evidence)
         if not evidence.binding:
             self._read_references(entry, entry.resource, evidence)
         self._evidence[index] = evidence
@@ -268,6 +273,21 @@ class Ownership:
             found += (each for each in located if each.stored is not None)
         return ((each, where) for each in found)
 
+    def _read_nested(self, entry: Entry, resource: Resource, evidence: _Evidence) -> None:
+        """Finds the known patients in a contained Bundle or Parameters. Other references in it may
+        mean its own entries, so they need not resolve."""
+        direct = {id(each) for _, each in objects_at(resource, ("contained",))}
+        for inner in (each for each in _contained(resource) if id(each) not in direct):
+            found = [*map(_holder, self._people.described(inner, entry))]
+            mentions = [each for _, each, _ in _mentions(inner)]
+            evidence.unclear |= any(stated_type(each) not in SHAREABLE_TYPES for each in mentions)
+            mentions += (it for _, it, _ in objects_in(inner, "") if stated_type(it) == "Patient")
+            for each in mentions:
+                located = self._locate(str(each.get("reference")), entry)
+                found += [located] if located.stored and self._is_personal(located) else []
+                found += (self._numbered(each) or {}).values()
+            evidence.binding += ((each, f"{entry.resource_expression}.contained") for each in found)
+
     def _read_references(self, entry: Entry, resource: Resource, evidence: _Evidence) -> None:
         for path, text in references(resource):
             found = self._locate(text, entry)
@@ -281,8 +301,7 @@ class Ownership:
                 # Only a hint: the performer may be a parent, and a pump serves many patients in
                 # turn.
                 evidence.hints.append(found)
-        for _, each in objects_at(resource, ("contained",)):
-            evidence.unclear |= each.get("resourceType") not in SHAREABLE_TYPES
+        evidence.unclear |= any(it["resourceType"] in _PERSON_TYPES for it in _contained(resource))
 
     def _mentioned(self, entry: Entry, mention: Resource, where: str) -> Referent:
         """Resolves a Reference, using both its literal reference and its identifier."""
@@ -410,7 +429,9 @@ class Ownership:
             if element.kind != "Reference" or (kind := stated_type(each)) in SHAREABLE_TYPES:
                 continue
             may_be_patient = "Patient" in (element.targets or ("Patient",))
-            if kind is not None or (may_be_patient and self._is_numbered(each)):
+            is_patient = kind == "Patient" or element.targets == ("Patient",)
+            is_typed = is_patient or (kind is not None and not _is_local(each))
+            if is_typed or (may_be_patient and self._is_numbered(each)):
                 raise _no_patient(path)
 
     def _is_numbered(self, mention: Resource) -> bool:
@@ -467,8 +488,13 @@ def _type(entry: Entry) -> str:
     return str((entry.resource or {}).get("resourceType"))
 
 
+def _is_local(mention: Resource) -> bool:
+    """Returns whether a Reference points within its resource, where its target is checked."""
+    return str(mention.get("reference")).startswith("#")
+
+
 def _is_revealing(resource: Resource) -> bool:
-    parts = (resource, *(each for _, each in objects_at(resource, ("contained",))))
+    parts = (resource, *_contained(resource))
     return any(each.get("resourceType") in _REVEALING_TYPES for each in parts)
 
 

@@ -102,3 +102,12 @@ def references(value: Value, path: str = "") -> Iterator[tuple[str, str]]:
                 yield from references(item, f"{path}[{index}]")
         case _:
             pass
+
+
+def attachment_urls(value: Value) -> Iterator[str]:
+    """Yields every `url` in `value`, including those by which an Attachment refers to a Binary."""
+    if isinstance(value, dict) and isinstance(url := value.get("url"), str):
+        yield url
+    if isinstance(value, dict | list):
+        for each in value.values() if isinstance(value, dict) else value:
+            yield from attachment_urls(each)

@@ -325,6 +325,59 @@ async def test_second_patient_cannot_hide_in_a_document(harness: Harness) -> Non
     await write(harness, document(known, about("Condition", {"identifier": local}), result))
 
 
+def collection(*resources: Any) -> dict[str, Any]:
+    entries = [{"resource": each} for each in resources]
+    return {"resourceType": "Bundle", "type": "collection", "entry": entries}
+
+
+def containing(resource: Any, inner: Any) -> Any:
+    link = {"url": "urn:x", "valueReference": to("#c") | {"type": inner["resourceType"]}}
+    return resource | {"contained": [inner | {"id": "c"}], "extension": [link]}
+
+
+async def test_organization_record_can_contain_whatever_names_no_patient(harness: Harness) -> None:
+    form = {"resourceType": "Questionnaire", "status": "active"}
+    library = {"resourceType": "Library", "status": "active", "type": {"text": "x"}}
+    mapping = {"resourceType": "ConceptMap", "status": "active"}
+    allowed = (library, mapping, provenance("#"), collection(library))
+    shared = await write(harness, *(containing(form, each) for each in allowed))
+    assert set(map(owner, shared)) == {harness.a.gateway.submitter.owner.hex()}
+    for named in (
+        patient("Nobody"),
+        {"resourceType": "Person", "name": [{"family": "Liz"}]},
+        {"resourceType": "EnrollmentRequest", "candidate": {"display": "Liz"}},
+        about("Condition", {"display": "Liz"}),
+    ):
+        for inner in (named, collection(named)):
+            reply = await harness.a.post("/Questionnaire", containing(form, inner))
+            assert (reply.status, reply.reason) == (400, "bundle.no_patient"), inner
+
+
+@pytest.mark.parametrize("kind", ["Bundle", "DocumentReference"])
+async def test_second_patient_cannot_hide_in_a_contained_bundle(
+    harness: Harness, kind: str
+) -> None:
+    liz, bob = await write(harness, patient("Liz"), patient("Bob"))
+
+    def around(inner: Any) -> Any:
+        if kind == "Bundle":
+            return document(patient("Liz"), containing(observation(), inner))
+        return containing(about(kind, to(liz)), inner)
+
+    for inner in (
+        collection(observation(bob)),
+        collection(collection(observation(bob))),
+        collection(about("Condition", {"identifier": patient("Bob")["identifier"][0]})),
+        collection(observation(performer=[to(bob)])),
+        document(patient("Bob")),
+    ):
+        reply = await harness.a.post(f"/{kind}", around(inner))
+        assert reply.status == 400, inner
+        assert reply.reason == "bundle.several_patients"
+    own = collection(observation()) if kind == "Bundle" else document(patient("Liz"), observation())
+    assert (await harness.a.post(f"/{kind}", around(own))).status == 201
+
+
 async def test_own_advance_directive_is_found_without_a_quorum(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -14,7 +14,7 @@ from typing import Final, TypeVar
 from client.fhir_json import Number, Value
 from gateway.fhir.model.identity import to_record
 from gateway.fhir.model.r4 import R4, Pair, Path
-from gateway.fhir.model.references import references, relative
+from gateway.fhir.model.references import attachment_urls, references, relative
 from gateway.fhir.model.search.entry import (
     ENTRY,
     ENTRY_BYTES_MAX,
@@ -413,7 +413,9 @@ def referenced_records(resource: Value) -> tuple[str, ...]:
     """Returns the distinct ids of the records that `resource` refers to in any element."""
     if _text(_member(resource, "resourceType")) in TRAILS:
         return ()
-    found = (relative(text) for _, text in references(resource))
+    # A record id is unique, so it identifies an attached Binary under any base URL.
+    files = (url[url.rindex("Binary/") :] for url in attachment_urls(resource) if "Binary/" in url)
+    found = map(relative, (*(text for _, text in references(resource)), *files))
     return tuple(dict.fromkeys(each[1] for each in found if each and to_record(each[1])))
 
 

@@ -1,9 +1,11 @@
 """Conditions that name other entries of their transaction, and references to deleted resources."""
 
+from base64 import b64encode
 from random import Random
 from typing import Any
 from urllib.parse import quote
 
+from tests.gateway.fhir.http.subjects import about, to, write
 from tests.gateway.http.harness import Harness, Reply, observation, patient, transaction
 from tests.support.randomness import random_bytes
 
@@ -101,14 +103,53 @@ async def test_resource_in_use_cannot_be_deleted(harness: Harness) -> None:
         {"performer": [to_doctor]},
         {"note": [{"authorReference": to_doctor, "text": "x"}]},
     ):
-        write = entry("PUT", "Observation/o1", plain | use)
-        assert (await harness.a.post("", bundle(delete, write))).status == 409
-        places(await harness.a.post("", bundle(write)))
+        using = entry("PUT", "Observation/o1", plain | use)
+        assert (await harness.a.post("", bundle(delete, using))).status == 409
+        places(await harness.a.post("", bundle(using)))
         for url in ("/Practitioner/p1", "/Practitioner?_id=p1"):
             reply = await harness.a.delete(url)
             assert (reply.status, reply.reason) == (409, "reference.in_use")
     places(await harness.a.post("", bundle(delete, entry("PUT", "Observation/o1", plain))))
     assert (await harness.a.get("/Practitioner/p1")).status == 410
+
+
+async def test_attached_binary_cannot_be_deleted(harness: Harness) -> None:
+    liz = to(f"Patient/{(await harness.liz())[0].hex()}")
+    first, second = await write(harness, about("Binary", liz), about("Binary", liz))
+    absolute = f"https://node.example/fhir/R4/{second}/_history/1"
+    letter, report = await write(
+        harness,
+        about("DocumentReference", liz, content=[{"attachment": {"url": first}}]),
+        about("DiagnosticReport", liz, presentedForm=[{"url": absolute}]),
+    )
+    for file in (first, second):
+        reply = await harness.a.delete(f"/{file}")
+        assert reply.status == 409
+        assert reply.reason == "reference.in_use"
+    both = bundle(entry("DELETE", first), entry("DELETE", letter))
+    assert (await harness.a.post("", both)).status == 200
+    for each in (report, second):
+        assert (await harness.a.delete(f"/{each}")).status == 204
+
+
+async def test_condition_of_a_patch_can_name_another_entry(harness: Harness) -> None:
+    liz, _ = await harness.liz()
+    (result,) = await write(
+        harness, observation(f"Patient/{liz.hex()}", identifier=[{"value": "m"}])
+    )
+    empty = {"resourceType": "Binary", "contentType": MERGE_PATCH["Content-Type"], "data": "e30="}
+    amend = empty | {"data": b64encode(b'{"status":"amended"}').decode()}
+    patch = entry("PATCH", "Observation?subject=urn:uuid:P&identifier=m", amend)
+    for person, status in (
+        (entry("POST", "Patient", patient("Liz")), 200),
+        (entry("PUT", "Patient?identifier=urn:hospital-a|Liz-1", patient("Liz")), 200),
+        (entry("PATCH", "Patient?identifier=urn:hospital-a|Liz-1", empty), 200),
+        (entry("POST", "Patient", patient("Bob")), 404),
+        (entry("PATCH", "Patient?identifier=urn:hospital-a|Bob-1", empty), 404),
+    ):
+        reply = await harness.a.post("", bundle(patch, person | {"fullUrl": "urn:uuid:P"}))
+        assert reply.status == status, reply.body
+    assert (await harness.a.get(f"/{result}")).document["status"] == "amended"
 
 
 async def test_update_keeps_but_cannot_add_a_reference_to_a_deleted_resource(
