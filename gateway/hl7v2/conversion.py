@@ -9,7 +9,7 @@ from gateway.hl7v2.builder import Builder
 from gateway.hl7v2.medications import add_prescriptions, add_vaccinations
 from gateway.hl7v2.message import Message, Rejected
 from gateway.hl7v2.resources import Conversion, Person
-from gateway.hl7v2.results import add_document, add_reports
+from gateway.hl7v2.results import add_document, add_reports, with_joined_files
 from node.operator.hl7_senders import NEVER_IGNORED, Sender
 
 MERGES: Final = ("ADT^A40", "ADT^A47")
@@ -57,7 +57,7 @@ def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
     persons = _persons(builder, message, event)
     if event in _MAPPERS:
         builder.patient = {"reference": persons[0].patient.placeholder}
-        _MAPPERS[event](builder, message)
+        _MAPPERS[event](builder, with_joined_files(message))
     return Conversion(event, persons, builder.resources(), tuple(builder.warnings))
 
 

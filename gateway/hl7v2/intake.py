@@ -187,7 +187,7 @@ class _Filing:
         await self._gateway.indexed()
         known, other, records = self._found = await self.feed.in_thread(self._look_up)
         await self._open(records)
-        await self._open(await self.feed.in_thread(self._results_to_restrict))
+        await self._open(await self.feed.in_thread(self._omitted_results))
         entries, latest = await self.feed.in_thread(lambda: self._entries(known))
         if known is not None and other is not None:
             await self._merge(owner_of(other.record), owner_of(known.record))
@@ -256,11 +256,15 @@ class _Filing:
     def _is_hidden(self, name: str) -> bool:
         return name in self._stored and is_restricted(self._state, self._stored[name].record)
 
-    def _results_to_restrict(self) -> dict[str, bytes]:
-        """Returns the stored results of restricted reports, by reference, unless the message has
-        them too."""
-        reports = (self._stored.get(each.placeholder) for each in self._restricted_reports())
-        results = {it for each in reports if each for it in _results(each.resource)}
+    def _stored_results(self, reports: Sequence[Converted]) -> set[str]:
+        found = (self._stored.get(each.placeholder) for each in reports)
+        return {it for each in found if each for it in _results(each.resource)}
+
+    def _omitted_results(self) -> dict[str, bytes]:
+        """Returns the stored results of restricted and canceled reports, by reference, unless the
+        message has them too."""
+        canceled = [it for it in self._conversion.resources if _is_canceled(it.changes)]
+        results = self._stored_results(self._restricted_reports() + canceled)
         taken = {each.record for each in self._stored.values()}
         found = {each: to_record(each.rpartition("/")[2]) for each in sorted(results)}
         return {
@@ -285,15 +289,37 @@ class _Filing:
             own = {pid.placeholder: str(named)} if named else {}
             writes |= apply(each, before, references | own)
             latest += [] if is_older(each, before or {}) else [each]
+        for each in self._conversion.resources:
+            if each.placeholder in stored and each.type == "DiagnosticReport":
+                writes |= self._canceled_results(each, writes)
         # Even a late message restricts, so that the order of messages does not decide who can read.
         reports = self._restricted_reports()
         hidden = {each.placeholder for each in reports}
         hidden |= {name for each in reports for name in _results(each.changes)}
-        hidden |= {name for name in stored if not name.startswith("urn:")}
+        hidden |= self._stored_results(reports) & stored.keys()
         for name in sorted(hidden):
             if not self._is_hidden(name):
                 writes[name] = labeled(writes.get(name) or stored[name].resource)
         return [self._entry(index, *each) for index, each in enumerate(writes.items())], latest
+
+    def _canceled_results(
+        self, report: Converted, writes: Mapping[str, Resource]
+    ) -> dict[str, Resource]:
+        """Returns the results that a canceled report withdraws: the stored ones that it omits, or
+        those that a message from before the cancellation brings."""
+        before = self._before(report) or {}
+        if is_older(report, before):
+            names = _results(report.changes) if _is_canceled(before) else []
+            results = {it: writes[it] for it in names if it in writes}
+        else:
+            names = _results(before) if _is_canceled(report.changes) else []
+            stored = self._stored
+            results = {it: stamped(report, stored[it].resource) for it in names if it in stored}
+        return {
+            name: {**each, "status": "cancelled"}
+            for name, each in results.items()
+            if each.get("status") not in ("cancelled", "entered-in-error")
+        }
 
     def _before(self, converted: Converted) -> Resource | None:
         if (stored := self._stored.get(converted.placeholder)) is None:
@@ -360,6 +386,10 @@ class _Filing:
         await gateway.repairs.merge(patient, into, None)
         if survivor(decoded(gateway.submitter.backend.store.state), patient) == patient:
             self.warnings.append(MERGE_PROPOSED)
+
+
+def _is_canceled(report: Resource) -> bool:
+    return report.get("status") == "cancelled"
 
 
 def _results(report: Resource) -> list[str]:

@@ -9,6 +9,7 @@ from gateway.hl7v2.message import Message, Rejected, Segment
 from gateway.hl7v2.results import add_observations
 
 _UNKNOWN_AMOUNT: Final = "999"
+_ORIGINAL_TEXT: Final = "http://hl7.org/fhir/StructureDefinition/originalText"
 _TIMINGS_MAX: Final = 1_000
 _AMOUNTS: Final = {23: "Rate", 25: "Strength"}
 """The further amounts in RXE, each of which is followed by its unit."""
@@ -63,10 +64,21 @@ def _add_vaccination(builder: Builder, group: Message, options: Element) -> None
         "note": [{"text": comment(group.split("OBX")[0])}],
     }
     if rxa.value(6) != _UNKNOWN_AMOUNT:
-        elements["doseQuantity"] = builder.one(rxa, 6, lambda it: quantity(it.text(), rxa.field(7)))
+        elements["doseQuantity"] = builder.one(rxa, 6, lambda _: _vaccine_dose(builder, rxa))
     defaults = {"status": "completed"}
     added = builder.add(group, "Immunization", key, elements, defaults=defaults, **options)
     add_observations(builder, group, key, {"partOf": [added]}, **options)
+
+
+def _vaccine_dose(builder: Builder, rxa: Segment) -> Element:
+    try:
+        return quantity(rxa.text(6), rxa.field(7))
+    except ValueError:
+        builder.warn(
+            rxa, 6, "hl7v2.kept_as_text", "the dose is not a number, so it is kept as text"
+        )
+        text = {"url": _ORIGINAL_TEXT, "valueString": rxa.text(6)}
+        return {"extension": [text], "unit": unit_name(rxa.field(7))}
 
 
 def add_prescriptions(builder: Builder, message: Message) -> None:

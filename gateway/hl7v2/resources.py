@@ -22,6 +22,8 @@ RESTRICTED: Final[Resource] = {
 }
 NO_CONTENT: Final[list[Value]] = [{"attachment": {"title": "The content was not received"}}]
 """The content of a document that only a notification, replacement or withdrawal has named."""
+ADDENDUM: Final = "addendum-"
+"""The start of the `id` of a document's content that was appended under the document's number."""
 UNIT_NOTE: Final = "Unit: "
 """The start of the note that has the unit of a value that is kept as text."""
 _CHOICES: Final = ("value", "deceased", "occurrence")
@@ -122,7 +124,8 @@ def apply(
     known = {name: str(urls[name[-36:]]) for name in converted.binaries if name[-36:] in urls}
     changes = _resolved(converted.changes, {**references, **known})
     is_late = is_older(converted, before)
-    if is_late and before.get("content") != NO_CONTENT:
+    lacks_content = "content" in before and not _body(before["content"])
+    if is_late and not lacks_content and not _addenda(changes.get("content")):
         # A late report can bring a result that no other had, and the stored report must list it.
         results = _union(before.get("result"), changes.get("result"))
         return (
@@ -218,6 +221,11 @@ def _change(resource: Resource, path: str, value: Value) -> None:
         value = sorted(others + _list(value), key=lambda each: str(_object(each).get("use")))
     elif name == "result":
         value = _union(value, old)
+    elif name == "content":
+        body = _body(value) or _body(old)
+        files = {_file_id(each): each for each in _addenda(old) + _addenda(value)}
+        taken = set(map(_file_id, body))
+        value = body + [each for key, each in files.items() if key not in taken]
     elif name == "identifier":
         known = [_number(each) for each in _list(old)]
         value = _list(old) + [each for each in _list(value) if _number(each) not in known]
@@ -225,6 +233,18 @@ def _change(resource: Resource, path: str, value: Value) -> None:
         choice = next(filter(name.startswith, _CHOICES))
         resource.update({each: None for each in resource if each.startswith(choice)})
     resource[name] = value
+
+
+def _addenda(content: Value) -> list[Value]:
+    return [each for each in _list(content) if str(_object(each).get("id")).startswith(ADDENDUM)]
+
+
+def _body(content: Value) -> list[Value]:
+    return [each for each in _list(content) if each not in NO_CONTENT and not _addenda([each])]
+
+
+def _file_id(content: Value) -> str:
+    return str(_object(_object(content).get("attachment")).get("id"))
 
 
 def _number(identifier: Value) -> tuple[Value, Value]:

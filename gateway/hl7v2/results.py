@@ -2,8 +2,10 @@
 
 import base64
 import hashlib
+import re
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import replace
 from itertools import groupby
 from typing import Any, Final
 
@@ -11,8 +13,8 @@ from client.fhir_json import Number
 from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import DELETED, Builder, comment, is_restricted, key_of, required
 from gateway.hl7v2.datatypes import Element, coded, identity, quantity
-from gateway.hl7v2.message import Field, Message, Rejected, Segment
-from gateway.hl7v2.resources import NO_CONTENT, UNIT_NOTE, placeholder_of
+from gateway.hl7v2.message import SEGMENTS_MAX, Field, Message, Rejected, Segment
+from gateway.hl7v2.resources import ADDENDUM, NO_CONTENT, UNIT_NOTE, placeholder_of
 
 _NUMBER_LENGTH_MAX: Final = 256
 _LINES: Final = ("TX", "FT")
@@ -21,6 +23,48 @@ _WITHDRAWN: Final = ("D", "W")
 _DEFAULTS: Final = {"status": "unknown", "code": {"text": "Unnamed"}}
 _DOCUMENT_DEFAULTS: Final = {"status": "current", "content": NO_CONTENT}
 _WITH_CONTENT: Final = ("T02", "T04", "T06", "T08", "T10")
+_SIGNATURES: Final = ("JVBER", "iVBOR", "/9j/", "R0lGOD", "SUkq", "TU0A", "e1xydG")
+"""How PDF, PNG, JPEG, GIF, TIFF (in either byte order) and RTF files start in Base64."""
+
+
+def with_joined_files(message: Message) -> Message:
+    """Returns `message` with one OBX for each Base64 file that is split across several."""
+    segments: list[Segment] = []
+    parts: dict[int, list[str]] = {}
+    start, first = None, message.header
+    for each in message.segments:
+        if start is not None and (part := _next_part(first, parts[start][-1], each)):
+            parts[start].append(part)
+            continue
+        if each.name == "OBX" and each.value(2) == "ED" and each.value(5, 4).lower() == "base64":
+            # Each later part is compared with this one, so only the start of the data is kept.
+            start, first = len(segments), _with_value(each, each.raw(5)[:1_024])
+            parts[start] = [each.raw(5)]
+        elif each.name != "NTE":
+            start = None
+        segments.append(each)
+    for index, texts in parts.items():
+        segments[index] = _with_value(segments[index], "".join(texts))
+    return Message(segments)
+
+
+def _with_value(obx: Segment, value: str) -> Segment:
+    return replace(obx, fields=[*obx.fields[:5], value, *obx.fields[6:]])
+
+
+def _next_part(first: Segment, last: str, obx: Segment) -> str:
+    """Returns the data with which `obx` continues the file in `first`, or "" if it does not.
+    `last` is the preceding part. HL7 does not mark a continuation, so the data must show it."""
+    if obx.name != "OBX" or any(obx.raw(each) != first.raw(each) for each in (2, 3, 11)):
+        return ""
+    *head, data = obx.raw(5).split(obx.encoding.component, 4)
+    is_same_type = not head or all(obx.value(5, it) in ("", first.value(5, it)) for it in (3, 4))
+    if not is_same_type or obx.encoding.repetition in obx.raw(5) or data.startswith(_SIGNATURES):
+        return ""
+    if obx.is_null(5) or len(head) not in (0, 4):
+        return ""
+    is_open = obx.raw(4) == first.raw(4) and not last.endswith("=")
+    return data if is_open or first.value(5, 5).startswith(_SIGNATURES) else ""
 
 
 def add_reports(builder: Builder, message: Message) -> None:
@@ -215,7 +259,8 @@ def add_document(builder: Builder, message: Message) -> None:
             replaced = {"masterIdentifier": {"value": parent}, "status": "superseded"}
             _Files(builder, parent_key).add_document(source, replaced)
     inherited = key_of("DocumentReference", parent_key) if parent not in ("", number) else ""
-    files.add_document(source, elements, parent=inherited)
+    is_addendum = message.trigger == "T06" and not inherited
+    files.add_document(source, elements, is_addendum=is_addendum, parent=inherited)
 
 
 def _document_number(txa: Segment, position: int) -> tuple[str, str]:
@@ -270,9 +315,15 @@ class _Files:
             link = {"id": url.removeprefix("urn:uuid:"), "url": url, "size": Number(str(len(data)))}
             self.attachments.insert(position, {**link, "contentType": media_type, "title": title})
 
-    def add_document(self, source: Message, elements: Element, **options: Any) -> None:
+    def add_document(
+        self, source: Message, elements: Element, *, is_addendum: bool = False, **options: Any
+    ) -> None:
         """Adds the owner as a DocumentReference. Without files, its stored content stays."""
-        content = [{"attachment": each} for each in self.attachments if each is not DELETED]
+        content = [
+            {"id": ADDENDUM + each["id"] if is_addendum else None, "attachment": each}
+            for each in self.attachments
+            if each is not DELETED
+        ]
         elements = {**elements, "subject": self._builder.patient, "content": content}
         options |= {"defaults": _DOCUMENT_DEFAULTS, "binaries": self.binaries}
         self._builder.add(source, "DocumentReference", self._owner, elements, **options)
@@ -283,7 +334,10 @@ def _decoded(field: Field) -> tuple[str, bytes]:
     encoding = field.component(4).lower()
     text = field.encoding.unescape(field.raw.split(field.encoding.component, 4)[-1])
     if encoding == "base64":
-        data = base64.b64decode(text.encode().translate(None, b" \t\r\n"), validate=True)
+        # Each part of a joined file can have its own padding.
+        compact = text.encode().translate(None, b" \t\r\n")
+        parts = re.split(rb"(?<==)(?!=)", compact, maxsplit=SEGMENTS_MAX)
+        data = b"".join(base64.b64decode(each, validate=True) for each in parts)
     else:
         data = bytes.fromhex(text) if encoding == "hex" else text.encode()
     if encoding not in ("base64", "hex", "a") or not field.component(5) or not data:

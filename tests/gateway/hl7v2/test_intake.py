@@ -232,6 +232,19 @@ async def test_one_restricted_message_restricts_the_whole_report(ward: Ward, mar
     assert (await values(ward), ward.accesses) == (["2", "4", "5"], 0)
 
 
+@pytest.mark.parametrize("order", [1, -1])
+@pytest.mark.long
+async def test_canceled_report_cancels_its_results(ward: Ward, order: int) -> None:
+    obr, reason = f"OBR|1||O1|PANEL^^L{'|' * 21}X", "OBX|1|ST|WHY||clotted||||||F"
+    sent = [oru(1, pid(), "O1", K="1"), message("ORU^R01", 3, pid(), obr, reason)]
+    await ward.accept(*sent[::order], oru(2, pid(), "O1", K="1"))
+    results = await ward.stored("Observation")
+    found = {each["valueString"]: (each["status"], each["restricted"]) for each in results}
+    assert found == {"1": ("cancelled", False), "clotted": ("final", False)}
+    await ward.accept(oru(4, pid(), "O1", K="1"))
+    assert {each["status"] for each in await ward.stored("Observation")} == {"final"}
+
+
 async def test_restricting_a_document_restricts_its_content(ward: Ward) -> None:
     def document(minute: int, mark: str, text: str) -> bytes:
         txa = f"TXA|1|DS{'|' * 10}D1{'|' * 5}AU|{mark}"

@@ -5,6 +5,7 @@ import random
 import re
 import tracemalloc
 from dataclasses import replace
+from itertools import permutations
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -338,6 +339,52 @@ def test_a_withdrawn_file_is_no_longer_current(value: str) -> None:
     assert store.one("DocumentReference")["status"] == "entered-in-error"
     assert "presentedForm" not in store.one("DiagnosticReport")
     assert store.all("Observation") == []
+
+
+def contents(store: Store) -> list[bytes]:
+    links = (each["attachment"]["url"] for each in store.one("DocumentReference")["content"])
+    return [base64.b64decode(store.resources[each]["data"]) for each in links]
+
+
+@pytest.mark.parametrize(
+    ("parts", "expected"),
+    [
+        (["|^^^Base64^YWJjZ", "|^^^Base64^GVm", "|Z2hp"], [b"abcdefghi"]),
+        (["1|^AP^PDF^Base64^JVBERi0=", "2|^AP^PDF^Base64^YWJj"], [b"%PDF-abc"]),
+        (["|^AP^PDF^Base64^JVBERi0x", "|^AP^PDF^Base64^JVBERi0y"], [b"%PDF-1", b"%PDF-2"]),
+        (["|^AP^PDF^Base64^JVBERi0x", "|^TEXT^plain^Base64^YWJj"], [b"%PDF-1", b"abc"]),
+        (["1|^^^Base64^YWJj", "2|^^^Base64^ZGVm"], [b"abc", b"def"]),
+        (["|^^^Base64^YQ==", "|^^^Base64^Yg=="], [b"a", b"b"]),
+    ],
+)
+def test_a_split_file_is_joined(parts: list[str], expected: list[bytes]) -> None:
+    segments = [f"OBX|1|ED|REP|{each}" for each in parts]
+    assert contents(Store(frame("MDM^T02", TXA, *segments))) == expected
+    report = Store(frame("ORU^R01", OBR, *segments))
+    assert [base64.b64decode(each["data"]) for each in report.all("Binary")] == expected
+
+
+@pytest.mark.parametrize("txa", [TXA, f"{TXA}|D1"])
+def test_an_addendum_with_the_number_of_its_document_adds_to_it(txa: str) -> None:
+    sent = [
+        frame(f"MDM^{event}", txa, f"OBX|1|TX|T||{text}", at=f"20240301{hour}0000")
+        for event, text, hour in (("T02", "text", 10), ("T06", "a", 11), ("T06", "b", 12))
+    ]
+    for order in permutations(sent):
+        store = Store(*order)
+        first, *addenda = contents(store)
+        assert (first, sorted(addenda)) == (b"text", [b"a", b"b"])
+        assert not any(map(store.send, sent))
+        store.send(frame("MDM^T08", txa, "OBX|1|TX|T||edited", at="20240301130000"))
+        assert contents(store) == [b"edited", *addenda]
+
+
+def test_a_vaccine_dose_that_is_not_a_number_is_kept_as_text() -> None:
+    sent = [frame("VXU^V04", f"RXA|0|1|20240101||V|{each}|mL") for each in ("1", "0,5")]
+    dose = Store(*sent).one("Immunization")["doseQuantity"]
+    assert "value" not in dose
+    assert (dose["extension"][0]["valueString"], dose["unit"]) == ("0,5", "mL")
+    assert [each.code for each in converted(sent[1]).warnings] == ["hl7v2.kept_as_text"]
 
 
 def test_a_refused_vaccination_and_a_canceled_preadmission_did_not_happen() -> None:
