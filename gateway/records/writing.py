@@ -7,6 +7,7 @@ is encrypted again and resubmitted once.
 
 import logging
 from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Final, Generic, NamedTuple, TypeVar
@@ -73,6 +74,8 @@ class Draft:
         self._keys = keys
         self._new: dict[bytes, tuple[Recipient, ...]] = {}
         """The key recipients for each new patient's categories."""
+        self.unopened: dict[Destination, tuple[Recipient, ...]] = {}
+        """The key recipients for the categories of known patients that this transaction creates."""
         self.demo_wallets: list[Wallet] = []
         """The wallets of new demo patients, each with the key of its general category."""
         self.fresh: list[CategoryKey] = []
@@ -96,11 +99,11 @@ class Draft:
         self._keys[Destination(patient.principal)] = key
 
     def key(self, destination: Destination) -> CategoryKey:
-        """Returns the category key for `destination`, creating the category if the patient is
-        new."""
+        """Returns the category key for `destination`, creating the category if necessary."""
         if destination not in self._keys:
             owner, category, _ = destination
-            self._keys[destination] = self.builder.open_category(owner, self._new[owner], category)
+            recipients = self.unopened.get(destination) or self._new[owner]
+            self._keys[destination] = self.builder.open_category(owner, recipients, category)
         return self._keys[destination]
 
     def put(self, destination: Destination, content: bytes, record: bytes | None = None) -> bytes:
@@ -249,13 +252,16 @@ class RecordWriter:
         actor: bytes | None = None,
         patients: Sequence[NewPatient] = (),
         timeout_s: float = COMMIT_S,
+        has_room: bool = False,
     ) -> Written[T]:
         """Commits one transaction that registers `patients` and writes records in the name of
         `actor`, who is by default the gateway's service.
 
         The callback `compose` adds the records to a `Draft` that has the keys for `destinations`.
-        It runs in a thread, and again if a key is rotated meanwhile. Raises `Rejected`,
-        `InvalidMessage`, `Busy` or `NoQuorum` (after which the write may still be committed).
+        It runs in a thread, and again if a key is rotated meanwhile. If the transaction `has_room`
+        for one more action per destination, it creates patients' new categories itself, which
+        saves a block. Raises `Rejected`, `InvalidMessage`, `Busy` or `NoQuorum` (after which the
+        write may still be committed).
         """
 
         def attributed(draft: Draft) -> T:
@@ -263,13 +269,16 @@ class RecordWriter:
             return compose(draft)
 
         backend, folder = self._submitter.backend, self._wallets
+        commit = partial(
+            self._write, destinations, attributed, patients, timeout_s, has_room=has_room
+        )
         wallets = [each.demo_wallet for each in patients if each.demo_wallet is not None]
         if folder is None or not wallets:
-            return await self._write(destinations, attributed, patients, timeout_s)
+            return await commit()
         # A wallet that exists belongs to an earlier attempt, which may still be committed.
         wallets = [each for each in wallets if not folder.path(each.principal).exists()]
         try:
-            return await self._write(destinations, attributed, patients, timeout_s)
+            return await commit()
         except NoQuorum as no_quorum:
             if not no_quorum.submitted:
                 await backend.in_thread(lambda: folder.discard(wallets))
@@ -284,14 +293,37 @@ class RecordWriter:
         compose: Callable[[Draft], T],
         patients: Sequence[NewPatient],
         timeout_s: float,
+        *,
+        has_room: bool,
     ) -> Written[T]:
+        in_thread = self._submitter.backend.in_thread
+        unopened = await in_thread(lambda: self._unopened(destinations)) if has_room else {}
+
+        def opening(draft: Draft) -> T:
+            draft.unopened |= unopened
+            return compose(draft)
+
         try:
-            return await self._attempt(destinations, compose, patients, timeout_s)
+            opened = [each for each in destinations if each not in unopened]
+            return await self._attempt(opened, opening, patients, timeout_s)
         except Rejected as error:
             if error.code not in STALE_KEYS:
                 raise
             _LOG.info("a category key was rotated during a write; encrypting again: %s", error.code)
             return await self._attempt(destinations, compose, patients, timeout_s)
+
+    def _unopened(
+        self, destinations: Sequence[Destination]
+    ) -> dict[Destination, tuple[Recipient, ...]]:
+        """Returns the key recipients of each derived category, such as the emergency summary, to
+        which this organization has not written yet."""
+        found = {
+            each: self._resolve(each)
+            for each in dict.fromkeys(destinations)
+            if each.owner != self._submitter.owner
+            and each.category in derived_categories(each.owner).values()
+        }
+        return {each: it.recipients for each, it in found.items() if isinstance(it, _PendingOpen)}
 
     async def _attempt(
         self,

@@ -458,12 +458,16 @@ class TransactionWriter:
             for _, request in drafts:
                 draft.builder.add(request)
 
+        limits = gateway.submitter.parameters()
+        room = min(limits.actions_max, limits.attachments_max) // 4
+        is_small = not moves.moving and len(changes) + len(drafts) <= room
         async with gateway.record_index.being_written([each.record for each in changes]):
             written = await gateway.writer.write(
                 destinations,
                 compose,
                 actor=self._exchange.requester.principal,
                 patients=self._patients.new,
+                has_room=is_small and any(each.category for each in destinations),
             )
             updated_ms = await self._exchange.in_thread(
                 lambda: _time_of(self._exchange, written.committed.height)

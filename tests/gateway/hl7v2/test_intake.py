@@ -78,7 +78,7 @@ async def test_message_costs_one_block_and_another_hospital_reads_it_by_consent(
     before = ward.height
     await ward.accept(oru(5, pid(), "O2", secret=True, HIV="positive"))
     await harness.settled()
-    assert ward.height == before + 2, "opening a known patient's category costs another block"
+    assert ward.height == before + 1, "the same transaction opens the category"
     assert ward.accesses == 0
     by_lab = await harness.a.get(f"/Observation?_tag={SENDER_TAG}|{LAB.name}", who="service")
     assert len(by_lab.resources) == 2
