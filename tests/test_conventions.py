@@ -9,7 +9,8 @@ ROOT: Final = Path(__file__).parents[1]
 MODULES_MAX: Final = 30
 UNSEEDED: Final = re.compile(
     r"\bos\.urandom\b|\bsecrets\.(?:token_|rand|choice)"
-    r"|^from secrets |^from os import .*\burandom\b",
+    r"|^from secrets |^from os import .*\burandom\b"
+    r"|^import random$(?s:.*)(?<![\w.])random\.(?:choice|rand|sample|shuffle|uniform)",
     re.MULTILINE,
 )
 TEST_IMPORT: Final = re.compile(r"^ *(?:from|import) tests\b.*\btest_", re.MULTILINE)

@@ -27,8 +27,15 @@ ADDENDUM: Final = "addendum-"
 UNIT_NOTE: Final = "Unit: "
 """The start of the note that has the unit of a value that is kept as text."""
 _CHOICES: Final = ("value", "deceased", "occurrence")
-_FINAL: Final = ("final", "corrected", "amended")
-_UNFINISHED: Final = ("registered", "partial", "preliminary")
+_STAGES: Final = {
+    "registered": 1,
+    "partial": 1,
+    "preliminary": 1,
+    "final": 2,
+    "corrected": 3,
+    "amended": 3,
+}
+"""The order of statuses. Only a correction changes a final result (HL7 table 0085)."""
 _ATTACHMENTS: Final = ("content.attachment", "presentedForm")
 
 
@@ -146,10 +153,11 @@ def apply(
 def is_older(converted: Converted, stored: Resource) -> bool:
     """Returns whether a later event than that of `converted` has already changed `stored`.
 
-    A repeated message can have a new MSH-7, so only a later event reopens what is final.
+    A repeated message can have a new MSH-7, so the status decides between equal events.
     """
     name = "docStatus" if converted.changes.get("status") in (None, "current") else "status"
-    reopens = stored.get(name) in _FINAL and converted.changes.get(name) in _UNFINISHED
+    old, new = (_STAGES.get(str(each.get(name)), 0) for each in (stored, converted.changes))
+    progress = new - old if old and new else 0
     times = {each.get("url"): each for _, each in objects_at(stored, ("extension",))}
     for url, moment in _times(converted).items():
         text = times.get(url, {}).get("valueInstant")
@@ -159,8 +167,8 @@ def is_older(converted: Converted, stored: Resource) -> bool:
         instant = datetime.fromisoformat(text.replace(":60", ":59"))
         if not moment.earliest <= instant <= moment.latest:
             is_event = url == EVENT_TIME and converted.has_event_time
-            return moment.latest < instant or (reopens and not is_event)
-    return reopens
+            return progress < 0 if progress and not is_event else moment.latest < instant
+    return progress < 0
 
 
 def _times(converted: Converted) -> dict[str, Moment]:

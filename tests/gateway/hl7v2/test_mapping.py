@@ -1,7 +1,6 @@
 """Tests the HL7 v2 parser and the mapping to FHIR, which are pure functions."""
 
 import base64
-import random
 import re
 import tracemalloc
 from dataclasses import replace
@@ -19,6 +18,7 @@ from gateway.hl7v2.message import Rejected, parse, read_header
 from gateway.hl7v2.resources import Conversion, apply
 from node.operator.hl7_senders import NEVER_IGNORED, Sender
 from tests.support import samples
+from tests.support.randomness import rng
 
 MRN = "urn:example:mrn"
 SENDER = Sender("lab", numbers={"HOSP": MRN}, placeholder_names=("Trauma",), ignore=("SIU",))
@@ -218,6 +218,20 @@ def test_only_a_later_event_makes_a_final_status_preliminary(
         store = Store(build(first, final_at, "20240301100000"))
         written = store.send(build(second, preliminary_at, "20240301110000"))
         assert len(written) == (count if is_applied else 0)
+
+
+@pytest.mark.parametrize("event", ["", "20240301090000"])
+@pytest.mark.parametrize("statuses", ["PF", "FC"])
+def test_status_decides_between_messages_about_one_event(event: str, statuses: str) -> None:
+    def report(status: str, sent: str) -> bytes:
+        obr = segment("OBR", f3="F1", f22=event, f25=status)
+        return frame("ORU^R01", obr, f"OBX|1|ST|K||{status}||||||{status}", at=sent)
+
+    resent, later = report(statuses[0], "20240301110000"), report(statuses[1], "20240301100000")
+    assert not Store(later).send(resent)
+    store = Store(resent)
+    assert len(store.send(later)) == 2
+    assert not store.send(resent)
 
 
 def test_a_visit_follows_its_events() -> None:
@@ -551,11 +565,11 @@ def test_damaged_samples_convert_or_are_rejected_without_revealing_a_value(
         store = Store(sender=sender_of(data))
         for _ in range(rounds):
             lines = [each.split("|") for each in data.decode("utf-8-sig").splitlines() if each]
-            for _ in range(random.choice((3, 30))):
-                fields = random.choice(lines[1:])
+            for _ in range(rng.choice((3, 30))):
+                fields = rng.choice(lines[1:])
                 fields += [""] * (46 - len(fields))
-                fields[random.randrange(1, random.choice((8, 46)))] = random.choice(ODD_VALUES)
-            lines.insert(random.randint(1, len(lines)), random.choice(lines[1:]))
+                fields[rng.randrange(1, rng.choice((8, 46)))] = rng.choice(ODD_VALUES)
+            lines.insert(rng.randint(1, len(lines)), rng.choice(lines[1:]))
             damaged = "\r".join(map("|".join, lines)).encode()
             try:
                 problems = converted(damaged, store.sender).warnings
