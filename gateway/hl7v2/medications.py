@@ -74,6 +74,8 @@ def _vaccine_dose(builder: Builder, rxa: Segment) -> Element:
     try:
         return quantity(rxa.text(6), rxa.field(7))
     except ValueError:
+        if not rxa.text(6).strip():
+            raise
         builder.warn(
             rxa, 6, "hl7v2.kept_as_text", "the dose is not a number, so it is kept as text"
         )
