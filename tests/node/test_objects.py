@@ -627,6 +627,8 @@ async def test_a_real_node_through_an_outage_a_restore_and_an_erasure(
         assert "cannot read the objects" in inspected(7)["problem"]
 
         restart(directory)
+        # The node can be ready through the peer that is about to be killed.
+        await status(lambda it: len(it["peers"]) == len(NODES) - 1 and not it["reasons"])
         network.kill_and_wait(NODES[3])  # Now each block needs this node's vote.
         waiting = await upload(second)
         await status(lambda it: it["objects_backlog"] == 1 and not it["reasons"])
