@@ -72,6 +72,8 @@ ELSEWHERE: Final = {
     *("postCosigningCard", "postCosigningDraft", "postCosigningSignature"),
     # These need a recall with a note and a dispensed pack; see the gateway's staff tests.
     *("findRecallPatients", "readRecallNote"),
+    # This needs a second hospital's patient with a card; see the gateway's join tests.
+    "joinPatients",
     # This needs the sample data; see the tests of the web app's routes.
     "getDemo",
 }

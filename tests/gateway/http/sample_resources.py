@@ -225,3 +225,18 @@ def bare(resource: Any) -> Any:
             if name not in {"id", "meta", "reference"}
         }
     return [bare(each) for each in resource] if isinstance(resource, list) else resource
+
+
+_RECORDED = "2020-02-03T10:00:00Z"
+FROM_OTHER_SYSTEMS: dict[str, dict[str, Any]] = {
+    "AuditEvent": {
+        "type": {"code": "rest"},
+        "recorded": _RECORDED,
+        "agent": [{"requestor": True}],
+        "source": {"observer": _NAMED},
+        "entity": [{"what": LIZ}],
+    },
+    "Consent": advance_directive(bytes(16)) | {"patient": LIZ},
+    "Provenance": {"target": [LIZ], "recorded": _RECORDED, "agent": [{"who": _NAMED}]},
+}
+"""The required elements of the types that both clients and the ledger create."""

@@ -14,7 +14,7 @@ from gateway.fhir.model.patches import JSON_PATCH
 from node.api.server.bodies import FORM
 from tests.gateway.fhir.model.minimal import fhirpath
 from tests.gateway.http.harness import Harness, Hospital, patient
-from tests.gateway.http.sample_resources import ABOUT_LIZ, LIZ, advance_directive, document
+from tests.gateway.http.sample_resources import ABOUT_LIZ, FROM_OTHER_SYSTEMS, LIZ, document
 
 pytestmark = pytest.mark.long
 HEADERS = {"ifMatch": "If-Match", "ifNoneMatch": "If-None-Match", "ifNoneExist": "If-None-Exist"}
@@ -91,21 +91,9 @@ class Client:
     def example(self, kind: str) -> Any:
         members = {
             **ABOUT_LIZ,
-            "AuditEvent": {
-                "type": {"code": "rest"},
-                "recorded": "2020-02-03T10:00:00Z",
-                "agent": [{"requestor": True}],
-                "source": {"observer": {"display": "PACS"}},
-                "entity": [{"what": LIZ}],
-            },
+            **FROM_OTHER_SYSTEMS,
             "Binary": {"contentType": "x/y", "data": "AAAA", "securityContext": LIZ},
             "Bundle": document(patient("Ann")),
-            "Consent": advance_directive(bytes.fromhex(self.liz)[:16]),
-            "Provenance": {
-                "target": [LIZ],
-                "recorded": "2020-02-03T10:00:00Z",
-                "agent": [{"who": {"display": "PACS"}}],
-            },
         }[kind]
         text = json.dumps({"resourceType": kind, **members})
         return json.loads(text.replace(LIZ["reference"], f"Patient/{self.liz}"))

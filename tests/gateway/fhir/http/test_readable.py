@@ -14,7 +14,7 @@ from gateway.fhir.model.validation import validate
 from tests.gateway.fhir.http.subjects import PUBLIC
 from tests.gateway.fhir.index.archive import value
 from tests.gateway.http.harness import JSON, Harness
-from tests.gateway.http.sample_resources import ABOUT_LIZ, LIZ
+from tests.gateway.http.sample_resources import ABOUT_LIZ, FROM_OTHER_SYSTEMS, LIZ
 
 EDGES: dict[str, list[Any]] = {
     "base64Binary": ["aGVs bG8=", "\r\naGVs\tbG8=\n", "aGVsbG9="],
@@ -38,6 +38,7 @@ EDGES: dict[str, list[Any]] = {
     "uuid": ["urn:uuid:ffffffff-ffff-ffff-ffff-ffffffffffff"],
 }
 """Valid edge-case values for each primitive type."""
+NOW = "2020-02-03T10:00:00Z"
 NOT_ABOUT_LIZ = {
     "Endpoint": {
         "status": "active",
@@ -46,13 +47,19 @@ NOT_ABOUT_LIZ = {
         "address": "https://example.org",
     },
     "Organization": {"name": "A Clinic"},
+    "CodeSystem": {"status": "active", "content": "not-present"},
+    "Questionnaire": {"status": "active"},
+    "ResearchStudy": {"status": "active"},
+    "Slot": {"schedule": {"display": "x"}, "status": "free", "start": NOW, "end": NOW},
+    "Substance": {"code": {"text": "x"}},
+    "ValueSet": {"status": "active"},
 }
 
 
 def extreme(kind: str, subject: str, turn: int) -> dict[str, Any]:
     """Returns a resource with every `EDGES` value in an extension, and one in each element that
     accepts it."""
-    members = json.dumps((ABOUT_LIZ | NOT_ABOUT_LIZ).get(kind, {}))
+    members = json.dumps((ABOUT_LIZ | NOT_ABOUT_LIZ | FROM_OTHER_SYSTEMS).get(kind, {}))
     found = value(json.loads(members.replace(LIZ["reference"], subject)) | {"resourceType": kind})
     for name, element in type_definition(kind).elements.items():
         if element.kind in EDGES and name != "id":
@@ -73,7 +80,8 @@ def forms(kind: str, name: str, liz: str) -> list[tuple[str, bool]]:
     dates = [each.name for each in parameters_of(kind).values() if each.kind == "date"]
     one, search = f"/{kind}/{name}", f"/{kind}?_id={name}"
     whole = [one, f"{one}/_history/1", f"{one}/_history", f"{one}?_summary=data"]
-    whole.append(f"{search}&_include=*&_sort={','.join([*dates[:3], 'identifier'])}")
+    last = "identifier" if "identifier" in parameters_of(kind) else "_id"
+    whole.append(f"{search}&_include=*&_sort={','.join([*dates[:3], last])}")
     if kind in ABOUT_LIZ and kind != "Patient":
         whole.append(f"/{liz}/$everything?_type={kind}")
     parts = [f"{one}?_summary=true", f"{one}?_summary=text", f"{search}&_elements=extension"]
@@ -84,6 +92,7 @@ def forms(kind: str, name: str, liz: str) -> list[tuple[str, bool]]:
 async def test_every_type_with_every_primitive_reads_back_unchanged(harness: Harness) -> None:
     liz = f"Patient/{(await harness.liz())[0].hex()}"
     kinds = [name for name, each in SUPPORTED.items() if each.allows("update")]
+    kinds = [each for each in kinds if each != "Bundle"]  # It has no extensions.
     for turn, kind in enumerate(kinds):
         sent = extreme(kind, liz, turn)
         if kind == "Medication":
