@@ -22,6 +22,7 @@ OBTAINED_BY = {
     "gateway/records/reading.py:_chunks": ("stream",),
     "gateway/records/reading.py:_decrypt": ("_open",),
     "gateway/records/record_index.py:_open_and_add": ("index",),
+    "gateway/records/record_index.py:open_own": ("open_own",),
     "node/api/routes/attachments.py:_open": ("get_attachment",),
     "node/api/routes/records.py:_sealed_content": ("_with_content",),
     "node/network/replication.py:_read_response": "peers get only what this node stores",
