@@ -298,6 +298,8 @@ class RecordWriter:
     ) -> Written[T]:
         in_thread = self._submitter.backend.in_thread
         unopened = await in_thread(lambda: self._unopened(destinations)) if has_room else {}
+        if len(unopened) > OPENED_CATEGORIES_MAX:
+            unopened = {}
 
         def opening(draft: Draft) -> T:
             draft.unopened |= unopened

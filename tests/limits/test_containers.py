@@ -281,6 +281,7 @@ GROWING = {
     "gateway/records/writing.py": {
         "Draft._new": CALL,
         "Draft.fresh": CALL,
+        "Draft.unopened": CALL,
         "Draft.demo_wallets": CALL,
         "RecordWriter._renewed": CHAIN,
     },
