@@ -101,27 +101,27 @@ class OmittedRecords:
                 "evaluated yet"
             )
             fix = "search again; if this persists, read by id and contact the operator"
-            yield Issue("incomplete", "search.incomplete", text, ("http.request",), fix, "warning")
+            yield _incomplete(text, fix, "http.request")
         if self.unconfirmed:
             text = "records that need a consent were not searched because there is no quorum"
             fix = "search again later; if this persists, contact the operator"
-            yield Issue("incomplete", "search.incomplete", text, ("http.request",), fix, "warning")
+            yield _incomplete(text, fix, "http.request")
         if self.unopened:
-            text = "these details match no known patient, or records of theirs were not searched"
+            text = "no known patient has these details, or some records were not searched"
             fix = "find the Patient first, then search by their id"
-            yield Issue("incomplete", "search.incomplete", text, ("http.query",), fix, "warning")
+            yield _incomplete(text, fix, "http.query")
         if self.joined:
             text = "this patient was joined to the id on their card, and records have moved there"
             fix = "search by the id on the card, or by the patient's number once the move is done"
-            yield Issue("incomplete", "search.incomplete", text, ("http.query",), fix, "warning")
+            yield _incomplete(text, fix, "http.query")
         if self.unmoved:
             text = "an earlier id of this patient has records that have not moved to this one"
             fix = "search again later; if this persists, ask the hospital that proposed the join"
-            yield Issue("incomplete", "search.incomplete", text, ("http.query",), fix, "warning")
+            yield _incomplete(text, fix, "http.query")
         if self.changed:
             text = "the record changed while it was read, so these pages may lack a resource"
             fix = "start again from the first page"
-            yield Issue("incomplete", "search.incomplete", text, ("http._page",), fix, "warning")
+            yield _incomplete(text, fix, "http._page")
         causes = Counter(errors.to_problem(each).issues[0] for each in self._errors.values())
         for cause, count in causes.items():
             text = f"at least {count} record(s) omitted: {cause.text}"
@@ -446,3 +446,7 @@ def version_headers(version: int, at_ms: int) -> dict[str, str]:
 
 def http_date(at_ms: int) -> str:
     return formatdate(at_ms / 1_000, usegmt=True)
+
+
+def _incomplete(text: str, fix: str, place: str) -> Issue:
+    return Issue("incomplete", "search.incomplete", text, (place,), fix, "warning")
