@@ -96,6 +96,12 @@ class Submitter:
             wallet = wallet if entry is None else activate_pending_keys(wallet, entry)
         return TransactionBuilder(self.network, wallet, self.random)
 
+    def tip_ms(self) -> int:
+        """Returns the timestamp of the latest block, in Unix milliseconds."""
+        tip = self.backend.store.tip()
+        assert tip is not None, "the store has no genesis block"
+        return tip.header.timestamp_ms
+
     def next_block_ms(self) -> int:
         """Returns the earliest possible timestamp of the next block, in Unix milliseconds."""
         tip = self.backend.store.tip()

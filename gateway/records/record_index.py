@@ -55,6 +55,7 @@ from ledger.access.task_queries import aliases_of
 from ledger.identity.persons import same_person
 from ledger.ids import OWNER_BYTES, owner_of
 from ledger.records.scopes import is_erased, is_record_erased, scope_of
+from ledger.schema.person import MOVED
 from ledger.schema.record import RECORD, RecordEntry
 from ledger.state import DecodedState, decoded
 from node.backend import Busy
@@ -191,13 +192,14 @@ class RecordIndex:
     ) -> Iterator[View]:
         """Yields the view of the index that `requester` has at the current tip. Raises `Busy`."""
         self._prepare()
+        tip_ms = self._submitter.tip_ms()
         with (
             self.visibility.reading(requester, SEARCH_S_MAX) as (rows, row_filter),
             self._backend.store.snapshot() as snapshot,
         ):
             state, at_ms = DecodedState(snapshot), self._submitter.next_block_ms()
             permissions = Permissions(state, requester, self._submitter.member, at_ms)
-            yield View(self._index, rows, row_filter, state, permissions, only)
+            yield View(self._index, rows, row_filter, state, permissions, tip_ms, only)
 
     def known(self, records: Sequence[bytes]) -> dict[bytes, IndexedRecord]:
         """Returns the index entries of `records`, without checking permissions."""
@@ -547,9 +549,10 @@ def _listing(state: DecodedState, item: IndexItem, entry: Entry | None) -> Searc
     # Every member can read organizations' own records unlogged, so index no patient data there.
     if public and item.resource and item.resource["resourceType"] not in SHAREABLE_TYPES:
         entry = None
-    return SearchItem(
-        item.record, item.version, item.category, item.author, item.updated_ms, entry, public=public
-    )
+    move = MOVED.get(state, item.record)
+    moved = move is not None and move.moved_ms == item.updated_ms
+    version = item.record, item.version, item.category, item.author, item.updated_ms
+    return SearchItem(*version, entry, public=public, moved=moved)
 
 
 def _history(state: DecodedState, record: bytes, category: bytes, last: int) -> list[PastVersion]:

@@ -1,6 +1,6 @@
 """A view of the record index, restricted to what one requester may see."""
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from copy import copy
 from functools import cached_property, partial
 
@@ -35,6 +35,7 @@ class View:
         row_filter: RowFilter,
         state: DecodedState,
         permissions: Permissions,
+        tip_ms: int,
         only: Collection[GroupKey] | None = None,
     ) -> None:
         self.author: bytes | None = None
@@ -42,6 +43,7 @@ class View:
         self.permissions = permissions
         self.state = state
         self.row_filter = row_filter
+        self._tip_ms = tip_ms
         self._index = index
         self._rows = rows
         self._only = permissions.searchable(only)
@@ -59,7 +61,7 @@ class View:
 
     def history(
         self,
-        types: Iterable[str],
+        types: Collection[str],
         since_ms: int | None,
         count: int,
         position: Position | None = None,
@@ -110,7 +112,7 @@ class View:
         persons = partial(same_person, self.state)
         aliases = partial(aliases_of, self.state)
         visible = ReaderFilter(self._condition, persons, self.author, self.with_public, aliases)
-        return Search(self._index, self._rows, visible)
+        return Search(self._index, self._rows, visible, self._tip_ms)
 
     def _condition(self, table: str) -> str:
         permitted = self.row_filter.condition(table)

@@ -21,6 +21,7 @@ from types import MappingProxyType
 from typing import Any, Final, TypeAlias, get_args
 
 from gateway.database import Database, Rows, Schema, cursors
+from gateway.fhir.index.stamps import stamp_groups, stamp_row
 from gateway.follower import CHECKPOINT_BLOCKS, RETRY_S_MAX, RETRY_S_MIN, BlockReader, tip_height
 from gateway.keys.rights import IDENTITY_ACTIONS
 from gateway.records.permissions import Requester
@@ -422,6 +423,7 @@ class Visibility:
         self._relink(rows, owner, same_person(state, owner), aliases_of(state, owner))
         groups = _groups_of(rows, owner)
         decided = self._decide(state, groups, all_readers, UPDATE_COST_MAX)
+        permitted, named = _permitted(rows, owner), _named_readers(rows, owner)
         _clear(rows, owner)
         rows.many("DELETE FROM permission WHERE grp = ?", [each[:1] for each in groups.values()])
         # Other authors' records never share a group, so an ending consent rewrites no index rows.
@@ -438,6 +440,9 @@ class Visibility:
         rows.many("INSERT INTO named_reader VALUES (?, ?)", [r[:2] for r in readers if r[0]])
         left = [(*each, int(decided.failed)) for each in readers if each[2]]
         rows.many("INSERT INTO undecided VALUES (?, ?, ?, ?)", left)
+        widened = {GroupKey(owner, *each[:2]) for each in _permitted(rows, owner) - permitted}
+        # A reader who is no longer named may have been denied what all other staff see.
+        stamp_groups(rows, groups if left or named - _named_readers(rows, owner) else widened)
 
     def _decide(
         self,
@@ -514,9 +519,10 @@ def _schedule_affected(rows: Rows, state: DecodedState, actions: Sequence[Action
     for record in _single_records(state, actions):
         # An erasure can still be denied after its first step.
         rows.run("DELETE FROM withheld WHERE record = ?", (record,))
-        if is_record_erased(state, record):
-            add = "INSERT INTO withheld SELECT record, ? FROM resource WHERE record = ?"
-            rows.run(add, (owner_of(record), record))
+        for (number,) in rows.all("SELECT id FROM resource WHERE record = ?", (record,)):
+            stamp_row(rows, number)
+            if is_record_erased(state, record):
+                rows.run("INSERT INTO withheld VALUES (?, ?)", (record, owner_of(record)))
     return bool(indexed)
 
 
@@ -535,6 +541,19 @@ def _groups_of(rows: Rows, owner: bytes) -> dict[GroupKey, tuple[int, int]]:
     the one that its index rows currently have."""
     found = rows.all("SELECT category, author, id, carried FROM grp WHERE owner = ?", (owner,))
     return {GroupKey(owner, each[0], each[1]): (each[2], each[3]) for each in found}
+
+
+def _permitted(rows: Rows, owner: bytes) -> set[tuple[Any, ...]]:
+    """Returns what lets readers see a patient's groups. Each starts with a category and author."""
+    select = (
+        "SELECT category, author, carried, reader, low, high, purposes FROM grp"
+        " LEFT JOIN permission ON permission.grp = id WHERE owner = ?"
+    )
+    return set(rows.all(select, (owner,)))
+
+
+def _named_readers(rows: Rows, owner: bytes) -> set[tuple[int]]:
+    return set(rows.all("SELECT reader FROM named_reader WHERE owner = ?", (owner,)))
 
 
 def group_numbers(rows: Rows, groups: Iterable[GroupKey]) -> list[int]:

@@ -116,6 +116,7 @@ async def type_history(context: RequestContext) -> Resource:
     def fetch() -> tuple[list[Version], Position | None]:
         with context.view() as view:
             found = view.history(types, wanted.since_ms, wanted.count, position)
+        context.omitted.changed = found.changed
         with context.call.backend.store.snapshot() as state:
             page = [
                 each

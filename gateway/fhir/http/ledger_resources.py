@@ -329,7 +329,7 @@ async def find(context: RequestContext, query: Query, position: Position | None)
     """Searches Consents, AuditEvents or Provenances. Returns the page after cursor `position`."""
     _check_simple(query)
     _check_audit(context, query)
-    query = await with_merged(context, query)
+    query, tip_ms = await with_merged(context, query), context.gateway.submitter.tip_ms()
     is_provenance = query.type == "Provenance"
     candidates = await (_find_provenance if is_provenance else _find_others)(context, query)
     _check_bounded(candidates)
@@ -339,7 +339,8 @@ async def find(context: RequestContext, query: Query, position: Position | None)
         stored = await _stored(context, query)
         if context.omitted.unconfirmed and not (candidates or stored or is_provenance):
             raise _unconfirmed()
-        found = await context.in_search_thread(partial(_page, candidates, stored, query, position))
+        listed = partial(_page, candidates, stored, query, position, tip_ms)
+        found = await context.in_search_thread(listed)
         records = [each[:-1] for each in found.matches if each not in built]
         if (page := await read_page(context, records, opened)) is not None:
             break
@@ -532,6 +533,7 @@ def _page(
     stored: Sequence[SearchItem],
     query: Query,
     position: Position | None,
+    tip_ms: int,
 ) -> SearchResult:
     """Returns one page of the `candidates` that match and of the `stored` matches, in one order."""
     # Ids were already matched. Unlike tokens in the index, they are case-sensitive.
@@ -555,7 +557,7 @@ def _page(
         matches = set(find_among(listings, _unpaged(query), None).matches)
         listings = [*stored, *(each for each in listings if each.record in matches)]
         query = replace(query, criteria=())
-    return find_among(listings, query, position)
+    return find_among(listings, query, position, tip_ms)
 
 
 def _is_id(criterion: Criterion) -> bool:

@@ -71,6 +71,8 @@ class Conditions:
     def __init__(self, statements: Statements) -> None:
         self._sql = statements
         self._keys = statements.keys
+        self.references: set[int] = set()
+        """The hashes that the search's references stand for, which a merge or join can change."""
         self._named: dict[str, list[tuple[int, str]]] = {}
 
     def condition_for(self, resource_type: str, criterion: Criterion, number: str) -> str:
@@ -220,6 +222,7 @@ class Conditions:
             return _Lookup("numbers", numbers, param, listed=False)
         if kind == "reference" and not modifier:
             keys = self._reference_keys(wanted)
+            self.references |= keys
             named = f"v.param = {param} AND {one_of('v.key', keys)}"
             return _Lookup("refers", [named], ordered=len(keys) == 1)
         return _Lookup(

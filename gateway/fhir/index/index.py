@@ -11,6 +11,7 @@ from itertools import chain
 from typing import Final, NamedTuple
 
 from gateway.database import Database, Rows
+from gateway.fhir.index.stamps import next_stamp, stamp_row
 from gateway.fhir.index.tables import (
     DETAILS,
     LISTS,
@@ -29,7 +30,7 @@ from gateway.fhir.index.tables import (
 from gateway.fhir.model.search.entry import ENTRY, Entry, decode_trusted
 from gateway.fhir.model.search.index import Group, SearchItem
 
-TABLES: Final = ("resource", "history", *LISTS, *DETAILS)
+TABLES: Final = ("resource", "history", "stamped_group", *LISTS, *DETAILS)
 _RECORDS_PER_STATEMENT: Final = 500
 """The most records that one SQL statement looks up."""
 _PLACE: Final = (1 << TIME_SHIFT) - 1
@@ -142,7 +143,7 @@ class Index:
 
         `groups` maps each item's (owner, category, author) to its permission group.
         """
-        latest = {each.record: each for each in listings}
+        latest, stamp = {each.record: each for each in listings}, next_stamp(rows)
         for known in self.known(rows, list(latest)).values():
             self._delete(rows, known)
         # Resources in a batch share most values, so cache their hashes for this batch only.
@@ -166,7 +167,8 @@ class Index:
                     new[table] += [(number, *each, *last) for each in found]
             what = (listing.record, listing.id, resource_type)
             whose = (listing.category, listing.author, int(listing.public))
-            new["resource"].append((number, *what, *whose, listing.version, digits, group))
+            when = (int(listing.moved), stamp)
+            new["resource"].append((number, *what, *whose, listing.version, digits, group, *when))
         for table, values in new.items():
             _insert(rows, table, values)
 
@@ -226,6 +228,8 @@ class Index:
             "SELECT record, category FROM resource WHERE record BETWEEN ? AND ?", records_of(owner)
         )
         self.remove(rows, [record for record, its in found if category in {None, its}])
+        delete = "DELETE FROM stamped_group WHERE low = ? AND category = COALESCE(?, category)"
+        rows.run(delete, (owner, category))
 
     def regroup(self, rows: Rows, owner: bytes, category: bytes, author: bytes, grp: int) -> None:
         """Changes the permission group of the indexed records of one owner, category and author."""
@@ -252,8 +256,11 @@ class Index:
         others += [self.keys.literal("Patient", each.hex()) for each in aliases if each != owner]
         select = "SELECT id, grp FROM names WHERE key = ? AND merged = 0"
         for number, grp in rows.all(select, (self.keys.compartment(owner),)):
-            rows.run("DELETE FROM names WHERE id = ? AND merged = 1", (number,))
-            _insert(rows, "names", [(number, key, "Patient", 1, grp) for key in others])
+            merged = "FROM names WHERE id = ? AND merged = 1"
+            if {key for (key,) in rows.all(f"SELECT key {merged}", (number,))} != set(others):
+                rows.run(f"DELETE {merged}", (number,))
+                _insert(rows, "names", [(number, key, "Patient", 1, grp) for key in others])
+                stamp_row(rows, number)
 
     def edition(self, rows: Rows) -> str | None:
         """Returns the version of the indexing rules that built this index, or None if unset."""

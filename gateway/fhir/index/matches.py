@@ -10,7 +10,7 @@ from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
 from gateway.fhir.index.conditions import Conditions, Source
-from gateway.fhir.index.statements import Statements, all_of, one_of
+from gateway.fhir.index.statements import Statements, all_of, exists, one_of
 from gateway.fhir.index.tables import LATER_WORD, TIME_SHIFT, first_id
 from gateway.fhir.model.search.criteria import Composite, Criterion, Filter, SortKey
 from gateway.fhir.model.search.entry import Entry
@@ -42,7 +42,7 @@ class _Plan(NamedTuple):
 
 class Matches:
     """The resources that match `query` and that the reader may see. On later pages (`position`),
-    resources written since the first page are excluded."""
+    resources written since the first page are excluded, unless they were only moved."""
 
     def __init__(self, statements: Statements, query: Query, position: Position | None) -> None:
         self._sql = statements
@@ -91,7 +91,8 @@ class Matches:
             if each is not listed
         ]
         if self._position is not None:
-            conditions.append(f"m.id + 0 < {first_id(self._position.bound_ms + 1)}")
+            moved = exists("resource v", "v.id = m.id AND v.moved = 1")
+            conditions.append(f"(m.id + 0 < {first_id(self._position.bound_ms + 1)} OR {moved})")
         # The limit stops SQLite from copying the conditions into each branch of a union.
         select = source.select if source.ordered else f"{source.select} LIMIT {1 << 62} OFFSET 0"
         return _Plan(
@@ -102,6 +103,11 @@ class Matches:
     def select(self) -> str:
         """The SQL statement that selects the row id of every search match."""
         return " UNION ALL ".join(each.select for each in self._whole.values())
+
+    @property
+    def references(self) -> set[int]:
+        """The hashes that the references in the query stand for."""
+        return self._conditions.references
 
     def newest_ms(self) -> int:
         """Returns the timestamp of the newest match. There must be at least one."""

@@ -1,6 +1,6 @@
 """Runs searches and history queries on the part of the index that one reader may see."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from functools import cache, partial
 from hashlib import blake2b
@@ -11,9 +11,18 @@ from gateway.database.sqlite import in_memory
 from gateway.fhir.index.conditions import Conditions, leads_to
 from gateway.fhir.index.index import Index
 from gateway.fhir.index.matches import Matches, id_at
-from gateway.fhir.index.statements import EVERYTHING, ReaderFilter, Statements, any_of, one_of
+from gateway.fhir.index.stamps import latest_stamp
+from gateway.fhir.index.statements import (
+    EVERYTHING,
+    ReaderFilter,
+    Statements,
+    all_of,
+    any_of,
+    exists,
+    one_of,
+)
 from gateway.fhir.index.tables import TIME_SHIFT, first_id, records_of
-from gateway.fhir.model.search.criteria import Criterion, Include
+from gateway.fhir.model.search.criteria import Chain, Criterion, Filter, Has, Include, by_number
 from gateway.fhir.model.search.index import (
     INCLUDED_MAX,
     History,
@@ -30,6 +39,8 @@ SEARCH_S_MAX: Final = 10.0
 """The time limit for all SQL statements of one request, in seconds."""
 TOTAL_MAX: Final = 10_000
 """The most matches counted unless the query asks for an accurate total."""
+STAMPED_MAX: Final = 10_000
+"""The most changed resources that a page examines to learn whether earlier pages lack one."""
 ITERATIONS_MAX: Final = 3
 """The most times that `_include:iterate` or `_revinclude:iterate` is applied."""
 _FIRST_TYPES: Final = ("Patient", "AllergyIntolerance", "MedicationRequest", "MedicationStatement")
@@ -58,10 +69,13 @@ class _Resource(NamedTuple):
 
 
 class Search:
-    """Searches the index as one reader. Methods raise `SearchProblem` if a query is too costly."""
+    """Searches the index as one reader. Methods raise `SearchProblem` if a query is too costly.
+    `tip_ms` is the time of the latest block. A list that begins now covers versions up to it."""
 
-    def __init__(self, index: Index, rows: Rows, visible: ReaderFilter) -> None:
+    def __init__(self, index: Index, rows: Rows, visible: ReaderFilter, tip_ms: int = 0) -> None:
         self._statements = partial(Statements, index, rows, visible)
+        self._rows = rows
+        self._tip_ms = tip_ms
 
     def find(self, query: Query, position: Position | None = None) -> SearchResult:
         """Returns the page of results after the cursor `position`, or the first page if None."""
@@ -74,24 +88,42 @@ class Search:
         counted, checksum = len(page), 0
         if position is not None or len(numbers) > query.count:
             counted, checksum = _counted(sql, matches)
+        changed = position is not None and (
+            position.checksum != checksum
+            or (counted > TOTAL_MAX and (matches.lost_place or self._has_gained(query, position)))
+        )
         if len(numbers) > query.count:
             if position is not None:
                 bound_ms, offset, first = position.bound_ms, position.offset, position.checksum
             else:
-                bound_ms = matches.newest_ms() if query.sort else _time(page[0].id)
-                offset, first = 0, checksum
-            last = page[-1]
-            following = Position(bound_ms, offset + len(page), last.record, _time(last.id), first)
-        # An update moves a match beyond `bound_ms`, where later pages do not look.
-        changed = position is not None and position.checksum != checksum
-        if position is not None and counted > TOTAL_MAX:
-            newest_ms = Matches(self._statements(), query, None).newest_ms()
-            changed |= matches.lost_place or newest_ms > position.bound_ms
+                newest_ms = matches.newest_ms() if query.sort else _time(page[0].id)
+                bound_ms, offset, first = max(newest_ms, self._tip_ms), 0, checksum
+            stamp = self._stamp(position, changed=changed) if counted > TOTAL_MAX else 0
+            last = page[-1].record, _time(page[-1].id)
+            following = Position(bound_ms, offset + len(page), *last, first, stamp)
         is_whole = position is None and following is None
         total = counted if is_whole else _total(sql, matches, query, counted)
         included, truncated = _included(self._statements(), page, query.includes, query.revincludes)
         records = tuple(each.record for each in page)
         return SearchResult(records, total, included, truncated, following, changed)
+
+    def _stamp(self, position: Position | None, *, changed: bool) -> int:
+        """Returns the stamp for the next cursor. After a change it stays, so the warning does."""
+        return position.stamp if position is not None and changed else latest_stamp(self._rows)
+
+    def _has_gained(self, query: Query, position: Position) -> bool:
+        """Returns whether a match may have appeared or been updated since the previous page. An
+        update moves a match beyond `bound_ms`, where later pages do not look."""
+        existed = f"r.version > 1 OR r.moved = 1 OR r.id + 0 < {first_id(position.bound_ms + 1)}"
+        wanted = [(each, query.criteria, existed) for each in query.types or (query.type,)]
+        # A change in a resource that a chain passes through can make older resources match.
+        wanted += [(kind, (each,), "1 = 1") for kind, each in _links(query.criteria)]
+        for kind, criteria, relevant in wanted:
+            conditions = Conditions(sql := self._statements())
+            fits = all_of(conditions.condition_for(kind, each, "r.id") for each in criteria)
+            if _any_stamped(sql, position, [kind], f"r.has IS NOT NULL AND ({relevant})", fits):
+                return True
+        return False
 
     def owners(self, query: Query, limit: int) -> set[bytes]:
         """Returns up to `limit` owners of the records that match `query`."""
@@ -129,7 +161,7 @@ class Search:
         counted = sql.all(f"SELECT type, count(*) FROM ({select}) found GROUP BY type")
         totals = {kind: total for kind, total in counted if wanted.allows(kind)}
         if not totals:
-            return SearchResult((), 0)
+            return SearchResult((), 0, changed=position is not None)
         listed = f"FROM ({select} LIMIT {1 << 62} OFFSET 0) found WHERE type {sql.among(totals)}"
         rest, checksum, changed = "1 = 1", 0, False
         if position is not None:
@@ -148,17 +180,28 @@ class Search:
         return SearchResult(records, sum(totals.values()), next=following, changed=changed)
 
     def history(
-        self, types: Iterable[str], since_ms: int | None, count: int, position: Position | None
+        self, types: Collection[str], since_ms: int | None, count: int, position: Position | None
     ) -> History:
         """Returns one page of `count` record versions written since `since_ms`, newest first. In
         the cursor `position`, `offset` is the version number of the previous page's last entry."""
         sql = self._statements()
-        within, rest = f"v.id >= {first_id(since_ms or 0)}", "1 = 1"
+        # Visibility depends on a record's last version, which may be its deletion.
+        last_version = (
+            "SELECT r.grp, CASE WHEN r.has IS NULL THEN (SELECT max(h.id + 0) FROM history h"
+            " WHERE h.record = r.record) ELSE r.id END AS id"
+        )
+        is_visible = f"EXISTS (SELECT 1 FROM ({last_version}) l WHERE {sql.visible.condition('l')})"
+        within, rest, changed = f"v.id >= {first_id(since_ms or 0)}", "1 = 1", False
         if position is not None:
             # Within a block, order by record and version, which later amendments cannot change.
             within += f" AND v.id < {first_id(position.after_ms + 1)}"
             last = f"({sql.bind(position.after)}, {position.offset})"
             rest = f"id < {first_id(position.after_ms)} OR (record, version) < {last}"
+            end = first_id(position.bound_ms + 1)
+            passed = f"BETWEEN {first_id(position.after_ms)} AND {end - 1}"
+            past = exists("history v", f"v.record = r.record AND v.id + 0 {passed}")
+            fits = f"r.has IS NOT NULL AND r.id + 0 {passed} OR {past}"
+            changed = _any_stamped(sql, position, types, is_visible, fits)
         found: list[tuple[int, Version]] = []
         for each in dict.fromkeys(types):
             current = (
@@ -166,16 +209,10 @@ class Search:
                 + sql.join("resource", "r", "r.id = v.id")
                 + f" WHERE v.key = {sql.keys.type(each)} AND {sql.permits('v')}"
             )
-            # Visibility depends on a record's last version, which may be its deletion.
-            last_version = (
-                "SELECT r.grp, CASE WHEN r.has IS NULL THEN (SELECT max(h.id + 0) FROM history h"
-                " WHERE h.record = r.record) ELSE r.id END AS id"
-            )
             earlier = (
                 "SELECT v.id, v.record, v.version, v.deleted FROM history v"
                 + sql.join("resource", "r", "r.record = v.record")
-                + f" WHERE v.type = {sql.bind(each)} AND {sql.permits('r')} AND EXISTS"
-                f" (SELECT 1 FROM ({last_version}) l WHERE {sql.visible.condition('l')})"
+                + f" WHERE v.type = {sql.bind(each)} AND {sql.permits('r')} AND {is_visible}"
             )
             for select in (current, earlier):
                 versions = f"({select} AND {within}) versions WHERE ({rest})"
@@ -184,12 +221,14 @@ class Search:
         following = None
         if len(found) > count:
             at_ms, version = found[count - 1]
-            following = Position(0, version.version, version.record, at_ms)
-        return History(tuple(version for _, version in found[:count]), following)
+            bound_ms = max(found[0][0], self._tip_ms) if position is None else position.bound_ms
+            stamp = self._stamp(position, changed=changed)
+            following = Position(bound_ms, version.version, version.record, at_ms, stamp=stamp)
+        return History(tuple(version for _, version in found[:count]), following, changed)
 
 
 def find_among(
-    listings: Sequence[SearchItem], query: Query, position: Position | None
+    listings: Sequence[SearchItem], query: Query, position: Position | None, tip_ms: int = 0
 ) -> SearchResult:
     """Searches resources that were built for one request, using a temporary in-memory index. Raises
     `SearchProblem` or `TooCostly`."""
@@ -198,7 +237,7 @@ def find_among(
         with database.writing() as rows:
             index.add(rows, listings, {each.group: 0 for each in listings})
         with database.reading(SEARCH_S_MAX) as rows:
-            return Search(index, rows, EVERYTHING).find(query, position)
+            return Search(index, rows, EVERYTHING, tip_ms).find(query, position)
 
 
 def _unkeyed(*parts: bytes | str) -> int:
@@ -212,10 +251,46 @@ def _time(number: int) -> int:
 
 
 def _counted(sql: Statements, matches: Matches) -> tuple[int, int]:
-    """Returns the number of matches and their checksum, which is 0 above `TOTAL_MAX`."""
+    """Returns the number of matches and their checksum. Above `TOTAL_MAX`, the checksum covers only
+    what the query's references stand for."""
     limited = f"({matches.select} LIMIT {TOTAL_MAX + 1}) counted"
     ((count, checksum),) = sql.all(f"SELECT count(*), {_CHECKSUM} FROM {limited}")
-    return count, int(checksum) if count <= TOTAL_MAX else 0
+    if count > TOTAL_MAX:
+        checksum = 1 + sum(each & _SUMMED_BITS for each in matches.references)
+    return count, int(checksum)
+
+
+def _links(criteria: Iterable[Criterion]) -> Iterator[tuple[str, Criterion]]:
+    """Yields each type that `criteria` reach through references, with the criterion for it."""
+    for each in criteria:
+        link = by_number(each) if isinstance(each, Filter) else each
+        if isinstance(link, Chain | Has):
+            branches = link.branches if isinstance(link, Chain) else ((link.type, link.criterion),)
+            yield from branches
+            yield from _links(inner for _, inner in branches)
+
+
+def _any_stamped(
+    sql: Statements, position: Position, types: Iterable[str], relevant: str, fits: str
+) -> bool:
+    """Returns whether a visible resource of `types` was stamped after `position` and meets the SQL
+    conditions `relevant` and `fits` on `r`. Above `STAMPED_MAX` relevant ones, it assumes so."""
+    in_group = "r.record BETWEEN g.low AND g.high AND r.category = g.category"
+    sources = (
+        f"resource r WHERE r.stamp > {position.stamp}",
+        "stamped_group g"
+        + sql.join("resource", "r", f"{in_group} AND r.author = g.author")
+        + f" WHERE g.stamp > {position.stamp}",
+    )
+    # The concatenation keeps the planner from reading every resource of the type.
+    wanted = f"r.type || '' {sql.among(types)} AND {sql.permits('r')} AND {relevant}"
+    for source in sources:
+        stamped = f"SELECT r.id, r.record, r.has FROM {source} AND {wanted}"
+        count = sql.count(stamped, STAMPED_MAX + 1)
+        fitting = f"SELECT 1 FROM ({stamped} LIMIT {STAMPED_MAX}) r WHERE {fits}"
+        if count > STAMPED_MAX or (count and sql.count(fitting, 1)):
+            return True
+    return False
 
 
 def _total(sql: Statements, matches: Matches, query: Query, counted: int) -> int | None:

@@ -24,15 +24,16 @@ SUFFIX_BYTES: Final = 12
 SUFFIX: Final = f"substr(record, {RECORD_BYTES - SUFFIX_BYTES + 1})"
 SCHEMA: Final = Schema(
     "search",
-    2,
+    3,
     (
         # `has` is one digit per search parameter of the type. It is NULL if the record is not
         # searchable: deleted, amended since it was indexed, or not a FHIR resource.
         (
             "CREATE TABLE resource (id {id}, record {bytes} NOT NULL, fhir_id {text}, type {text},"
             " category {bytes}, author {bytes}, public bigint, version bigint, has {text},"
-            " grp bigint)"
+            " grp bigint, moved bigint, stamp bigint)"
         ),
+        "CREATE INDEX resource_stamp ON resource (stamp)",
         "CREATE UNIQUE INDEX resource_record ON resource (record)",
         "CREATE INDEX resource_type ON resource (type, record)",
         f"CREATE INDEX resource_suffix ON resource ({SUFFIX})",
@@ -77,6 +78,12 @@ SCHEMA: Final = Schema(
             " deleted bigint, PRIMARY KEY (record, version)) {clustered}"
         ),
         "CREATE INDEX history_type ON history (type, id, deleted)",
+        # `low` and `high` are the bounds of the owner's record ids.
+        (
+            "CREATE TABLE stamped_group (low {bytes}, high {bytes}, category {bytes},"
+            " author {bytes}, stamp bigint, PRIMARY KEY (low, category, author)) {clustered}"
+        ),
+        "CREATE INDEX stamped_group_stamp ON stamped_group (stamp)",
         "CREATE TABLE index_edition (edition {text})",
     ),
     # The planner's samples would retain values where an erasure cannot reach them.
@@ -90,6 +97,7 @@ SCHEMA: Final = Schema(
             "dates": ("low", "high"),
             "numbers": ("low", "high"),
             "history": ("record",),
+            "stamped_group": ("low", "high", "category"),
         }.items()
         for column in columns
     ),

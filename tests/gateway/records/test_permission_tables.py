@@ -9,6 +9,7 @@ from typing import Any, get_args
 import pytest
 
 from gateway.database import Database, Rows, Schema, cursors
+from gateway.fhir.index.tables import SCHEMA as SEARCH_SCHEMA
 from gateway.follower import FollowedAction, FollowedBlock
 from gateway.keys.rights import IDENTITY_ACTIONS
 from gateway.records import permitted_periods, visibility
@@ -59,7 +60,12 @@ PATIENTS = ("anna", "ben")
 PURPOSES: tuple[Purpose, ...] = ("TREAT", "ETREAT", "HRESCH")
 TABLES = ("grp", "permission", "named_reader", "undecided", "due", "withheld")
 INDEX = Schema(
-    "index", 1, ("CREATE TABLE resource (id {id}, record {bytes}, whose {bytes}, grp bigint)",)
+    "index",
+    1,
+    (
+        "CREATE TABLE resource (id {id}, record {bytes}, whose {bytes}, grp bigint, stamp bigint)",
+        *(each for each in SEARCH_SCHEMA.statements if "stamped_group" in each),
+    ),
 )
 
 
@@ -125,7 +131,7 @@ class Hospital(Harness):
         with self.database.writing() as rows:
             group = self.visibility.groups(rows, [key])[key]
             row = (number, record, b"".join(key), group)
-            rows.run("INSERT INTO resource VALUES (?, ?, ?, ?)", row)
+            rows.run("INSERT INTO resource VALUES (?, ?, ?, ?, 0)", row)
         self.records.append(record)
 
     def consent(self, grantee: str, effect: Any, **terms: Any) -> bytes:

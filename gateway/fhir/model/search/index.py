@@ -18,7 +18,8 @@ class SearchItem:
     """A record to index. `entry` is None if the record is not FHIR.
 
     `id` is set if the FHIR id is not the record id in hex, as for ledger resources. `updated_ms` is
-    the block time of this version. `public` means that the owner is an organization.
+    the block time of this version. `public` means that the owner is an organization, and `moved`
+    that a join or separation copied this version from an older one.
     """
 
     record: bytes
@@ -29,6 +30,7 @@ class SearchItem:
     entry: Entry | None
     id: str | None = None
     public: bool = False
+    moved: bool = False
 
     @property
     def group(self) -> Group:
@@ -41,6 +43,7 @@ class Position(NamedTuple):
     If that record no longer matches, a sorted search resumes at `offset` instead. Versions newer
     than `bound_ms` are ignored, so that pages stay consistent. `checksum` is the sum of the low 32
     bits of the times of all original matches or, in a compartment, of those on earlier pages.
+    A list that is too long to sum relies on `stamp`, the index's latest one at the previous page.
     """
 
     bound_ms: int
@@ -48,6 +51,7 @@ class Position(NamedTuple):
     after: bytes
     after_ms: int = 0
     checksum: int = 0
+    stamp: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +83,8 @@ class Version(NamedTuple):
 
 
 class History(NamedTuple):
-    """One page of versions, newest first."""
+    """One page of versions, newest first. `changed` means that earlier pages may lack one."""
 
     versions: tuple[Version, ...]
     next: Position | None
+    changed: bool

@@ -1,7 +1,7 @@
 """The page tokens in `next` links.
 
-Links end up in logs, so a token has only a position with a record id, which appears in URLs anyway,
-and nothing from the query. An HMAC-SHA-256 binds it to the query, the caller and a time.
+Links end up in logs, so a token has only a position and nothing from the query. It is encrypted,
+and bound to the query, the caller and a time.
 """
 
 from typing import Annotated, Final
@@ -30,6 +30,7 @@ class _Page(Record, frozen=True):
     after: Annotated[bytes, Meta(max_length=64)]
     after_ms: _Unsigned
     checksum: _Unsigned
+    stamp: _Unsigned
 
 
 _PAGE: Final = Codec[_Page](_Page, name="page", bytes_max=256)
@@ -62,7 +63,9 @@ def open_position(
         raise SearchProblem(
             "search.page_expired", PAGE, "the paging link has expired; search again", "expired"
         )
-    return Position(page.bound_ms, page.offset, page.after, page.after_ms, page.checksum)
+    return Position(
+        page.bound_ms, page.offset, page.after, page.after_ms, page.checksum, page.stamp
+    )
 
 
 def _wrong() -> SearchProblem:

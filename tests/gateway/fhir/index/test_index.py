@@ -93,6 +93,29 @@ def test_pages_are_complete_even_if_the_last_match_is_gone(archive: Archive, sor
     assert paged(archive, text, position=position) == whole[2:]
 
 
+def test_long_lists_notice_only_visible_resources_that_are_indexed_late(
+    archive: Archive, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(search, "TOTAL_MAX", 2)
+    monkeypatch.setattr(search, "STAMPED_MAX", 1)
+
+    def notices(*owners: bytes, at_ms: int = NOW_MS + 2, status: str = "a") -> tuple[bool, bool]:
+        query = query_of("Observation", "_count=1&status=a,b")
+        with archive.index.search(ONLY_LIZ) as found:
+            page, history = found.find(query), found.history(["Observation"], None, 1, None)
+        for each in owners:
+            archive.put(f"{len(archive.records)}", "Observation", each, at_ms=at_ms, status=status)
+        with archive.index.search(ONLY_LIZ) as found:
+            later = found.history(["Observation"], None, 1, history.next)
+            return found.find(query, page.next).changed, later.changed
+
+    assert notices() == notices(BOB, BOB) == (False, False)
+    assert notices(LIZ) == (True, True)
+    assert notices(LIZ, at_ms=NOW_MS - 1, status="c") == (False, False)
+    assert notices(LIZ, LIZ, at_ms=NOW_MS - 1, status="c") == (True, True), "too many to examine"
+    assert notices(LIZ, at_ms=NOW_MS + 9) == (False, False)
+
+
 def test_merges_several_types_into_one_list(archive: Archive) -> None:
     before = archive.search("Observation")
     archive.put("first", "Condition", at_ms=NOW_MS - 1)

@@ -8,14 +8,15 @@ from typing import Any, cast
 import pytest
 
 from gateway.database import Database, Rows
-from gateway.fhir.index import matches
+from gateway.fhir.index import matches, search
 from gateway.fhir.index.search import Search
+from gateway.fhir.index.stamps import latest_stamp
 from gateway.fhir.index.statements import ReaderFilter
 from gateway.fhir.model.search.extract import extract
-from gateway.fhir.model.search.index import SearchItem
+from gateway.fhir.model.search.index import Position, SearchItem
 from gateway.records import visibility
 from testnet.bench.hospital import LOINC, pseudonym, records_of
-from tests.gateway.fhir.index.archive import query_of
+from tests.gateway.fhir.index.archive import NOW_MS, query_of
 from tests.gateway.fhir.index.stored import Stored
 from tests.support.databases import new_database
 
@@ -50,6 +51,7 @@ class Explaining:
 
     def __init__(self, rows: Rows, engine: str) -> None:
         self.rows = rows
+        self.value = rows.value
         self.explain = "EXPLAIN QUERY PLAN" if engine == "sqlite" else "EXPLAIN"
         self.plans: dict[str, str] = {}
 
@@ -86,10 +88,10 @@ def plan_of_page(stored: Stored, url: str) -> str:
     """Returns the plan of the page query, after checking that no statement scans a whole table."""
     with stored.database.reading() as rows:
         noted = Explaining(rows, stored.database.engine)
-        search = Search(
+        found = Search(
             stored.index, cast("Rows", noted), ReaderFilter(visibility.RowFilter(1).condition)
         )
-        search.find(query_of(*f"{url}&_count=2&_include=*".split("?")))
+        found.find(query_of(*f"{url}&_count=2&_include=*".split("?")))
     for plan in noted.plans.values():
         assert not re.search(r"Seq Scan|SCAN ([vfnr]|t\d+|vp|resource|names|dates)\b", plan), plan
     return next(plan for sql, plan in noted.plans.items() if "ORDER BY" in sql)
@@ -116,3 +118,21 @@ def test_has_starts_from_the_patients_if_the_inner_list_is_long(
     plan = plan_of_page(stored, "Patient?_has:Observation:patient:code=7-0")
     assert_uses(stored, plan, "terms_pkey names_id refers_pkey")
     assert not re.search("Sort|FOR ORDER BY", plan), plan
+
+
+def test_later_pages_of_a_long_list_examine_only_what_was_stamped(
+    stored: Stored, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(search, "TOTAL_MAX", -1)
+    with stored.database.reading() as rows:
+        noted = Explaining(rows, stored.database.engine)
+        visible = ReaderFilter(visibility.RowFilter(1).condition)
+        found = Search(stored.index, cast("Rows", noted), visible)
+        position = Position(NOW_MS, 1, bytes(32), NOW_MS, checksum=1, stamp=latest_stamp(rows))
+        found.find(query_of("Observation", "_count=2"), position)
+        found.history(["Observation"], None, 2, position)
+    plans = [plan for sql, plan in noted.plans.items() if ".stamp >" in sql]
+    assert len(plans) == 4
+    for plan in plans:
+        assert re.search("resource_stamp|stamped_group_stamp", plan), plan
+        assert not re.search(r"Seq Scan|SCAN [rg]\b", plan), plan

@@ -48,7 +48,9 @@ def test_token_is_bound_to_one_query_reader_and_gateway() -> None:
 def test_token_is_url_safe_and_reveals_nothing_about_the_search() -> None:
     assert len(TOKEN) < 250
     assert TOKEN.replace("-", "").replace("_", "").isalnum()
-    assert b"conn" not in urlsafe_b64decode(TOKEN + "=" * (-len(TOKEN) % 4))
+    raw = urlsafe_b64decode(TOKEN + "=" * (-len(TOKEN) % 4))
+    assert b"conn" not in raw
+    assert POSITION.after not in raw, "a cursor's stamp would reveal when hidden records changed"
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,37 @@
+"""Stamps what may have appeared in search results, so that a long list can tell that it changed.
+
+A record gets a stamp when it is indexed, and a group of records when it may have gained a reader.
+A page token has the latest stamp, and the next page examines only what has a later one.
+"""
+
+import time
+from collections.abc import Collection
+
+from gateway.database import Rows
+from gateway.fhir.index.tables import records_of
+from gateway.fhir.model.search.index import Group
+
+
+def latest_stamp(rows: Rows) -> int:
+    """Returns the highest stamp. It reveals hidden activity, so the reader must not see it."""
+    tables = ("resource", "stamped_group")
+    return max(rows.value(f"SELECT max(stamp) FROM {each}") or 0 for each in tables)
+
+
+def next_stamp(rows: Rows) -> int:
+    """Returns a new stamp. The clock keeps it above those of deleted rows and restored backups."""
+    return max(latest_stamp(rows) + 1, time.time_ns() // 1_000)
+
+
+def stamp_row(rows: Rows, number: int) -> None:
+    rows.run("UPDATE resource SET stamp = ? WHERE id = ?", (next_stamp(rows), number))
+
+
+def stamp_groups(rows: Rows, groups: Collection[Group]) -> None:
+    if groups:
+        stamp = next_stamp(rows)
+        rows.many(
+            "INSERT INTO stamped_group VALUES (?, ?, ?, ?, ?)"
+            " ON CONFLICT (low, category, author) DO UPDATE SET stamp = excluded.stamp",
+            [(*records_of(owner), category, author, stamp) for owner, category, author in groups],
+        )
