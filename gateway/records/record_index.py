@@ -330,7 +330,11 @@ class RecordIndex:
         if item.resource is None:
             return None
         source = source_of(queries.organization_of_owner(state, item.author), item.author)
-        entry = extract(with_meta(item.resource, source=source), self._time_zone)
+        resource = with_meta(item.resource, source=source)
+        if resource["resourceType"] == "Patient" and item.author == owner_of(item.record):
+            # A patient could claim another person's number, and take over the searches by it.
+            resource = {name: each for name, each in resource.items() if name != "identifier"}
+        entry = extract(resource, self._time_zone)
         return _without_other_subjects(state, entry, owner_of(item.record))
 
     def _store_person(self, item: IndexItem) -> None:

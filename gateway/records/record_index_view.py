@@ -69,9 +69,9 @@ class View:
         """Returns a page of the visible FHIR version history of the resource types `types`."""
         return self._search().history(types, since_ms, count, position)
 
-    def owners(self, query: Query, limit: int) -> set[bytes]:
+    def owners(self, query: Query, limit: int, *, reported: bool = True) -> set[bytes]:
         """Returns up to `limit` owners of the visible records that match `query`."""
-        return self._search().owners(query, limit)
+        return self._search().owners(query, limit, reported=reported)
 
     def referrers(self, fhir_id: str, author: bytes, limit: int) -> list[bytes]:
         """Returns up to `limit` visible records of `author` that refer to the record `fhir_id`."""

@@ -21,6 +21,7 @@ from gateway.fhir.http.resources import to_response_resource
 from gateway.fhir.http.search_results import (
     ATTEMPTS_MAX,
     Scope,
+    check_not_separated,
     index_opened,
     open_and_index,
     opened_for,
@@ -35,6 +36,7 @@ from gateway.fhir.model.search.parameters import parameters_of
 from gateway.fhir.model.search.query import PAGE
 from gateway.fhir.model.supported import LASTING_TYPES, SUPPORTED
 from gateway.records.reading import Opened
+from ledger import queries
 from ledger.identity.persons import same_person
 from ledger.schema.record import RECORD
 
@@ -78,10 +80,7 @@ class _Page:
 
 async def everything(context: RequestContext) -> Resource:
     """Handles `Patient/{id}/$everything` by GET or POST."""
-    fhir_id = await resolved_id(context, "Patient", context.call.arguments["id"])
-    owner = to_owner(fhir_id)
-    if owner is None:
-        raise unknown()
+    owner = await patient_of(context, context.call.arguments["id"])
     inputs = await Inputs.of(context, _PARAMETERS)
     values = inputs.values
     ends = (("start", "eb"), ("end", "sa"))
@@ -94,6 +93,16 @@ async def everything(context: RequestContext) -> Resource:
     )
     page = await _page(context, parameters, inputs.position())
     return await context.in_thread(lambda: _bundle(context, page, inputs.links(page.following)))
+
+
+async def patient_of(context: RequestContext, name: str) -> bytes:
+    """Returns the pseudonym for a Patient's id. Raises `FhirProblem` (404) or `Erased`."""
+    fhir_id = await resolved_id(context, "Patient", name)
+    owner = to_owner(fhir_id)
+    if owner is None or queries.organization_of_owner(context.call.backend.store.state, owner):
+        raise unknown()
+    await context.in_thread(partial(check_not_separated, context, fhir_id))
+    return owner
 
 
 async def _page(

@@ -79,6 +79,7 @@ from ledger.schema.consent import (
     ConsentEntry,
     RequestEntry,
 )
+from ledger.schema.fields import ALWAYS, Period
 from ledger.schema.record import RECORD, RecordEntry
 from ledger.state import DecodedState, EntryReader
 from node.api.auth.access import Scope
@@ -135,6 +136,9 @@ class _ResourceBuilder:
         if patient not in self._known:
             self._known[patient] = may_know_of(self._state, self._reader, patient, self._at_ms)
         return self._known[patient]
+
+    def may_list_accesses(self, patient: bytes) -> bool:
+        return self._is_auditing or self.may_know_of(patient)
 
     def may_see_access(self, access: bytes, entry: AccessEntry) -> bool:
         """Returns whether the requester may see an access log entry. They must have a care
@@ -460,12 +464,25 @@ def _candidates(builder: _ResourceBuilder, view: View, query: Query) -> Iterator
         return
     for owner in owners:
         if query.type == "AuditEvent":
-            found = patient_queries.accesses_of(view.state, owner, LEDGER_SCAN_MAX + 1)
-            for access, entry in found:
-                if builder.may_see_access(access, entry):
-                    yield _Candidate(access, builder.access(access, entry))
+            yield from _accesses(builder, view, owner, query)
         else:
             yield from _consents(builder, view, owner)
+
+
+def _accesses(
+    builder: _ResourceBuilder, view: View, owner: bytes, query: Query
+) -> Iterator[_Candidate]:
+    """Yields a patient's visible accesses within the query's date range. Hidden ones must not count
+    toward a limit, because the list would end early or an error would reveal them."""
+    from_ms, until_ms = _time_of(query)
+    period, after = Period(from_ms, ALWAYS.end_ms if until_ms is None else max(0, until_ms)), b""
+    while found := patient_queries.accesses_of(view.state, owner, LEDGER_SCAN_MAX, after, period):
+        for access, entry in found:
+            if builder.may_see_access(access, entry):
+                yield _Candidate(access, builder.access(access, entry))
+        after = found[-1][0]
+        if not builder.may_list_accesses(owner):
+            return
 
 
 def _consents(builder: _ResourceBuilder, view: View, owner: bytes) -> Iterator[_Candidate]:

@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from types import MappingProxyType
 from typing import Final
 
@@ -80,14 +81,23 @@ def is_indirect(query: Query) -> bool:
     )
 
 
+def follows_references(query: Query) -> bool:
+    """Returns whether `query` can reach other records than those that it names by their own ids."""
+    references = (it for it in query.criteria if isinstance(it, Filter))
+    is_referring = any(each.parameter.kind == "reference" for each in references)
+    return is_referring or bool(query.includes) or is_indirect(query)
+
+
 def note_unopened(context: RequestContext, view: View, query: Query, opened: set[bytes]) -> None:
     """Adds a warning if `query` reaches records through a patient's details, and those match nobody
     or somebody whose records are neither all indexed nor just `opened`. Blocking."""
     details = tuple(one for each in query.criteria for one in _details(query.type, each))
     if not is_indirect(query) or not (details or query.type == "Patient"):
         return
-    owners = view.owners(Query("Patient", details), NAMED_PATIENTS_MAX + 1)
-    alone = (view.owners(Query("Patient", (each,)), 1) for each in _alternatives(details))
+    # A chain does not lead from a Patient that the patient wrote to the hospitals' records.
+    matching = partial(view.owners, reported=query.type == "Patient")
+    owners = matching(Query("Patient", details), NAMED_PATIENTS_MAX + 1)
+    alone = (matching(Query("Patient", (each,)), 1) for each in _alternatives(details))
     if len(owners) > NAMED_PATIENTS_MAX or not (query.type == "Patient" or (owners and all(alone))):
         context.omitted.unopened = True
         return

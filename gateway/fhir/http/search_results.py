@@ -17,8 +17,10 @@ from gateway.fhir.model.identity import record_id, to_pseudonym, to_record
 from gateway.fhir.model.outcome import problem
 from gateway.fhir.model.planning import Lookup
 from gateway.fhir.model.search.criteria import (
+    Chain,
     Criterion,
     Filter,
+    Has,
     ReferenceOperand,
     TokenOperand,
     parameters,
@@ -30,9 +32,11 @@ from gateway.records.reading import Opened
 from gateway.records.record_index import BATCH_RECORDS_MAX, index_item
 from gateway.records.record_index_view import View
 from ledger.access.decision import Decision
-from ledger.identity.persons import survivor
+from ledger.identity.persons import joined_to, survivor
 from ledger.ids import owner_of
+from ledger.schema.care import ERASED_RECORD
 from ledger.schema.person import LINKS_MAX
+from ledger.state import decoded
 
 ATTEMPTS_MAX: Final = 3
 """The most times that a request is tried when consents or records change while it runs."""
@@ -87,6 +91,8 @@ def _ids(criterion: Criterion) -> Iterable[tuple[str, str]]:
                 yield "", code
             case ReferenceOperand(type="" | "Patient", name=name) if parameter.compartment:
                 yield "Patient", name
+            case ReferenceOperand(type="", name=name) if to_pseudonym(name):
+                yield "Patient", name
             # A Provenance's `target` stands for one resource, and not for the person.
             case ReferenceOperand(type="Patient", name=name) if parameter.name != "target":
                 yield "Patient", name
@@ -101,6 +107,29 @@ def check_scopes(context: RequestContext, query: Query) -> None:
     for criterion in query.criteria:
         for resource_type, parameter in parameters(criterion, query.type):
             context.require("s", resource_type, f"http.{parameter.name}")
+
+
+def check_patient_ids(context: RequestContext, criteria: Iterable[Criterion]) -> None:
+    """Calls `check_not_separated` for each Patient id in `criteria`, even in a chain. Blocking."""
+    for each in criteria:
+        if isinstance(each, Chain):
+            check_patient_ids(context, (inner for _, inner in each.branches))
+        elif isinstance(each, Has):
+            check_patient_ids(context, [each.criterion])
+        for name in (name for kind, name in _ids(each) if kind == "Patient"):
+            check_not_separated(context, name)
+
+
+def check_not_separated(context: RequestContext, patient_id: str) -> None:
+    """Raises `Erased` if a separation has moved the Patient with this id. The id still starts with
+    its old pseudonym, so it would list another person's records. Blocking."""
+    record, state = to_record(patient_id), decoded(context.call.backend.store.state)
+    if record is None or (tombstone := ERASED_RECORD.get(state, record)) is None:
+        return
+    # The tombstone of a moved record has its new id, and that of an erased one has a case id.
+    is_kept = owner_of(tombstone.erasure) in {owner_of(record), joined_to(state, owner_of(record))}
+    if not is_kept and not context.permissions(state).hides(record):
+        raise Erased
 
 
 async def with_merged(context: RequestContext, query: Query) -> Query:
@@ -168,7 +197,7 @@ async def find(context: RequestContext, query: Query, position: Position | None)
     for _ in range(ATTEMPTS_MAX):
         opened, denials = await opened_for(context, scope)
         named = await patient_searches.named(context, [query])
-        if patient_searches.is_indirect(query) and (others := named - set(scope.owners)):
+        if patient_searches.follows_references(query) and (others := named - set(scope.owners)):
             more, denied = await opened_for(context, Scope(tuple(sorted(others)), ()))
             opened, denials = opened | more, denials + denied
         logged = await context.logged(named)
@@ -283,6 +312,7 @@ def _query(context: RequestContext, lookup: Lookup) -> Query:
             "http.condition",
         )
     check_scopes(context, query)
+    check_patient_ids(context, query.criteria)
     return replace(query, count=1 + LINKS_MAX, page=None, summary="false", total="none")
 
 

@@ -13,7 +13,7 @@ from gateway.fhir.http.ledger_resources import LEDGER_TYPES
 from gateway.fhir.http.patient_searches import log_search
 from gateway.fhir.http.reads import check_interaction, known_type
 from gateway.fhir.http.resources import to_response_resource, url_of
-from gateway.fhir.http.search_results import Page, check_scopes, find
+from gateway.fhir.http.search_results import Page, check_patient_ids, check_scopes, find
 from gateway.fhir.model.identity import ID, to_pseudonym, to_record
 from gateway.fhir.model.outcome import Issue, outcome, problem
 from gateway.fhir.model.r4 import R4
@@ -110,6 +110,7 @@ def _query(
         check_interaction(each, "search-type", "http.type")
         queries.append(parse_search(context, each, normalized, lenient=context.prefer.lenient))
         check_scopes(context, queries[-1])
+        check_patient_ids(context, queries[-1].criteria)
     return combined(queries)
 
 

@@ -125,13 +125,15 @@ class Search:
                 return True
         return False
 
-    def owners(self, query: Query, limit: int) -> set[bytes]:
-        """Returns up to `limit` owners of the records that match `query`."""
+    def owners(self, query: Query, limit: int, *, reported: bool = True) -> set[bytes]:
+        """Returns up to `limit` owners of the records that match `query`. Those that the owner
+        wrote count only if `reported` is set."""
         sql = self._statements()
+        only = "" if reported else f" WHERE r.author <> substr(r.record, 1, {OWNER_BYTES})"
         found = sql.all(
             f"SELECT DISTINCT substr(r.record, 1, {OWNER_BYTES})"
             f" FROM ({Matches(sql, query, None).select}) found"
-            f"{sql.join('resource', 'r', 'r.id = found.id')} LIMIT {limit}"
+            f"{sql.join('resource', 'r', 'r.id = found.id')}{only} LIMIT {limit}"
         )
         return {owner for (owner,) in found}
 

@@ -10,9 +10,8 @@ from gateway.errors import Unavailable
 from gateway.fhir.http.client_ids import parse_search
 from gateway.fhir.http.context import RequestContext, Resource
 from gateway.fhir.http.errors import unknown
-from gateway.fhir.http.everything import open_patient
+from gateway.fhir.http.everything import open_patient, patient_of
 from gateway.fhir.http.inputs import Inputs
-from gateway.fhir.http.reads import resolved_id
 from gateway.fhir.http.resources import Parties, resource_of
 from gateway.fhir.http.search_results import (
     ATTEMPTS_MAX,
@@ -21,7 +20,7 @@ from gateway.fhir.http.search_results import (
     opened_for,
     read_page,
 )
-from gateway.fhir.model.identity import record_id, to_owner
+from gateway.fhir.model.identity import record_id
 from gateway.fhir.model.names import PRINCIPAL
 from gateway.fhir.model.outcome import problem
 from gateway.fhir.model.ownership import SHAREABLE_TYPES
@@ -79,9 +78,7 @@ async def _patient(context: RequestContext) -> bytes:
         text = "only the IPS profile is supported"
         raise problem(400, "fhir.profile", text, "http.profile", code="not-supported")
     if fhir_id is not None:
-        if (owner := to_owner(await resolved_id(context, "Patient", fhir_id))) is None:
-            raise unknown()
-        return owner
+        return await patient_of(context, fhir_id)
     number = values.get("identifier", "")
     if not all(number.partition("|")):
         text = "expected the identifier parameter, as system|value"

@@ -1,0 +1,108 @@
+"""Stale IDs, indirect references and what patients claim never make a list silently wrong."""
+
+import json
+
+import pytest
+
+from client.builder import Provision
+from client.wallets.wallet import recipient
+from gateway.fhir.http import ledger_resources
+from tests.gateway.fhir.http.subjects import about, owner, to, write
+from tests.gateway.http.harness import Harness, observation, patient
+from tests.gateway.http.patients import repaired
+
+
+async def permit_a(harness: Harness, person: str) -> None:
+    wallet = harness.wallet(bytes.fromhex(owner(person)))
+    builder = harness.builder(wallet)
+    builder.grant_consent(wallet.principal, harness.a.gateway.submitter.owner, Provision())
+    await harness.finish(builder)
+
+
+@pytest.mark.parametrize("who", ["clinician", "service"])
+async def test_search_by_any_reference_fetches_other_hospitals_records(
+    harness: Harness, who: str
+) -> None:
+    (liz,) = await write(harness, patient("Liz"))
+    (visit,) = await write(harness, about("Encounter", to(liz)))
+    await permit_a(harness, liz)
+    await harness.grant(harness.wallet(bytes.fromhex(owner(liz))))
+    paths = [f"/Observation?encounter={visit}", "/Observation?_id={}&_include=*"]
+    for path in paths + ([f"/Observation?performer={owner(liz)}"] if who == "service" else []):
+        written = observation(liz, encounter=to(visit), performer=[to(liz)])
+        part = (await harness.b.post("/Observation", written)).document["id"]
+        panel = observation(liz, hasMember=[to(f"Observation/{part}")])
+        made = (await harness.b.post("/Observation", panel)).document["id"]
+        found = (await harness.a.get(path.format(made), who=who)).resources
+        assert part in [each["id"] for each in found], path
+
+
+async def test_id_of_a_separated_patient_does_not_list_the_other_person(harness: Harness) -> None:
+    card, wallet = await harness.liz()
+    await harness.grant(wallet)
+    site, no_keys = harness.b, {"Prefer": "no-demo-wallet"}
+    guest = (await site.post("/Patient", patient("Liz", "b"), headers=no_keys)).document["id"]
+    pair = {"patient": guest[:32], "into": card.hex()}
+    assert (await repaired(harness, "join", pair, site)).status == 200
+    assert b"search.incomplete" in (await site.get(f"/Observation?patient={guest}")).body
+    (moved,) = (await site.get("/Patient?identifier=urn:hospital-a|Liz-b")).resources
+    stale = f"Patient/{moved['id']}"
+    assert (await site.post("/Observation", observation(f"Patient/{card.hex()}"))).status == 201
+    undo = {"patient": card.hex(), "other": guest[:32], "records": [moved["id"]]}
+    assert (await repaired(harness, "separate", undo, site)).status == 200
+    paths = [f"/{stale}/{each}" for each in ("$summary", "$everything", "Observation")]
+    paths += [f"/{each}?patient={stale}" for each in ("Observation", "Consent")]
+    paths += [f"/Observation?encounter.patient={stale}"]
+    assert [(await site.get(each)).status for each in paths] == [410] * 6
+    assert (await site.delete(f"/Observation?patient={stale}")).status == 410
+
+
+async def test_organization_has_no_patient_summary(harness: Harness) -> None:
+    (doctor,) = await write(harness, {"resourceType": "Practitioner", "active": True})
+    for operation in ("$summary", "$everything"):
+        path = f"/Patient/{doctor.partition('/')[2]}/{operation}"
+        assert (await harness.a.get(path)).status == 404
+
+
+async def test_details_that_a_patient_reports_identify_nobody(harness: Harness) -> None:
+    liz, _ = await harness.liz()
+    (mallory,) = await write(harness, patient("Mallory"))
+    await permit_a(harness, mallory)
+    numbers = [*patient("Liz")["identifier"], {"system": "urn:hospital-b", "value": "7"}]
+    claimed = patient("Alias", identifier=numbers)
+    wallet = harness.wallet(bytes.fromhex(owner(mallory)))
+    builder, readers = (
+        harness.builder(wallet),
+        (recipient(wallet), harness.a.gateway.submitter.recipient),
+    )
+    builder.put(json.dumps(claimed).encode(), builder.open_category(wallet.principal, readers))
+    await harness.finish(builder)
+    assert b"Alias" in (await harness.a.get(f"/Patient/{owner(mallory)}/$everything")).body
+    summary = await harness.a.get("/Patient/$summary?identifier=urn:hospital-a|Liz-1")
+    assert (summary.status, liz.hex().encode() in summary.body) == (200, True)
+    assert (await harness.a.get("/Patient/$summary?identifier=urn:hospital-b|7")).status == 404
+    for detail in ("identifier=urn:hospital-b|7", "family=Alias"):
+        reply = await harness.a.get(f"/AllergyIntolerance?patient.{detail}")
+        assert b"search.incomplete" in reply.body, detail
+
+
+async def test_hidden_accesses_do_not_cut_off_the_access_log(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (liz,) = await write(harness, patient("Liz"))
+    secrets = await write(harness, *[observation(liz, meta={"security": [{"code": "R"}]})] * 4)
+    await harness.grant(harness.wallet(bytes.fromhex(owner(liz))))
+    for each in (*secrets, liz):
+        assert (await harness.a.get(f"/{each}")).status == 200
+        await harness.commit_reads()
+        harness.clock.now_s += 1
+    path = f"/AuditEvent?patient={liz}"
+    await harness.b.get(path)  # The first search opens the records, which is an access too.
+    whole = (await harness.b.get(path)).resources
+    monkeypatch.setattr(ledger_resources, "LEDGER_SCAN_MAX", len(whole))
+    reply = await harness.b.get(path)
+    assert (reply.status, reply.resources) == (200, whole)
+    # The error for too many entries advises a date range, so that must help.
+    assert (await harness.a.get(path)).reason == "search.too_many"
+    recent = await harness.a.get(f"{path}&date=ge{whole[0]['recorded']}".replace("+", "%2B"))
+    assert recent.status == 200
