@@ -110,6 +110,7 @@ async def type_history(context: RequestContext) -> Resource:
     patient_searches.check_history(context, types)
     inputs = await Inputs.of(context, _PARAMETERS)
     wanted, position = _Selection.of(inputs), inputs.position()
+    await context.gateway.index_status.wait_until_resumed()
     if context.searchable is None:
         await context.confirm_consents()
 

@@ -194,6 +194,8 @@ def index_batch(context: RequestContext, part: Sequence[Opened]) -> bool:
 async def find(context: RequestContext, query: Query, position: Position | None) -> Page:
     """Runs a search, then logs and decrypts the page of results after the cursor `position`."""
     scope = scope_of(query)
+    if not (scope.owners or scope.records):  # Only what an id names is fetched if it is missing.
+        await context.gateway.index_status.wait_until_resumed()
     for _ in range(ATTEMPTS_MAX):
         opened, denials = await opened_for(context, scope)
         named = await patient_searches.named(context, [query])

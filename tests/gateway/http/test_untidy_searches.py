@@ -1,14 +1,21 @@
 """Stale IDs, indirect references and what patients claim never make a list silently wrong."""
 
+import asyncio
 import json
+import shutil
+from pathlib import Path
 
 import pytest
 
 from client.builder import Provision
 from client.wallets.wallet import recipient
+from gateway.epcis.service.supply import DEFAULTS
 from gateway.fhir.http import ledger_resources
+from gateway.follower import FollowedBlock
+from gateway.records import index_status
+from gateway.records.record_index_follower import RecordIndexUpdater
 from tests.gateway.fhir.http.subjects import about, owner, to, write
-from tests.gateway.http.harness import Harness, observation, patient
+from tests.gateway.http.harness import Harness, hospital, observation, patient
 from tests.gateway.http.patients import repaired
 
 
@@ -106,3 +113,36 @@ async def test_hidden_accesses_do_not_cut_off_the_access_log(
     assert (await harness.a.get(path)).reason == "search.too_many"
     recent = await harness.a.get(f"{path}&date=ge{whole[0]['recorded']}".replace("+", "%2B"))
     assert recent.status == 200
+
+
+async def test_restored_index_answers_only_by_patient_id_until_it_has_caught_up(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    await write(harness, patient("Bob"))
+    await harness.settled()
+    await harness.a.stop()
+    folder, backup = tmp_path / "hospital-a" / "gateway", tmp_path / "backup"
+    shutil.copytree(folder, backup)
+    restart = (harness.hospitals, tmp_path, harness.solo, "hospital-a", harness.a.session, DEFAULTS)
+    async with hospital(*restart) as harness.a:
+        liz, _ = await harness.liz()
+    shutil.rmtree(folder)
+    backup.rename(folder)
+    consume, may_index = RecordIndexUpdater.consume, asyncio.Event()
+
+    async def held(updater: RecordIndexUpdater, block: FollowedBlock) -> None:
+        await may_index.wait()
+        await consume(updater, block)
+
+    monkeypatch.setattr(RecordIndexUpdater, "consume", held)
+    number = "identifier=urn:hospital-a|Liz-1"
+    paths = (f"/Patient?{number}", f"/Patient/$summary?{number}", "/Observation", "/_history")
+    async with hospital(*restart) as site:
+        await site.gateway.index_status.wait_until_complete()
+        with monkeypatch.context() as patch:
+            patch.setattr(index_status, "WAIT_S", 0)
+            assert [(await site.get(it, who="service")).status for it in paths] == [503] * 4
+            assert (await site.get(f"/Observation?patient={liz.hex()}")).document["total"] == 1
+        may_index.set()
+        for path in paths:
+            assert liz.hex().encode() in (await site.get(path, who="service")).body, path
