@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import logging
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, tzinfo
 from functools import partial
@@ -43,6 +43,7 @@ from gateway.records.known_patients import KnownPatients
 from gateway.records.local_log import LocalLog
 from gateway.records.patient_repairs import PatientRepairs
 from gateway.records.patient_webhook import PatientWebhook
+from gateway.records.pending_writes import PendingWrites
 from gateway.records.reading import AuditedReader
 from gateway.records.record_index import RecordIndex
 from gateway.records.record_index_follower import LAG_S, RecordIndexUpdater
@@ -124,7 +125,13 @@ class Gateway:
             settings.patient_systems,
             partial(self._height, PatientRepairs.name),
         )
-        self.repairs = PatientRepairs(submitter, vault, self.reader, self.writer)
+        self.index_status = self._index_status(
+            FIRST_LIVE, RecordIndexUpdater.name, MessageHistory.name
+        )
+        self.pending_writes = PendingWrites(submitter, folder, self.index_status.note_missed_write)
+        self.repairs = PatientRepairs(
+            submitter, vault, self.reader, self.writer, self.pending_writes
+        )
         self.identity_feeds = settings.identity_feeds
         self.exports = Exports(settings.exporters, submitter.clock)
         self.eraser = Eraser(
@@ -134,7 +141,7 @@ class Gateway:
             self._has_former_database,
             self.indexed,
         )
-        self.message_history = MessageHistory(self.database)
+        self.message_history = MessageHistory(submitter, vault)
         signed_in = EncryptedMap(self.database, STAFF_NAMESPACE)
         self.connections = Connections(self.database, submitter, folder.parent)
         for each in (self.key_rotator.expiry, self.message_history, self.connections):
@@ -161,7 +168,6 @@ class Gateway:
             ReaderIntroducer(submitter, self.staff_names),
         ]
         """The block consumers. More may be added before `run` is called."""
-        self.index_status = self._index_status(RecordIndexUpdater.name, FIRST_LIVE)
         self.index_updater = RecordIndexUpdater(
             self.record_index, submitter.backend, submitter.member, self.index_status.awaited_height
         )
@@ -176,7 +182,7 @@ class Gateway:
         self.hl7v2_traffic: Traffic | None = None
         """What the HL7 v2 senders have sent, if the node has a port for them."""
         self._followers: list[Follower] = []
-        self.event_index_status = self._index_status(self.supply.indexer.name, EVENTS_FIRST_LIVE)
+        self.event_index_status = self._index_status(EVENTS_FIRST_LIVE, self.supply.indexer.name)
         submitter.backend.tables.add(self.usage)
 
     @staticmethod
@@ -234,7 +240,7 @@ class Gateway:
             Follower(
                 backend,
                 self.record_index,
-                [self.index_updater, self.supply.indexer],
+                [self.index_updater, self.supply.indexer, self.message_history],
                 self.failures,
                 LAG_S,
             ),
@@ -291,13 +297,13 @@ class Gateway:
         """Waits until the record index reaches the current tip. Raises `Busy` on timeout."""
         await self.index_status.wait_until_current()
 
-    def _index_status(self, consumer: str, first_live: str) -> IndexStatus:
-        indexed = partial(self._expedited_height, consumer)
+    def _index_status(self, first_live: str, *consumers: str) -> IndexStatus:
+        indexed = partial(self._expedited_height, consumers)
         return IndexStatus(self.submitter.backend, self.database, indexed, first_live)
 
-    def _expedited_height(self, name: str, needed: int) -> int:
-        """Returns a consumer's height, and ends its pause if that is below `needed`."""
-        height = self._height(name)
+    def _expedited_height(self, names: Sequence[str], needed: int) -> int:
+        """Returns the consumers' lowest height, and ends their pause if that is below `needed`."""
+        height = min(map(self._height, names))
         if height < needed:
             for each in self._followers:
                 each.expedite(needed)

@@ -1,26 +1,35 @@
 """Remembers accepted messages, so that repeated and late ones change nothing.
 
-A message that confirms what is stored makes no version, so only this module has its time. Without
-these tables, the intake still has the times in the resources.
+The hash of each accepted message is also in a `gateway.mark` on the chain, from which a lost or
+restored database gets it back. A message that confirms what is stored makes no version, so only the
+database has its time. Without that, the intake still has the times in the resources.
 """
 
+import hmac
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Final
 
-from gateway.database import Database, Schema
+from gateway.database import Schema
 from gateway.fhir.model.names import Resource
+from gateway.follower import FollowedBlock
 from gateway.hl7v2.resources import Converted, Moment, is_older, stamped
+from gateway.keys.vault import Vault
+from gateway.submitter import Submitter
+from ledger.actions import Action
 from ledger.ids import owner_of
+from ledger.schema.consortium import MARK_BYTES, GatewayMark
 from ledger.schema.policies import DAY_MS
 
+HASH_BYTES: Final = MARK_BYTES // 2
 SCHEMA: Final = Schema(
     "hl7v2",
     1,
     (
         # These rows name no patient and outlive an erasure, so that a resend cannot undo it.
-        "CREATE TABLE hl7_message (message {bytes} PRIMARY KEY) {clustered}",
+        """CREATE TABLE hl7_message (message {bytes} PRIMARY KEY,
+            has_times bigint NOT NULL) {clustered}""",
         """CREATE TABLE hl7_event (record {bytes} PRIMARY KEY, owner {bytes} NOT NULL,
             times {text} NOT NULL) {clustered}""",
         "CREATE INDEX hl7_event_owner ON hl7_event (owner)",
@@ -30,17 +39,65 @@ SCHEMA: Final = Schema(
 
 class MessageHistory:
     """The keyed hashes of accepted messages, and the time of the latest event of each record.
-    Methods block, and raise `DatabaseProblem`."""
+    It is the block consumer of the gateway's marks. Methods that use the database block, and raise
+    `DatabaseProblem`."""
 
-    def __init__(self, database: Database) -> None:
-        database.declare(SCHEMA)
-        self._database = database
-        self._tag = database.keys.tag
+    name = "messages"
+    kinds: frozenset[type[Action]] = frozenset({GatewayMark})
+    batch_actions = 1_024
 
-    def has(self, message: bytes) -> bool:
-        """Returns whether the message with the hash `message` is known to have been accepted."""
+    def __init__(self, submitter: Submitter, vault: Vault) -> None:
+        self._submitter = submitter
+        self._database = vault.database
+        self._database.declare(SCHEMA)
+        self._tag = self._database.keys.tag
+        self._hash_key = vault.derive_for_ids(b"hl7v2")
+        self._mark_key = vault.derive_for_ids(b"hl7v2 marks")
+
+    def hash_of(self, sender: str, data: bytes) -> bytes:
+        return hmac.digest(self._hash_key, sender.encode() + b" " + data, "sha256")[:HASH_BYTES]
+
+    def mark_for(self, message: bytes) -> GatewayMark:
+        """Encrypts the hash `message` with a new salt. Equal marks would link an attempt that
+        failed because of an erasure to the next one, which registers a new pseudonym."""
+        salt = self._submitter.random(HASH_BYTES)
+        return GatewayMark(salt + self._masked(salt, message))
+
+    def _masked(self, salt: bytes, value: bytes) -> bytes:
+        mask = hmac.digest(self._mark_key, salt, "sha256")[:HASH_BYTES]
+        return bytes(one ^ other for one, other in zip(value, mask, strict=True))
+
+    def wants(self, block: FollowedBlock) -> bool:
+        return bool(self._own_marks(block))
+
+    async def consume(self, block: FollowedBlock) -> None:
+        """Stores the hashes that the database lacks. Usually, the intake has stored them."""
+
+        def store() -> None:
+            hashes = (self._masked(it[:HASH_BYTES], it[HASH_BYTES:]) for it in marks)
+            if missing := [(each,) for each in hashes if not self.has(each)]:
+                with self._database.writing() as rows:
+                    insert = "INSERT INTO hl7_message VALUES (?, 0) ON CONFLICT DO NOTHING"
+                    rows.many(insert, missing)
+
+        marks = self._own_marks(block)
+        await self._submitter.backend.in_thread(store)
+
+    def _own_marks(self, block: FollowedBlock) -> list[bytes]:
+        # Another member could copy the mark of a transaction that is pending or has failed.
+        return [
+            each.action.mark
+            for each in block.actions
+            if isinstance(each.action, GatewayMark)
+            and each.sender == self._submitter.wallet.principal
+        ]
+
+    def has(self, message: bytes, *, with_times: bool = False) -> bool:
+        """Returns whether the message with the hash `message` is known to have been accepted. With
+        `with_times`, a hash that came back from the chain without its events does not count."""
         with self._database.reading() as rows:
-            return rows.one("SELECT 1 FROM hl7_message WHERE message = ?", (message,)) is not None
+            select = "SELECT 1 FROM hl7_message WHERE message = ? AND has_times >= ?"
+            return rows.one(select, (message, int(with_times))) is not None
 
     def with_latest_time(
         self, record: bytes, stored: Resource, converted: Converted, now_ms: int
@@ -69,7 +126,11 @@ class MessageHistory:
     def add(self, message: bytes, events: Mapping[bytes, Converted]) -> None:
         """Records an accepted message, which is the latest about the records in `events`."""
         with self._database.writing() as rows:
-            rows.run("INSERT INTO hl7_message VALUES (?) ON CONFLICT DO NOTHING", (message,))
+            rows.run(
+                "INSERT INTO hl7_message VALUES (?, 1)"
+                " ON CONFLICT (message) DO UPDATE SET has_times = 1",
+                (message,),
+            )
             for record, each in events.items():
                 moments = (each.event_time, each.message_time)
                 times = " ".join(it.earliest.isoformat() for it in moments)

@@ -7,6 +7,7 @@ a log entry. Nothing of their content may reach an acknowledgment.
 import hmac
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
@@ -77,13 +78,13 @@ class Intake:
         Raises `Rejected`, or `Busy` if the gateway is unavailable, such as without a quorum or a
         database. After `Busy`, the message may have been stored, and must be sent again.
         """
-        gateway, submitter = self._gateway, self._gateway.submitter
-        in_thread, key = submitter.backend.in_thread, gateway.vault.derive_for_ids(b"hl7v2")
+        gateway, history = self._gateway, self._gateway.message_history
+        in_thread = gateway.submitter.backend.in_thread
         async with self._turns[sender.name]:
             conversion = await in_thread(lambda: convert(message, sender, gateway.time_zone))
-            digest = hmac.digest(key, sender.name.encode() + b" " + data, "sha256")
-            history = gateway.message_history
-            if not conversion.persons or await in_thread(lambda: history.has(digest)):
+            digest = history.hash_of(sender.name, data)
+            is_done = partial(history.has, digest, with_times=True)
+            if not conversion.persons or await in_thread(is_done):
                 return conversion.warnings
             feed, warnings = _Feed(gateway, digest), [*conversion.warnings]
             events: dict[bytes, Converted] = {}
@@ -149,8 +150,8 @@ class _Feed:
         return Permissions(state, self.requester, submitter.member, submitter.next_block_ms())
 
     def random_for(self, entry: Entry, owner: bytes = b"") -> Random:
-        """Returns the same ids for a repeated message, because its first transaction may still be
-        on its way. The ledger then accepts only one of the two."""
+        """Returns the same ids for a repeated message, so that the ledger accepts only one of two
+        transactions even if the gateway has lost the file of the pending one."""
         named = fhir_json.canonical([entry.full_url, (entry.resource or {}).get("identifier")])
         return seeded(hmac.digest(self.digest, named + owner, "sha256"))
 
@@ -202,20 +203,33 @@ class _Filing:
 
     async def run(self) -> bool:
         """Returns False if someone else has registered the patient meanwhile."""
-        if not self._gateway.submitter.backend.can_commit():
+        gateway = self._gateway
+        if not gateway.submitter.backend.can_commit():
             raise NoQuorum(submitted=False)  # The node may not even know what is stored.
-        await self._gateway.indexed()
+        await gateway.pending_writes.settle()
+        await gateway.indexed()
+        if not await self.feed.in_thread(lambda: gateway.message_history.has(self.feed.digest)):
+            return await self._compare(is_repeat=False)
+        # The message was accepted, so it is compared only to recover its times, if it still fits.
+        with suppress(Rejected, AnotherPerson, FhirProblem, ReadError):
+            await self._compare(is_repeat=True)
+        return True
+
+    async def _compare(self, *, is_repeat: bool) -> bool:
+        """Compares the message with what is stored and, unless it `is_repeat`, commits the news."""
         known, other, records = self._found = await self.feed.in_thread(self._look_up)
         await self._open(records)
         await self._open_edited()
         await self._open(await self.feed.in_thread(self._omitted_results))
         await self._open(await self.feed.in_thread(lambda: self._addenda(known)))
         entries, latest = await self.feed.in_thread(lambda: self._entries(known))
-        if known is not None and other is not None:
+        if known is not None and other is not None and not is_repeat:
             await self._merge(owner_of(other.record), owner_of(known.record))
         ids = {name: each.record for name, each in self._stored.items()}
-        if entries:
-            writer = await self.feed.in_thread(lambda: TransactionWriter(self.feed, entries))
+        is_last = self._person is self._conversion.persons[-1]
+        if (entries or is_last) and not is_repeat:
+            mark = self._gateway.message_history.mark_for(self.feed.digest) if is_last else None
+            writer = await self.feed.in_thread(lambda: TransactionWriter(self.feed, entries, mark))
             for result in await writer.execute():
                 if result.step.action == "keep":
                     return False
@@ -276,8 +290,8 @@ class _Filing:
                 after = before
 
     def _is_overruled(self, converted: Converted, references: Mapping[str, str]) -> bool:
-        """Returns whether the message only repeats what a later FHIR update has replaced. This
-        recognizes a resend from the chain alone, after the gateway's database was lost."""
+        """Returns whether the message only repeats what a later FHIR update has replaced, as
+        one does that was delayed, or that its sender has generated again with other bytes."""
         event_ms = converted.event_time.earliest.timestamp() * 1_000
         return any(
             (event_ms <= edited_ms or stamped(converted, replaced) == replaced)

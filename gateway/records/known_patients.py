@@ -21,7 +21,6 @@ from gateway.fhir.model.demographics import (
     says_less,
 )
 from gateway.keys.vault import Correction, PatientEntry, Vault
-from gateway.records.writing import NewPatient
 from gateway.turns import Claims
 from ledger.identity.persons import are_separated, join_of, same_person, survivor
 from ledger.ids import owner_of
@@ -30,7 +29,6 @@ from ledger.state import DecodedState, decoded
 from node.backend import Backend, Busy
 
 CONTRADICTED: Final = "patient.another_person"
-UNCONFIRMED_MAX: Final = 10_000
 
 
 class AnotherPerson(Exception):  # noqa: N818 - what it is
@@ -67,8 +65,6 @@ class KnownPatients:
         self._backend = backend
         self._vault = vault
         self._systems = frozenset(systems)
-        self.unconfirmed: dict[str, NewPatient] = {}
-        """The patients whose registration was submitted but not seen to commit, by number."""
         self._claims = Claims()
 
     def claimed(self, people: Iterable[Demographics]) -> AbstractAsyncContextManager[None]:

@@ -26,6 +26,7 @@ from gateway.follower import FollowedBlock
 from gateway.keys.rights import IDENTITY_ACTIONS, changes_in
 from gateway.keys.vault import Vault
 from gateway.records.known_patients import AnotherPerson
+from gateway.records.pending_writes import PendingWrites
 from gateway.records.permissions import Requester
 from gateway.records.reading import AuditedReader, Opened
 from gateway.records.writing import Destination, Draft, RecordWriter
@@ -111,19 +112,26 @@ class PatientRepairs:
     kinds: frozenset[type[Action]] = IDENTITY_ACTIONS | {RecordPut, RecordAmend}
 
     def __init__(
-        self, submitter: Submitter, vault: Vault, reader: AuditedReader, writer: RecordWriter
+        self,
+        submitter: Submitter,
+        vault: Vault,
+        reader: AuditedReader,
+        writer: RecordWriter,
+        pending: PendingWrites,
     ) -> None:
         self._submitter = submitter
         self._backend = submitter.backend
         self._vault = vault
         self._reader = reader
         self._writer = writer
+        self._pending = pending
         self._separating = Turns()
 
     async def merge(self, patient: bytes, into: bytes, actor: bytes | None) -> bytes:
         """Proposes to merge `patient` into `into`, and returns the ID of the change. `actor` is
         None for an admission feed, which may repeat a merge. Raises `Rejected`, `NoQuorum` or
         `Busy`."""
+        await self._pending.settle()
         state = decoded(self._backend.store.state)
         for link in links_of(state, patient) if actor is None else ():
             if (link.kind, link.other) == ("replaced-by", survivor(state, into)):
@@ -136,8 +144,10 @@ class PatientRepairs:
                 is_feeds = entry.proposer.principal == self._submitter.wallet.principal
                 if is_feeds and (entry.kind, *entry.patients[:2]) == ("merge", patient, into):
                     return change
-        change = self._submitter.builder().new_case(patient)
-        await self._submitter.commit_actions(PatientMerge(change, actor, into))
+        builder = self._submitter.builder()
+        change = builder.new_case(patient)
+        builder.add(PatientMerge(change, actor, into))
+        await self._pending.send(self._submitter.sign(builder))
         return change
 
     async def join(self, patient: bytes, into: bytes, actor: bytes) -> bytes:

@@ -67,8 +67,6 @@ BATCH_BYTES: Final = 1 << 20
 """Maximum content size per batch. Parsed JSON can take fifty times as much memory."""
 HISTORY_VERSIONS_MAX: Final = 100
 """Maximum number of earlier versions per record that FHIR `[type]/_history` can return."""
-UNCONFIRMED_MAX: Final = 100_000
-"""Maximum number of remembered records whose creation has an unknown outcome."""
 CURSOR: Final = "catalogue"
 _TYPE: Final = re.compile(r"[A-Za-z]{1,64}")
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -144,9 +142,6 @@ class RecordIndex:
         """The lock that makes FHIR conditional creates run one at a time, to prevent duplicates."""
         self.names = Claims()
         """The locks on the client-assigned ids that are being created."""
-        self.unconfirmed: dict[bytes, tuple[bytes, int]] = {}
-        """The named records that were submitted but not seen to commit, by their IDs' suffixes,
-        each with the time at which its transaction has expired."""
 
     def _prepare(self) -> None:
         """Clears the index if it was built with different indexing rules or another time zone."""

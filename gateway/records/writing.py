@@ -6,14 +6,14 @@ is encrypted again and resubmitted once.
 """
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from chain.errors import Rejected
-from client.builder import TransactionBuilder
+from client.builder import BuiltTransaction, TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, Recipient
 from client.crypto.sealing import Random, seeded
 from client.files import write_atomically
@@ -80,6 +80,8 @@ class Draft:
         """The wallets of new demo patients, each with the key of its general category."""
         self.fresh: list[CategoryKey] = []
         """The keys of the general categories of the patients that this transaction registers."""
+        self.send: Callable[[BuiltTransaction, float], Awaitable[Committed]] | None = None
+        """What commits this transaction instead of `Submitter.send`."""
 
     def register(self, patient: NewPatient, author: Recipient) -> None:
         """Registers a new patient and creates a general category that this transaction can write
@@ -347,7 +349,7 @@ class RecordWriter:
 
         outcome = await backend.in_thread(work)
         built = await backend.in_thread(lambda: submitter.sign(draft.builder))
-        committed = await submitter.send(built, timeout_s)
+        committed = await (draft.send or submitter.send)(built, timeout_s)
         if draft.fresh:
             await backend.in_thread(lambda: self._keyring.keep(*draft.fresh, general=True))
         return Written(committed, built.id, outcome)

@@ -22,6 +22,7 @@ from ledger.request import BlockContext, Request
 from ledger.schema.consortium import (
     OBJECT_STORE,
     VALIDATOR_CHANGES,
+    GatewayMark,
     NodeAnnounce,
     ObjectStoreEntry,
     RulesActivate,
@@ -79,6 +80,10 @@ def declare_storage(request: Request, action: StorageDeclare) -> None:
         raise Rejected("storage.declared", "objects")
     entry = None if action.objects is None else ObjectStoreEntry(action.objects)
     OBJECT_STORE.put(request.state, request.member, entry=entry)
+
+
+def mark(_request: Request, _action: GatewayMark) -> None:
+    """Does nothing, because only the sender reads a mark, and does so from the block."""
 
 
 def check_admissible(request: Request, member: str, field: str) -> None:

@@ -14,6 +14,7 @@ from chain.codec import Record
 from chain.genesis import Gs1Prefixes, NodeEntry, Parameters
 from chain.readiness import SignedReadiness
 from chain.types import (
+    HEX,
     Hash,
     Height,
     MemberId,
@@ -232,8 +233,23 @@ class StorageDeclare(Record, frozen=True, tag="storage.declare"):
     objects: Hash | None
 
 
+MARK_BYTES: Final = 32
+
+
+class GatewayMark(Record, frozen=True, tag="gateway.mark"):
+    """Leaves an opaque value in a block, and changes no state.
+
+    A gateway marks each HL7 v2 message that it accepts, so that it recognizes a resend after its
+    database is lost. It also sends a mark when it needs block time to advance on an idle chain.
+
+    Sender: the gateway.
+    """
+
+    mark: Annotated[bytes, Meta(min_length=MARK_BYTES, max_length=MARK_BYTES, extra=HEX)]
+
+
 ConsortiumAction: TypeAlias = (
-    ProposalOpen | ProposalVote | ProposalRecount | NodeAnnounce | StorageDeclare
+    ProposalOpen | ProposalVote | ProposalRecount | NodeAnnounce | StorageDeclare | GatewayMark
 )
 
 

@@ -276,10 +276,7 @@ GROWING = {
         "AccessLogger._quota": "accesses to log",
     },
     "gateway/records/reading.py": {"AuditedReader._recent": "RECENT_MAX"},
-    "gateway/records/record_index.py": {
-        "RecordIndex._being_written": CHAIN,
-        "RecordIndex.unconfirmed": "UNCONFIRMED_MAX",
-    },
+    "gateway/records/record_index.py": {"RecordIndex._being_written": CHAIN},
     "gateway/records/inventory.py": {
         "Inventory._owners": "OWNERS_MAX",
         "_Holdings.unindexed": "NOTED_MAX",
@@ -292,7 +289,7 @@ GROWING = {
         "LocalLog._quota": "local log",
     },
     "gateway/records/permissions.py": {"Permissions._groups": CALL},
-    "gateway/records/known_patients.py": {"KnownPatients.unconfirmed": "UNCONFIRMED_MAX"},
+    "gateway/records/pending_writes.py": {"PendingWrites._unconfirmed": OWN},
     "gateway/turns.py": {"Claims._claimed": CALL},
     "gateway/records/visibility.py": {"_Decisions.permitted": CALL},
     "gateway/records/writing.py": {

@@ -33,15 +33,12 @@ from gateway.fhir.model.search.problem import SearchProblem
 from gateway.fhir.model.search.query import Query, parse_query
 from gateway.gateway import Gateway
 from gateway.records.erased_names import is_erased_record
-from gateway.records.record_index import UNCONFIRMED_MAX
-from gateway.submitter import VALIDITY_MS
 from ledger import queries
 from ledger.identity.persons import same_person
 from ledger.ids import new_record_id, owner_of
 from ledger.records.scopes import is_record_erased
 from ledger.schema.care import ERASURE
 from ledger.state import decoded
-from node.backend import Busy
 
 VERSION_CONFLICT: Final = "record.version_out_of_order"
 """The ledger's rejection code for a write that lost a race with another write."""
@@ -140,31 +137,6 @@ def _outlives_patient(gateway: Gateway, alias: bytes) -> bool:
         and any(ERASURE.page(state, each, 1) for each in owners)
         and all(is_erased_record(state, each) for each in patients)
     )
-
-
-def note_unconfirmed(gateway: Gateway, records: Iterable[bytes]) -> None:
-    """Remembers the named `records` of a transaction that may still be committed."""
-    unconfirmed = gateway.record_index.unconfirmed
-    expiry_ms = gateway.submitter.next_block_ms() + VALIDITY_MS
-    unconfirmed |= {each[-SUFFIX_BYTES:]: (each, expiry_ms) for each in records}
-    for oldest in list(unconfirmed)[:-UNCONFIRMED_MAX]:
-        del unconfirmed[oldest]
-
-
-def check_confirmed(
-    gateway: Gateway, records: Iterable[bytes], earlier: Mapping[Name, list[bytes]]
-) -> None:
-    """Raises `Busy` if a transaction of unknown outcome gives the name of one of the new `records`
-    to another record. The ledger would accept both. `earlier` is from `check_unused`."""
-    deleted = {record for each in earlier.values() for record in each}
-    for record in records:
-        other, expiry_ms = gateway.record_index.unconfirmed.get(record[-SUFFIX_BYTES:], (record, 0))
-        if (
-            other != record
-            and other not in deleted
-            and gateway.submitter.next_block_ms() <= expiry_ms
-        ):
-            raise Busy("record.unconfirmed", "an earlier request may still create this resource")
 
 
 def new_record(

@@ -27,7 +27,7 @@ from gateway.fhir.model.planning import Lookup, Step
 from gateway.fhir.model.references import conditional
 from gateway.fhir.model.search.operands import split, unescape
 from gateway.fhir.model.search.query import decode_pairs
-from gateway.records.known_patients import CONTRADICTED, UNCONFIRMED_MAX, AnotherPerson
+from gateway.records.known_patients import CONTRADICTED, AnotherPerson
 from gateway.records.writing import NewPatient
 from ledger import queries
 from ledger.access.decision import target_of
@@ -84,7 +84,6 @@ class PatientEntries:
         self._matched: dict[bytes, set[Demographics]] = {}
         self._pseudonyms: dict[int, bytes] = {}
         self._new: set[bytes] = set()
-        self._new_by_number: dict[str, NewPatient] = {}
         self._numbered: dict[Hashable, dict[tuple[bytes, Demographics], None]] = {}
         """The Patients in the bundle entries processed so far, with their demographics, by patient
         number."""
@@ -168,39 +167,16 @@ class PatientEntries:
             # Each demo wallet co-signs the transaction.
             demo_wallet = self._demo_wallets and len(self.new) < APPROVALS_MAX
             new = self._gateway.writer.new_patient(self._random_for(entry), demo_wallet=demo_wallet)
-            new = self._unconfirmed(numbers, new)
             patient = new.principal
             if queries.principal(self._state, patient) is None:  # Else the request is repeated.
                 self.new.append(new)
                 self._new.add(patient)
-                self._new_by_number |= dict.fromkeys(numbers, new)
         elif patient not in self._new:
             self._check_numbers(entry, patient)
         for number in numbers:
             self._numbered.setdefault(number, {})[patient, person] = None
         self._pseudonyms[entry.index] = patient
         return patient
-
-    def _unconfirmed(self, numbers: Collection[str], new: NewPatient) -> NewPatient:
-        """Returns the patient whom a transaction of unknown outcome registers under one of
-        `numbers`, or else `new`. The ledger accepts only one registration of a pseudonym."""
-        unconfirmed = self._gateway.known_patients.unconfirmed
-        for number in sorted(numbers):
-            earlier = unconfirmed.get(number, new)
-            if earlier.principal == new.principal or earlier.principal in self._new:
-                continue
-            if queries.principal(self._state, earlier.principal) is None:
-                return earlier
-            unconfirmed.pop(number, None)
-            raise Busy("patient.not_indexed", "the patient's registration is not indexed yet")
-        return new
-
-    def note_unconfirmed(self) -> None:
-        """Remembers the new patients of a transaction that may still be committed."""
-        unconfirmed = self._gateway.known_patients.unconfirmed
-        unconfirmed |= self._new_by_number
-        for oldest in list(unconfirmed)[:-UNCONFIRMED_MAX]:
-            unconfirmed.pop(oldest, None)
 
     def pseudonym(self, index: int) -> bytes:
         """Returns the pseudonym that `assign` chose for the bundle entry at `index`."""

@@ -5,6 +5,7 @@ keys against the state, so that invalid requests are rejected before anything is
 """
 
 import logging
+from asyncio import CancelledError
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
@@ -39,13 +40,13 @@ from gateway.records.contents import Contents
 from gateway.records.reading import Opened
 from gateway.records.record_index import IndexItem
 from gateway.records.writing import Destination, Draft
-from gateway.submitter import NoQuorum
 from ledger import queries
 from ledger.access.decision import target_of
 from ledger.identity.persons import same_person
 from ledger.ids import new_record_id, owner_of
 from ledger.schema.care import CARE_PLAN
 from ledger.schema.consent import AccessRequest
+from ledger.schema.consortium import GatewayMark
 from ledger.schema.record import RecordEntry
 from ledger.state import DecodedState, decoded
 from node.backend import Busy
@@ -87,7 +88,12 @@ _Composed = tuple[tuple[Step, ...], list[_Change], list[tuple[Step, AccessReques
 class TransactionWriter:
     """Builds and commits one ledger transaction from a list of bundle entries."""
 
-    def __init__(self, context: Caller, entries: Sequence[Entry]) -> None:
+    def __init__(
+        self, context: Caller, entries: Sequence[Entry], mark: GatewayMark | None = None
+    ) -> None:
+        """`mark` is committed with the entries, even if they change nothing. It is left out if a
+        new resource turns out to be stored already, because the caller then has to start over."""
+        self._mark = mark
         self._exchange = context
         self._gateway = context.gateway
         self._entries = tuple(map(_without_ledger_data, entries))
@@ -128,7 +134,9 @@ class TransactionWriter:
             await held.enter_async_context(
                 self._gateway.known_patients.claimed(self._patients.people)
             )
-            if conditions or names or self._patients.people:
+            is_guarded = bool(conditions or names or self._patients.people or self._mark)
+            if is_guarded:
+                await self._gateway.pending_writes.settle()
                 await self._gateway.index_status.wait_until_resumed()
             found = await self._match(conditions)
             await held.enter_async_context(self._logging_rejections())
@@ -137,12 +145,11 @@ class TransactionWriter:
             changes = [await self._with_citation(each) for each in changes]
             done = await self._no_op_results(changes)
             changes = [each for each in changes if each.step.entry.index not in done]
+            mark = None if any(each.action == "keep" for each in steps) else self._mark
             try:
-                done |= await self._commit(changes, drafts)
-            except NoQuorum as no_quorum:
-                if no_quorum.submitted:
-                    self._patients.note_unconfirmed()
-                    client_ids.note_unconfirmed(self._gateway, _named_records(changes))
+                done |= await self._commit(changes, drafts, mark, is_guarded=is_guarded)
+            except (Busy, CancelledError):  # Either can come between the commit and the indexing.
+                self._gateway.index_status.note_missed_write()
                 raise
         return [
             done.get(each.entry.index) or _unwritten_result(each)
@@ -221,7 +228,6 @@ class TransactionWriter:
             self._check_external_references(state, planned)
             composed = self._changes(StoredRecords(self._gateway, state, earlier), planned.steps)
         self._check_deletions(composed[1])
-        client_ids.check_confirmed(self._gateway, _named_records(composed[1]), earlier)
         return composed
 
     def _assign(self, entry: Entry, owner: Owner) -> str:
@@ -431,9 +437,15 @@ class TransactionWriter:
         return found[0] if found else None
 
     async def _commit(
-        self, changes: Sequence[_Change], drafts: Sequence[tuple[Step, AccessRequest]]
+        self,
+        changes: Sequence[_Change],
+        drafts: Sequence[tuple[Step, AccessRequest]],
+        mark: GatewayMark | None,
+        *,
+        is_guarded: bool,
     ) -> dict[int, StepResult]:
-        if not changes and not drafts:
+        """`is_guarded` means that a repeat would rely on a lookup to find what this writes."""
+        if not changes and not drafts and mark is None:
             return {}
         gateway = self._gateway
         sealed = {it.record: (it.destination, it.content) for it in changes if it.destination}
@@ -449,6 +461,10 @@ class TransactionWriter:
             moves.add_to(draft)
             for _, request in drafts:
                 draft.builder.add(request)
+            if mark is not None:
+                draft.builder.add(mark)
+            if is_guarded:
+                draft.send = gateway.pending_writes.send
 
         limits = gateway.submitter.parameters()
         room = min(limits.actions_max, limits.attachments_max) // 4
@@ -525,13 +541,6 @@ def _check_put_creates(steps: Sequence[Step]) -> None:
             raise problem(412, "record.other_version", text, place("ifMatch"))
     if (error := problem_for(409, known)) is not None:
         raise error
-
-
-def _named_records(changes: Sequence[_Change]) -> list[bytes]:
-    """Returns the records that `changes` create under client-assigned ids."""
-    named = client_ids.new_names([it.step.entry for it in changes if it.step.action == "create"])
-    indexes = {each.index for each in named.values()}
-    return [each.record for each in changes if each.step.entry.index in indexes]
 
 
 def _stored_references(stored: Opened) -> set[tuple[str, str, str | None] | None]:

@@ -23,7 +23,7 @@ from gateway.hl7v2.intake import SENDER_TAG, Intake
 from gateway.hl7v2.message import parse
 from gateway.records import index_status, patient_repairs
 from ledger.access import decision, patient_queries
-from ledger.access.task_queries import identity_changes_open
+from ledger.access.task_queries import identity_changes, identity_changes_open
 from ledger.ids import new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from node.backend import Busy
@@ -194,11 +194,11 @@ async def test_new_number_keeps_the_other_as_old(ward: Ward, trigger: str, known
 @pytest.mark.long
 async def test_late_message_does_not_undo_one_that_made_no_version(ward: Ward) -> None:
     await ward.accept(adt("A01", 1, pid(), "V1", ward="East"))
-    before = ward.height
+    before = ward.versions()
     await ward.accept(
         adt("A02", 3, pid(), "V1", ward="East"), adt("A02", 2, pid(), "V1", ward="West")
     )
-    assert ward.height == before
+    assert ward.versions() == before
 
 
 async def test_resending_changes_nothing_even_after_a_month(ward: Ward) -> None:
@@ -327,7 +327,7 @@ async def test_old_message_that_registered_an_erased_patient_leaves_no_trace(
         patch.setattr(intake._Feed, "prefer", Prefer(None, lenient=False, demo_wallet=True))
         await ward.accept(admission)
     await erase(ward, *await ward.people("Patient"))
-    ward.lose_hashes()
+    await ward.restart(lose_database=True)
     before = ward.height
     await ward.accept(admission)
     with ward.harness.a.gateway.database.reading() as rows:
@@ -625,3 +625,67 @@ async def test_two_senders_register_one_number_as_the_quorum_is_lost(
     await ward.accept(*reversed(sent))
     stored = await ward.stored("Patient", "Encounter", "Observation")
     assert (len(stored), len({each["person"] for each in stored})) == (3, 1)
+
+
+async def test_restart_during_a_lost_quorum_registers_a_number_once(ward: Ward) -> None:
+    node, admission = ward.harness.a.solo, adt("A01", 1, pid(), "V1")
+    await ward.harness.settled()
+    node.autocommit = False
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(node, "committed", AsyncMock(return_value=None))
+        with pytest.raises(Busy):
+            await ward.send(admission)
+    await ward.restart()
+    await ward.accept(oru(2, pid(), "O1", K="1"), adt("A03", 3, pid(), "V1"), admission)
+    stored = await ward.stored("Patient", "Encounter", "Observation")
+    assert (len(stored), len({each["person"] for each in stored})) == (3, 1)
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+async def test_chain_remembers_the_messages_that_a_database_has_lost(
+    ward: Ward, tmp_path: Path, *, is_restored: bool
+) -> None:
+    folder, backup = tmp_path / ward.harness.a.member, tmp_path / "backup"
+    anna, other = await with_keys(ward), pid("2", "Bell^Bo")
+    await ward.restart(meanwhile=lambda: copytree(folder, backup))
+    erased = [adt("A01", 1, pid(), "V1"), adt("A08", 2, pid(), "V1")]  # A08 makes no version.
+    same_second = [oru(3, other, "O1", K=value) for value in ("first", "second")]
+    await ward.accept(*erased, *same_second)
+    await erase(ward, anna)
+    before = ward.versions()
+    await ward.restart(lose_database=True, meanwhile=lambda: is_restored and backup.rename(folder))
+    await ward.accept(*reversed(erased + same_second))
+    assert (ward.versions(), await values(ward)) == (before, ["second"])
+
+
+async def test_resend_restores_the_time_of_a_message_that_made_no_version(ward: Ward) -> None:
+    confirmation = adt("A02", 3, pid(), "V1", ward="East")
+    await ward.accept(adt("A01", 1, pid(), "V1", ward="East"), confirmation)
+    before = ward.versions()
+    await ward.restart(lose_database=True)
+    await ward.accept(confirmation, adt("A02", 2, pid(), "V1", ward="West"))
+    assert ward.versions() == before
+
+
+async def test_marks_cannot_be_linked_and_count_only_from_the_gateway(ward: Ward) -> None:
+    history, admission = ward.harness.a.gateway.message_history, adt("A01", 1, pid(), "V1")
+    first, second = (history.mark_for(history.hash_of(ADT.name, admission)) for _ in range(2))
+    assert {first.mark[:16], first.mark[16:]}.isdisjoint((second.mark[:16], second.mark[16:]))
+    await ward.harness.b.gateway.submitter.commit_actions(first)
+    await ward.accept(admission)
+    assert len(ward.versions()) == 2
+
+
+async def test_merge_that_timed_out_is_proposed_once(ward: Ward) -> None:
+    node, both = ward.harness.a.solo, merge(2, pid(), "2")
+    await with_keys(ward)
+    await ward.accept(adt("A01", 1, pid("2"), "V1"))
+    node.autocommit = False
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(node, "committed", AsyncMock(return_value=None))
+        with pytest.raises(Busy):
+            await ward.send(both)
+    node.autocommit = True
+    assert await ward.send(both) == "AA hl7v2.merge_proposed"
+    proposed = (identity_changes(node.store.state, it, 9) for it in await ward.people("Patient"))
+    assert len({change for each in proposed for _, change, it in each if it.kind == "merge"}) == 1

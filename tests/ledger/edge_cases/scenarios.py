@@ -37,6 +37,7 @@ from ledger.schema.consent import (
     ReaderIntroduce,
 )
 from ledger.schema.consortium import (
+    GatewayMark,
     NodeAnnounce,
     OrganizationPrefixes,
     OrganizationRelease,
@@ -791,6 +792,10 @@ def declare_storage(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-admin", StorageDeclare(key(f"bucket {run}").public))
 
 
+def mark_block(_: EdgeCaseHarness, run: str) -> Scenario:
+    yield example("hospital-a-service", GatewayMark(key(f"mark {run}").public))
+
+
 def _announcement(harness: EdgeCaseHarness, key_name: str) -> NodeAnnounce:
     transport = key(key_name)
     node = replace(node_of(OBSERVER), transport_certificate=transport_certificate(transport))
@@ -1090,6 +1095,7 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     *UNREPEATABLE,
     announce_node,
     declare_storage,
+    mark_block,
     register_party,
     register_product,
     assign_product,

@@ -1,19 +1,26 @@
-"""A write whose outcome is unknown can be repeated, with `Idempotency-Key` or `record put`."""
+"""A write whose outcome is unknown can be repeated if it depends on a lookup, has an
+`Idempotency-Key`, or comes from `record put`."""
 
 import asyncio
 import json
 from functools import partialmethod
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from client.api import Client
+from gateway.database import DatabaseProblem
+from gateway.database.sqlite import DATABASE_FILE
+from gateway.submitter import VALIDITY_MS
 from ledger.schema.identity import PRINCIPAL
 from ledger.schema.record import CATEGORY, RECORD
 from ledger.state import decoded
 from tests.cli.member_commands import settings
 from tests.cli.terminal import Outcome, Terminal
+from tests.gateway.harness import Hospitals
+from tests.gateway.hl7v2.feeds import open_ward
 from tests.gateway.http.decision_table import Person
 from tests.gateway.http.harness import Harness, Reply, observation, patient, transaction
 from tests.gateway.http.helpers import save_wallets
@@ -64,6 +71,86 @@ async def test_bundle_is_stored_once_whatever_became_of_the_first_request(
     (key,) = wallet.category_keys
     assert CATEGORY.get(state, pseudonym, key.name.category, key.name.author) is not None
     await harness.grant(wallet)
+
+
+DOCTOR = {"resourceType": "Practitioner", "identifier": [{"system": "urn:staff", "value": "7"}]}
+LOOKUPS: dict[str, tuple[Any, dict[str, str]]] = {
+    "create": (DOCTOR, {"method": "POST", "url": "Practitioner", "ifNoneExist": "identifier=7"}),
+    "update": (DOCTOR, {"method": "PUT", "url": "Practitioner?identifier=urn:staff|7"}),
+    "own id": (DOCTOR | {"id": "d"}, {"method": "PUT", "url": "Practitioner/d"}),
+    "number": (patient("Doe"), {"method": "POST", "url": "Patient"}),
+}
+
+
+def looking_up(kind: str) -> Any:
+    resource, request = LOOKUPS[kind]
+    entry = {"resource": resource, "request": request}
+    return {"resourceType": "Bundle", "type": "transaction", "entry": [entry]}
+
+
+@pytest.mark.parametrize("kind", LOOKUPS)
+@pytest.mark.parametrize("between", ["nothing", "restart", "rebuild"])
+async def test_write_that_depends_on_a_lookup_is_not_doubled_after_a_timeout(
+    hospitals: Hospitals, tmp_path: Path, kind: str, between: str
+) -> None:
+    def files(pattern: str) -> list[Path]:
+        return list(tmp_path.glob(f"hospital-a/gateway/{pattern}"))
+
+    def delete_database() -> None:
+        for each in files(f"{DATABASE_FILE}*"):
+            each.unlink()
+
+    async with open_ward(hospitals, tmp_path) as ward:
+        harness = ward.harness
+        await harness.a.post("/Practitioner", {"resourceType": "Practitioner"})  # Creates the key.
+        principals, records = count(harness)
+        harness.a.solo.autocommit = False
+        with pytest.MonkeyPatch.context() as patch:
+            time_out(harness, patch)
+            assert (await harness.a.post("", looking_up(kind))).status == 503
+        harness.a.solo.autocommit = True
+        if between != "nothing":
+            await ward.restart(meanwhile=delete_database if between == "rebuild" else lambda: None)
+        ids(await harness.a.post("", looking_up(kind)))
+        harness.solo.commit()
+        assert count(harness) == (principals + (kind == "number"), records + 1)
+        assert set(ward.versions().values()) == {1}
+        assert files("pending*") == []
+
+
+async def test_only_block_time_shows_that_a_write_has_expired(harness: Harness) -> None:
+    node = harness.a.solo
+    await harness.a.post("/Practitioner", {"resourceType": "Practitioner"})
+    _, records = count(harness)
+    node.autocommit = False
+    with pytest.MonkeyPatch.context() as patch:
+        time_out(harness, patch)
+        assert (await harness.a.post("", looking_up("create"))).status == 503
+    node.autocommit, submit, proposed_s = True, node.submit, harness.clock.now_s
+
+    async def after_the_earlier_block(*arguments: Any) -> bytes:
+        """Commits a block that was proposed before the outage, and so has that time."""
+        if node._pool:
+            now_s, harness.clock.now_s = harness.clock.now_s, proposed_s
+            node.commit()
+            harness.clock.now_s = now_s
+        return await submit(*arguments)
+
+    harness.clock.now_s += 2 * VALIDITY_MS / 1_000
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(node, "submit", after_the_earlier_block)
+        ids(await harness.a.post("", looking_up("create")))
+    assert count(harness)[1] == records + 1
+
+
+async def test_write_that_fails_after_its_commit_is_found_by_the_repeat(harness: Harness) -> None:
+    principals, records = count(harness)
+    with pytest.MonkeyPatch.context() as patch:
+        failing = Mock(side_effect=DatabaseProblem("database.unreachable"))
+        patch.setattr(harness.a.gateway.keyring, "keep", failing)
+        assert (await harness.a.post("", looking_up("number"))).status == 503
+    ids(await harness.a.post("", looking_up("number")))
+    assert count(harness) == (principals + 1, records + 1)
 
 
 async def test_key_covers_only_the_same_resource_from_the_same_caller(harness: Harness) -> None:

@@ -1,0 +1,112 @@
+"""Keeps a write from being planned while an earlier one could still change what it looks up.
+
+A transaction that has timed out stays in other nodes' mempools. If its repeat found nothing and
+created the same patient or resource under other IDs, the ledger would accept both.
+
+Each such transaction is saved before it is sent, in a file that outlives the gateway's database.
+The file has no attachments, and so only what every member can see in a block.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from chain.errors import InvalidMessage, Rejected
+from chain.transaction import BODY, SIGNED, SignedTransaction, Transaction
+from client.builder import BuiltTransaction
+from client.files import write_atomically
+from gateway.submitter import COMMIT_S, NoQuorum, Submitter
+from ledger.schema.consortium import MARK_BYTES, GatewayMark
+from node.backend import Busy, Committed
+from storage.errors import AttachmentDamaged, AttachmentErased, AttachmentMissing
+
+_PREFIX: Final = "pending-"
+_UNREADABLE: Final = (AttachmentMissing, AttachmentErased, AttachmentDamaged)
+
+
+class PendingWrites:
+    """The transactions that depend on a lookup, from before they are sent until their outcome is
+    known. Use it from the event loop."""
+
+    def __init__(self, submitter: Submitter, folder: Path, on_settled: Callable[[], None]) -> None:
+        """Loads what the last run has left in `folder`, and so blocks. `on_settled` is called
+        whenever a transaction that nobody awaited may have been committed."""
+        self._submitter = submitter
+        self._folder = folder
+        self._on_settled = on_settled
+        self._unconfirmed: dict[bytes, SignedTransaction] = {}
+        """The transactions of unknown outcome, by ID. Those that a request still awaits are not
+        here, because that request holds the locks on what it has looked up."""
+        for path in folder.glob(f"{_PREFIX}*"):
+            with suppress(InvalidMessage):  # A damaged file must not keep the node from starting.
+                signed = SIGNED.decode(path.read_bytes())
+                self._unconfirmed[signed.id] = signed
+
+    async def send(self, built: BuiltTransaction, timeout_s: float = COMMIT_S) -> Committed:
+        """Does the same as `Submitter.send`, and keeps the transaction if it may still commit."""
+        try:
+            await self._submitter.backend.in_thread(lambda: self._save(built))
+            committed = await self._submitter.send(built, timeout_s)
+        except BaseException as error:
+            was_not_sent = isinstance(error, NoQuorum) and not error.submitted
+            if was_not_sent or isinstance(error, Rejected | InvalidMessage | Busy):
+                await self._forget(built.id)
+            else:
+                self._unconfirmed[built.id] = built.signed
+            raise
+        await self._forget(built.id)
+        return committed
+
+    async def settle(self) -> None:
+        """Returns once no transaction of unknown outcome can be committed anymore. Call it before
+        a lookup, and then wait for the index. Raises `NoQuorum` or `Busy`."""
+        for signed in list(self._unconfirmed.values()):
+            if not await self._is_decided(signed):
+                # Even a rejected transaction may be in a mempool, so only the chain counts.
+                with suppress(Rejected, InvalidMessage, *_UNREADABLE):
+                    await self._hasten(signed)
+                if not await self._is_decided(signed):
+                    raise Busy("record.unconfirmed", "an earlier write may still be committed")
+            self._on_settled()
+            await self._forget(signed.id)
+
+    async def _is_decided(self, signed: SignedTransaction) -> bool:
+        """Returns whether the transaction is in a block or has expired. The clock cannot tell: a
+        block that was proposed before an outage keeps its time, however late it is committed."""
+        store = self._submitter.backend.store
+
+        def look() -> bool:
+            tip = store.tip()
+            assert tip is not None, "the store has no genesis block"
+            has_expired = tip.header.timestamp_ms >= BODY.decode(signed.body).valid_until_ms
+            return has_expired or store.find_transaction(signed.id) is not None
+
+        return await self._submitter.backend.in_thread(look)
+
+    async def _hasten(self, signed: SignedTransaction) -> None:
+        """Sends the transaction again or, if it is too old, makes block time advance."""
+        submitter, body = self._submitter, BODY.decode(signed.body)
+        if submitter.next_block_ms() >= body.valid_until_ms:
+            await submitter.commit_actions(GatewayMark(submitter.random(MARK_BYTES)))
+        else:
+            attachments = await submitter.backend.in_thread(lambda: self._attachments(body))
+            await submitter.send(BuiltTransaction(signed, attachments))
+
+    def _attachments(self, body: Transaction) -> tuple[bytes, ...]:
+        return tuple(self._submitter.backend.attachments.read(it.hash) for it in body.attachments)
+
+    def _save(self, built: BuiltTransaction) -> None:
+        try:
+            write_atomically(self._path(built.id), built.raw)
+        except OSError:
+            cause = "cannot write to DIR/gateway; check its permissions and the free space"
+            raise Busy("gateway.not_writable", cause) from None
+
+    async def _forget(self, transaction: bytes) -> None:
+        self._unconfirmed.pop(transaction, None)
+        with suppress(OSError):  # A file that remains is settled after the next start.
+            await self._submitter.backend.in_thread(self._path(transaction).unlink)
+
+    def _path(self, transaction: bytes) -> Path:
+        return self._folder / f"{_PREFIX}{transaction.hex()}"
