@@ -381,6 +381,7 @@ async def test_import_continues_after_a_full_disk_and_a_lost_quorum(
     monkeypatch.setattr(sending, "RESOURCES_MAX", 2)
     results = [observation("Patient/1", id=each) for each in "abcde"]
     importer.write("a.ndjson", [patient("Liz", id="1"), *results])
+    await importer.harness.settled()  # The hook must not reach a starting gateway's connections.
     with monkeypatch.context() as patch:
         patch.setattr(apsw, "connection_hooks", [lambda it: it.pragma("max_page_count", 2)])
         assert (await importer.run()).error["code"] == "E151"
