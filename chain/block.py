@@ -78,7 +78,7 @@ def result_tree(results: Sequence[Result]) -> MerkleTree:
 @lru_cache(maxsize=1)
 def transaction_root(leaves: tuple[bytes, ...]) -> bytes:
     """Returns the Merkle root of a block's transactions, given as `merkle_leaf` values. The last
-    one is cached, because a node checks a proposal's body and then rebuilds its header."""
+    result is cached, because a node checks a proposal's body and then rebuilds its header."""
     return MerkleTree(leaves).root
 
 

@@ -94,11 +94,11 @@ class Checkpoint(Record, frozen=True):
         self.check_recoveries()
 
     def check_recoveries(self) -> None:
-        """Raises `InvalidMessage` unless each recovery statement is part of this checkpoint's own
-        history. Any other would let half of the validators sign blocks that nobody has accepted."""
+        """Raises `InvalidMessage` unless each recovery statement is in this checkpoint's history. A
+        foreign statement would let half of the validators sign blocks that nobody accepted."""
         steps: list[LineageStep | Checkpoint] = [*self.lineage, self]
         signed = [each.header for each in steps if each.certificate.is_recovery]
-        # The lineage omits a statement if the block that it adopts has removed all who are gone.
+        # The lineage omits a statement whose adopted block has already removed the lost validators.
         adopted = {(it.height + 1, it.hash) for it in signed if it.transaction_root != _EMPTY_ROOT}
         height = 0
         for header in (each.header for each in self.recoveries):

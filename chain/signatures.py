@@ -32,10 +32,10 @@ BatchVerifier = Callable[[Sequence[Claim]], bool]
 
 
 def verdicts(claims: Sequence[Claim], all_valid: BatchVerifier | None = None) -> list[bool]:
-    """Returns whether each signature is valid. `all_valid` changes only the speed."""
+    """Returns whether each signature is valid. The batch check `all_valid` only saves time."""
     if all_valid is not None and claims and all_valid(claims):
         return [True] * len(claims)
-    # libsodium's rule is stricter and faster, so only the signatures that it refuses need more.
+    # libsodium is faster but stricter, so only the signatures that it rejects need our own check.
     return [verify(*claim) or _satisfies_equation(claim) for claim in claims]
 
 

@@ -339,7 +339,7 @@ class Client:
         pages = [page async for page in found]
         attempts = tuple(attempt for page in pages for attempt in page.attempts)
         names = {gtin: name for page in pages for gtin, name in page.product_names.items()}
-        # Like attempts, these alerts come from the blocks of each page.
+        # Like attempts, these alerts come from the blocks that a page covers, so every page counts.
         earlier = [it for page in pages[:-1] for it in page.alerts if it.kind == UNANNOUNCED]
         last = replace(pages[-1], alerts=(*pages[-1].alerts, *earlier))
         return replace(last, attempts=attempts, from_height=from_height, product_names=names)

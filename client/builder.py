@@ -493,7 +493,7 @@ class TransactionBuilder:
         )
 
     def reseal(self, record: bytes, entry: RecordEntry, content: bytes, key: CategoryKey) -> None:
-        """Encrypts `content`, an earlier version (`entry`) of a restricted `record`, again."""
+        """Re-encrypts the `content` of `entry`, an earlier version of a restricted `record`."""
         assert entry.content is not None, "a retraction has nothing to reseal"
         content_id = content_id_of(key, self.network.chain_id, record, entry.version)
         sealed = seal_content(content, content_id, key, self.random, label_of(content))

@@ -67,7 +67,7 @@ class _ConstantFound(Exception):  # noqa: N818 - internal control flow
 
 
 class _Fault(Exception):  # noqa: N818 - internal control flow
-    """An error code and cause. Its path is collected on the way out, so valid JSON builds none."""
+    """An error code and cause. The path is built as it propagates, so valid JSON needs no paths."""
 
     def __init__(self, code: str, cause: str) -> None:
         super().__init__(code, cause)

@@ -55,7 +55,7 @@ class _Watched:
     primary: str = ""
     skips: int = 0
     blocks: int = 0
-    """How many of the `skips` are blocks of the current `primary`."""
+    """The number of `skips` that are blocks of the current `primary`."""
     passed_at: float = 0.0
     voted: set[str] = field(default_factory=set)
 

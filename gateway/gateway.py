@@ -268,7 +268,7 @@ class Gateway:
     def _prepare(self) -> None:
         """Stores the service wallet's category keys in the vault and clears an outdated record
         index."""
-        with self.database.writing():  # Opened first, because the chain may be behind it.
+        with self.database.writing():  # First, because this fails if the chain is behind.
             keys = self.submitter.wallet.category_keys
             self.vault.store_write_keys(*(key for key in keys if not self._is_erased(key.name)))
         self.record_index.cursor(RecordIndexUpdater.name)  # Clears an index in an outdated format.

@@ -1,4 +1,4 @@
-"""Who may send an action. Each row of `ledger.rules.RULES` names its senders."""
+"""Defines the permitted senders of actions. Each row of `ledger.rules.RULES` names its senders."""
 
 from enum import Flag, auto
 from typing import Final

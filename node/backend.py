@@ -122,9 +122,9 @@ class Backend(Protocol):
         """Fetches, verifies and keeps those of the committed attachments that this node lacks.
         Every reader of a record's ciphertext calls this first. Unknown hashes are ignored.
 
-        Raises `Busy` within five seconds if they do not arrive. Unless they are `required`, it does
-        so only for those that the node had left to others: one that it has been awaiting may be
-        lost everywhere, and must not hide the rest.
+        Raises `Busy` within five seconds if they do not arrive. Unless they are `required`, only
+        those that the node had left to others cause `Busy`: an awaited one may be lost everywhere,
+        and must not hide the rest.
         """
 
     async def in_thread(self, work: Callable[[], T]) -> T:

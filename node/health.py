@@ -227,7 +227,7 @@ class Health:
         # Block consumers wait on purpose while the node cannot commit.
         is_cut_off = in_reach < validators.quorum or (behind_s or 0.0) >= BEHIND_S
         consumers = {} if gateway is None or is_cut_off else gateway.heights()
-        # A statement that the others have ignored must not stop a quorum that can still vote.
+        # A recovery statement that the others ignore must not stop a quorum that can still vote.
         has_quorum = replica.validators_in_sync >= validators.quorum
         return Facts(
             quorum=validators.quorum,

@@ -137,7 +137,7 @@ class Survivor:
         try:
             statement.checkpoint.check_recoveries()
         except InvalidMessage:
-            raise InvalidStatement("the statement invents an earlier recovery") from None
+            raise InvalidStatement("the statement cites an unknown earlier recovery") from None
         return statement
 
     def blocks_of(self, statement: MemberList) -> list[tuple[Block, Certificate]]:
@@ -190,7 +190,7 @@ class Survivor:
                 f"last block is {self._height}:{self._tip.header.hash.hex()}"
             )
         adopted = adopted_by(statement)
-        # Every quorum includes a survivor, so a block that anyone committed is in one's record.
+        # Every quorum includes a survivor, so a committed block is in some survivor's vote record.
         prepared = self._prepared if self._me in recovery.survivors else None
         if prepared is not None and (adopted is None or adopted.prepared.view < prepared.view):
             raise RecoveryRefused(

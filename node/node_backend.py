@@ -167,7 +167,7 @@ class NodeBackend:
         tip = self.fresh(self._node.waiting.height)
         light = tip.transactions if tip is not None and is_light(tip.transactions) else ()
         if any(each.id == transaction_id for each in light):
-            # Not the shared writer, whose cache belongs to the worker threads.
+            # Use a new writer, because the shared one's cache belongs to the worker threads.
             write = partial(ReceiptWriter(self.store).write, transaction_id)
             return await run_sized(self._node.parts.api_workers, write, is_small=True)
         return await self.in_thread(lambda: self._receipts.write(transaction_id))

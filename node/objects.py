@@ -41,26 +41,26 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 READERS: Final = 8
-"""How many threads read from the object store."""
+"""The number of threads that read from the object store."""
 ROUND_S: Final = 0.5
 LISTED_PER_S: Final = 2_000
-"""The pause between rounds grows with the backlog, because each round lists its files."""
+"""The backlog that adds one second to the pause between rounds, because each round lists it."""
 CHECK_ROUNDS: Final = 60
 """An idle node checks the object store once in this many rounds."""
 RETRIED_MAX: Final = 128
-"""How many awaited attachments each of those checks looks for in the object store."""
+"""The most awaited attachments that each of those checks looks for in the object store."""
 ERASURE_ROUNDS: Final = 40
-"""For how many rounds an attestation waits before it fails and is retried."""
+"""The number of rounds that an attestation waits before it fails and is retried."""
 RECONCILE_ROUNDS: Final = 172_800
 """An idle node compares all objects with its index once a day, in case the bucket was restored."""
 FRESH_ROUNDS: Final = 600
-"""For how many rounds, about five minutes, attestations may rely on a comparison."""
+"""The number of rounds, about five minutes, in which attestations may rely on a comparison."""
 RETRY_ROUNDS: Final = 14_400
-"""The same after an attestation has given up waiting, because its retry can be an hour later."""
+"""Replaces `FRESH_ROUNDS` after an attestation times out, as its retry can be an hour later."""
 GUEST_S: Final = 0.2
 """How long a thread of another pool waits for its turn to read from the object store."""
 LOCAL: Final = "local"
-"""What `medlock node declare-storage` takes instead of a URL if there is no object store."""
+"""The argument of `medlock node declare-storage` for a node without an object store."""
 _THREADS: Final = "medlock-objects"
 
 
@@ -80,7 +80,7 @@ class ObjectMover:
         self.unnamed: bytes | None = None
         """An object that no known block names, if there is any."""
         self.backlog = 0
-        """How many attachments are waiting on the local disk to be moved."""
+        """The number of attachments on the local disk that are waiting to be moved."""
         self._problem: ObjectStoreProblem | None = None
         self._is_reconciled = self._is_closed = self._may_move = False
         self._rounds = self._fresh_until = 0
@@ -93,8 +93,8 @@ class ObjectMover:
         return self._readers if any(map(self._attachments.is_moved, hashes)) else None
 
     def _read(self, digest: bytes, start: int, size: int) -> bytes:
-        """Notes and sealed keys are rarely objects, so their readers use ordinary threads. Only one
-        of those may wait for the object store."""
+        """Reads a range of an object. Notes and sealed keys are read in other pools' threads, of
+        which only one at a time may wait for the object store."""
         if threading.current_thread().name.startswith(_THREADS):
             return self._objects.read(digest, start, size)
         if not self._guest.acquire(timeout=GUEST_S):
@@ -224,7 +224,7 @@ class ObjectMover:
         size = attachments.size(digest)
         self._objects.write(digest, size, self._until_closed(attachments.stream(digest)))
         if not self._is_intact(digest, size):
-            raise ObjectStoreProblem("objects.failing", "the object store returned other bytes")
+            raise ObjectStoreProblem("objects.failing", "the object store corrupted an upload")
         attachments.mark_moved(digest, size)
 
     def _reconcile(self) -> None:
@@ -236,7 +236,7 @@ class ObjectMover:
             *_, (_, size) = group
             if size < 0:
                 with suppress(AttachmentDamaged, AttachmentErased):
-                    attachments.read_range(digest, 0, 1)  # Makes it awaited if it is really gone.
+                    attachments.read_range(digest, 0, 1)  # Marks a missing object as awaited.
             elif attachments.erased(digest):
                 self._objects.delete(digest)
             elif attachments.is_awaited(digest) and self._is_intact(digest, size):
@@ -247,8 +247,8 @@ class ObjectMover:
         self.unnamed, self._compared_ms, self._is_reconciled = unnamed, requested_ms, True
 
     def _retry_awaited(self) -> None:
-        """Takes over objects that were wrong or missing only for a while. The peers may use the
-        same provider, and have given up their objects for the same reason."""
+        """Recovers awaited attachments whose objects were only temporarily wrong or missing. Peers
+        that use the same provider may have dropped their copies for the same reason."""
         hashes = self._attachments.awaited(self._retried_up_to, RETRIED_MAX)
         self._retried_up_to = hashes[-1] if len(hashes) == RETRIED_MAX else b""
         for digest in self._until_closed(hashes):
@@ -297,11 +297,11 @@ def unreached_content(
         cause = "this member has declared an object store that storage.objects does not name"
         yield warning(cause, f"restore that setting; or {_declaring(url or LOCAL)}")
     if store.header(attachments.position.height) is None:
-        fix = "once their records are recovered, stop the node and delete DIR/attachments"
+        fix = "recover any records that you need, then stop the node and delete DIR/attachments"
         yield warning("attachments/ has the content of blocks that the chain lacks", fix)
     if mover and mover.unnamed:
-        fix = "once they are recovered, delete the unnamed_objects of medlock inspect --deep"
-        yield warning("the object store has documents that no block names", fix)
+        fix = "list them with medlock inspect --deep, recover any that you need, then delete them"
+        yield warning("the object store has documents that no block refers to", fix)
 
 
 def _declaring(location: str) -> str:

@@ -36,7 +36,7 @@ class HistoryWatch:
             )
         except InvalidMessage:
             return  # No penalty: the other history may have other validators.
-        cause = f"{member} sent a valid certificate for another block {height} than this node's"
+        cause = f"{member} sent a valid certificate for a conflicting block {height}"
         self._warning = NodeWarning("chain.other_history", cause, OtherHistory.fix)
 
     def warnings(self) -> Iterator[NodeWarning]:

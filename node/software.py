@@ -16,7 +16,7 @@ from p2p.versions import WIRE_VERSIONS, SoftwareVersion, common_version
 VERSION: Final = version("medlock")
 LARGE_STATE: Final = NodeWarning(
     "state.too_large",
-    "the state has outgrown its tree, so each change takes longer as the state grows further",
+    "the state has too many entries for state_buckets, so changes get slower as it grows",
     "state_buckets cannot be changed; plan a new network with a larger value of --records",
 )
 

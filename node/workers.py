@@ -35,7 +35,7 @@ def using(workers: Workers) -> Iterator[None]:
 async def run_sized(
     workers: Workers, work: Callable[[], T], *, is_small: bool, lock: "RLock | None" = None
 ) -> T:
-    """Runs `work` in the event loop if it `is_small`, because a trip to a thread would cost more.
+    """Runs `work` in the event loop if it `is_small`, because a thread would cost more.
 
     Small work takes about a millisecond and never syncs a file. If it needs a `lock` that another
     thread has, it goes to a thread after all, so that the event loop never waits.

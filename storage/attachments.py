@@ -652,7 +652,7 @@ class AttachmentStore:
             elif location is not None:
                 locations.append(location)
                 changes.append((keyspace.DOOMED + location.encode(), b""))
-            # The index may be older than an upload, so only a pack rules out an object.
+            # The index may predate an upload, so only a packed attachment is surely not an object.
             may_be_object = location is None or location.pack in {OWN_FILE, OWN_OBJECT}
             if marker == _ERASED and may_be_object and self.read_object is not None:
                 changes.append((keyspace.ERASED_OBJECT + digest, b""))
@@ -672,7 +672,7 @@ class AttachmentStore:
         try:
             for each in locations:
                 if defers_files and each.pack == OWN_FILE:
-                    # Another name, since the same content may arrive again before it is wiped.
+                    # Rename the file, because the same content may arrive again before it is wiped.
                     self._dropped.append(self._files.set_aside(each, self._next_incoming()))
             self._files.overwrite(locations)
             with self.lock:

@@ -93,7 +93,7 @@ class LevelKeyValues:
         """Opens the database in `path` through links in the empty directory `scratch`, which
         receives everything that LevelDB writes. Raises as `open` does."""
         if not (path / "CURRENT").exists():
-            return LevelKeyValues.open(path)  # Raises the right error before it opens anything.
+            return LevelKeyValues.open(path)  # This raises the usual error for a missing database.
         listings = [path / "CURRENT", *path.glob("MANIFEST-*")]
         listed_ns = max(each.stat().st_mtime_ns for each in listings)
         tables = sorted(path.glob("*.ldb"), key=lambda each: (len(each.name), each), reverse=True)

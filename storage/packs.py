@@ -33,7 +33,7 @@ _LOCATION: Final = struct.Struct(">IQQ32s")
 
 
 class Location(Value, frozen=True):
-    """Where an attachment is stored: at `offset` in a shared pack, or in its own file or object."""
+    """The location of an attachment: at `offset` in a shared pack, or in its own file or object."""
 
     pack: int
     offset: int

@@ -28,7 +28,7 @@ class Position(NamedTuple):
     block_hash: bytes = b""
 
     def contradicts(self, header: Header) -> bool:
-        """Returns whether this is another block at the height of `header`."""
+        """Returns whether `header` has the same height but a different hash."""
         return 0 < self.height == header.height and self.block_hash != header.hash
 
 

@@ -23,7 +23,7 @@ async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, b
     """Commits the sample patients and their cases. Returns the pseudonyms of the demo patient and
     of a patient who is registered twice. `enrolled` finishes when the staff are enrolled."""
     has_other = any(node.name == OTHER for node in users.network.nodes)
-    # Patients without keys are there for the front desk to connect a phone.
+    # Some patients have no keys yet, so that the demo's front desk can connect their phones.
     keyless = [each for each in PEOPLE[2:] if each.hospital == HOSPITAL]
     at_other = [each for each in PEOPLE if each.hospital == OTHER and has_other]
     records, others, *_ = await asyncio.gather(
@@ -92,7 +92,6 @@ async def _share(users: Users, patient: bytes, first: dict[str, bytes], *, has_o
 
 
 async def _await_height(session: Session, height: int) -> None:
-    """Waits until the session's node has committed the block at `height`."""
     async with asyncio.timeout(READY_S):
         while (await session.api.get_json("/v1/status"))["height"] < height:  # noqa: ASYNC110
             await asyncio.sleep(0.01)

@@ -1,6 +1,6 @@
 """The sample shortage: hospital A runs out of a medicine of which hospital B has too much.
 
-The ledger dates use by its blocks, so all of it falls on the day on which the samples are loaded.
+The ledger dates use by block time, so all sample use falls on the day that the samples are loaded.
 Each further day lowers the daily use, so hospital A starts low enough to stay short for six days.
 """
 
@@ -63,13 +63,11 @@ def stock_events(member: str, now_ms: int) -> list[events.Event]:
 
 
 def shortage(now_ms: int) -> Action:
-    """Returns the manufacturer's notice."""
     cause = "A filling line is being repaired. Deliveries are limited until then."
     return NoticePost("shortage", f"01/{SCARCE}", None, now_ms + 60 * DAY_MS, cause)
 
 
 def offer(now_ms: int) -> Action:
-    """Returns hospital B's notice."""
     contact = "Central pharmacy, extension 2140"
     return NoticePost("offer", _SURPLUS, Amount(30, 0, ""), now_ms + 14 * DAY_MS, contact)
 

@@ -55,7 +55,6 @@ class Users:
         return self._open[options]
 
     def new_wallet(self, name: str, kind: PrincipalKind, member: str | None) -> Wallet:
-        """Creates and saves the demo wallet `name`."""
         wallet, folder = new_wallet(kind, member, os.urandom), self.network.wallets
         passphrase = (folder / PASSPHRASE).read_bytes().strip()
         save_wallet(folder / f"{name}.wallet", wallet, passphrase, os.urandom, RANDOM_PASSPHRASE)

@@ -104,7 +104,7 @@ def import_chain(
             with Bar("Verifying the state", PARTS) as bar:
                 is_intact = job.finish(bar.to)
             if not is_intact:
-                with Bar("The state is false; finding the entry", job.tip.height) as bar:
+                with Bar("Finding the invalid state entry", job.tip.height) as bar:
                     job.reject_state(bar.to)
         except VerificationFailed as error:
             raise VerificationFailed(error.cause, fix=job.how_to_continue()) from None

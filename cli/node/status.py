@@ -133,7 +133,6 @@ def _print_status(document: dict[str, Any]) -> None:
 
 
 def _sender(report: dict[str, Any]) -> dict[str, Any]:
-    """Describes what one HL7 v2 sender has sent."""
     return {
         "last_message": format_time(report["last_message_ms"]),
         "messages": ", ".join(f"{name} {count}" for name, count in report["counts"].items()),

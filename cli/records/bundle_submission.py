@@ -161,7 +161,7 @@ async def transaction_of(api: Client, record: bytes) -> dict[str, Any]:
 
 def _address(resource: dict[str, Value], destination: Destination) -> None:
     """Tags `resource` with the chosen category. If it names its patient by a number, adds the
-    chosen pseudonym. The gateway rejects the two if it knows them to be different people."""
+    chosen pseudonym. The gateway rejects the resource if the two belong to different people."""
     if destination.category is not None:
         tags: list[Value] = [tag for _, tag in objects_at(resource, ("meta.tag",))]
         meta = next((each for _, each in objects_at(resource, ("meta",))), {})

@@ -43,7 +43,7 @@ from node.operator.errors import RecordDenied
 CANDIDATES_MAX: Final = 1_024
 """The most records that are searched for the one that contains a care plan's content."""
 LOGGED_CANDIDATES_MAX: Final = 4
-"""The same limit where each candidate is logged as a read, as it is for a clinician."""
+"""The most records that are searched if each one is logged as a read, as it is for a clinician."""
 _ANSWERS: Final[dict[Answer, str]] = {
     "accept": "accepted",
     "decline": "declined",

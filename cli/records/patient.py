@@ -84,7 +84,7 @@ async def join(session: Session, patient: bytes, into: bytes) -> None:
     """Propose to join your hospital's patient to their record at another hospital.
 
     The patient must have no keys at your hospital, and must permit you to read the other record.
-    All that your hospital wrote then moves there, and their record number leads there.
+    Your hospital's records and patient number then move to that record.
     """
     pair = {"patient": patient.hex(), "into": into.hex()}
     print_proposal(await session.api.post_json(f"{_ROUTES}/join", pair))

@@ -155,9 +155,7 @@ def _text(done: dict[str, Any]) -> str:
     else:
         head = f"transaction {done['transaction']} at height {done['height']}"
     if exported := sum("exported" in each for each in events):
-        head += (
-            f"\nshipments to GLNs that no member has, so sold outside the consortium: {exported}"
-        )
+        head += f"\nshipments sold outside the consortium (no member has the GLN): {exported}"
     if "record" in done:
         head += (
             f"\nyou vouch for these goods; the supplier's file is kept as record {done['record']}"
@@ -188,7 +186,7 @@ async def capture_file(
             except _REJECTIONS as rejection:
                 error = explain(rejection)
                 if await _record(submitter, events[len(done["events"]) :], _code_of(error)):
-                    error.why += "; what was given, sold or reported as unusable was recorded"
+                    error.why += "; dispensings, sales and reports of damage were still recorded"
                     error.details = {"recorded": True}
                 raise error from None
             latest = done if done.get("transaction") and not step["transaction"] else step
@@ -232,7 +230,7 @@ async def _record(submitter: BundleSubmitter, events: Sequence[PlannedEvent], co
     context = await load_context(submitter.api, [each.parsed() for each in events])
     for event in events:
         candidates = recordings(event, code, context.parties, time.time_ns() // 1_000_000)
-        with contextlib.suppress(*_REJECTIONS):  # A different event may have its ID.
+        with contextlib.suppress(*_REJECTIONS):  # A different event may have the same ID.
             if not candidates or (event.binding and await _is_captured(submitter, event)):
                 continue
         for recording in candidates:
@@ -381,7 +379,6 @@ async def _write(
     events: Sequence[PlannedEvent],
     digest: bytes,
 ) -> dict[str, Any]:
-    """Captures `events` in one transaction."""
     builder = TransactionBuilder(submitter.network, keys.wallet, os.urandom)
     captured, positions = [], {}
     for each in events:
@@ -493,8 +490,8 @@ class EventKeys:
     async def key_for(
         self, builder: TransactionBuilder, event: Event | None, visibility: Visibility
     ) -> CategoryKey:
-        """Returns the category key to encrypt `event` with, or without one, a key that only the
-        wallet's organization has.
+        """Returns the category key to encrypt `event` with. If `event` is None, returns a key that
+        only the wallet's organization has.
 
         If no existing key is sealed to all of the event's readers, adds a new one to `builder`.
         """

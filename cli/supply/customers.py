@@ -13,7 +13,7 @@ from client import endpoints
 from client.committed_events import read_event
 from client.epcis.outsiders import glns_of
 
-_NOTES = {"refused": "refused by the ledger: check", "lot_unknown": "possibly affected"}
+_NOTES = {"refused": "rejected by the ledger (verify it)", "lot_unknown": "possibly affected"}
 
 
 @click.command()

@@ -36,7 +36,7 @@ from node.operator.errors import InvalidArgument, MalformedFile
 PATIENTS_BYTES_MAX: Final = 1 << 26
 _NO_MATCH: Final = "patients.none_fits"
 _CAUTIONS: Final = {
-    "refused": "refused by the ledger: check",
+    "refused": "rejected by the ledger (verify it)",
     "lot_unknown": "possibly affected",
     "no_patient": "ask the ward",
 }

@@ -118,8 +118,8 @@ async def open_command(
 async def _confirm_reach(
     session: Session, scope: tuple[str, ...], *, outcomes: bool | None, yes: bool
 ) -> bool:
-    """Shows how much a recall reaches, and asks for confirmation if that is nothing. Returns
-    whether to include derived lots, which it also asks unless `outcomes` says so."""
+    """Shows the goods that a recall affects, and asks for confirmation if there are none. Returns
+    whether to include derived lots, and prompts for that if `outcomes` is None."""
     named, derived, truncated = [], dict[str, dict[str, Any]](), False
     for each in scope:
         try:

@@ -23,7 +23,7 @@ ALERTS: Final = {
     "recall.incoming": "recalled goods are in transit to you",
     "recall.outgoing": "recalled goods that you sent are in transit",
     "recall.dispensed": "you dispensed recalled goods: see medlock supply recall patients",
-    "recall.exported": "you sold recalled goods outside: see medlock supply recall customers",
+    "recall.exported": "outside customers have recalled goods: see medlock supply recall customers",
     "shipment.unannounced": "goods arrived, but their sender has not captured the shipping",
     "export.taken_in": "another member took in goods that you sold outside the consortium",
     "recall.unclear": (

@@ -29,11 +29,11 @@ from node.operator.errors import InvalidArgument
 
 _FIGURES: Final = (
     *("name", "unit", "usable", "held", "on the way"),
-    *("use a day", "days of supply", "will expire unused"),
+    *("daily use", "days of supply", "will expire unused"),
 )
 _LOTS: Final = ("lot", "name", "unit", "expires", "in hand", "usable", "will expire unused")
 _FOUND_AGAIN: Final = ("decommissioned", "dispensed", "exported")
-"""The statuses of the goods that a surplus can be."""
+"""The statuses from which the surplus of a count can be taken back into stock."""
 
 
 def _number(value: float | None) -> str:
@@ -73,7 +73,7 @@ def _csv(rows: Sequence[Sequence[str]]) -> str:
 async def stock(session: Session, *, expiring: int | None, as_csv: bool) -> None:
     """Show your stock by product and group, the fewest days of supply first.
 
-    Use a day is the average over those of the last 28 days with usable stock. Days of supply
+    Daily use is averaged over the last 28 days, skipping days without usable stock. Days of supply
     assume that lots are used in order of expiry, and are empty if there was no use.
     """
     found = await session.api.get(endpoints.STOCK, expiring=expiring)

@@ -49,8 +49,8 @@ from ledger.supply.quality.conditions import terms_of, verdict_of
 T = TypeVar("T")
 NO_KEYS: Final[Mapping[str, bytes]] = MappingProxyType({})
 UNSPECIFIED: Final = Amount(1, 0, "ZZ")
-"""Stands for a missing quantity in an adverse report. Its unit matches no stock, so the ledger
-holds all that the member has of the lot."""
+"""Stands for a missing quantity in a report that goods are unusable. Its unit matches no stock, so
+the ledger quarantines the member's whole stock of the lot."""
 
 _ITEM_CHARS_MAX: Final = 160
 _LOT_CHARS_MAX: Final = 20

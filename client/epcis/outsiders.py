@@ -28,8 +28,8 @@ from ledger.supply.events.steps import INTAKE_EFFECTS, RETURNED, SURPLUS, is_exp
 from ledger.supply.naming import names_in
 
 Exports = Callable[[str], AsyncIterator[tuple[Event | None, Amount | None]]]
-"""Yields the organization's exports of an item or lot, and the returns of a lot: the document, or
-None if it is unreadable, and the unserialized amount."""
+"""A function that yields the organization's exports of an item or lot, and the returns of a lot.
+Each is a pair of the event (None if it is unreadable) and its unserialized amount."""
 _OTHER_PARTNER: Final = "the goods were not sold to the company that the event names as its source"
 
 
@@ -82,8 +82,8 @@ def as_intake(
 
 
 def with_file(plan: Sequence[PlannedEvent], step: Sequence[PlannedEvent]) -> list[PlannedEvent]:
-    """Gives one transaction of a plan the supplier's file. The first one that is committed keeps
-    it, so that no goods come in without their file."""
+    """Attaches the supplier's file to `step`, one transaction of `plan`. The first transaction that
+    is committed stores the file, so that no goods come in without it."""
     return [replace(each, file=plan[0].file, record=plan[0].record) for each in step]
 
 
@@ -111,7 +111,7 @@ def addressed(
         try:
             receiver = receiver_of(event, parties(event))
         except InvalidMessage:
-            receiver = None  # The capture refuses it, and its recording must be sealed as well.
+            receiver = None  # The capture will fail, and its recording must be private too.
         if each.vouched and receiver != member:
             cause = "the file ships goods to a GLN that your organization has not registered"
             raise _refused(each, "intake.not_for_you", "destinationList", cause)
@@ -139,8 +139,8 @@ def is_return(planned: PlannedEvent) -> bool:
 
 
 async def check_return(event: Event, action: SupplyCapture, exports: Exports) -> None:
-    """Raises `InvalidMessage` if a return takes back exported goods from another company than the
-    one that bought them, or more of a lot than that company still has."""
+    """Raises `InvalidMessage` if a return takes back exported goods from a company that did not buy
+    them, or more of a lot than that company still has."""
     sources = set(glns_of(event.sources))
     for item in names_in(action.items) if action.parent is None else (action.parent,):
         async for export, _ in exports(item):

@@ -33,8 +33,8 @@ from ledger.schema.supply_fields import NAMES_MAX, NO_PATIENT, QUANTITIES_MAX, D
 from ledger.supply.events.steps import DISPENSING_STEPS
 
 PART_ITEMS: Final = 1_000
-"""The items in each part of a divided event. It leaves room for amounts and readings within the
-weight limit of a transaction."""
+"""The items in each part of a divided event. This leaves capacity for amounts and readings within
+the weight limit of a transaction."""
 PLAN_BYTES_MAX: Final = 8 << 20
 """The maximum total size of a document's events, each including its JSON-LD contexts."""
 
@@ -47,12 +47,12 @@ _AMOUNT_LISTS: Final = (
 )
 _NO_PRODUCT_KEY: Final = "product.key_not_shared"
 _ABOUT_GOODS: Final = ("supply.", "facts.", "capture.", _NO_PRODUCT_KEY)
-"""The prefixes of the codes that refuse what an event says, as opposed to who sends it."""
+"""The prefixes of the error codes that reject an event's content, as opposed to its sender."""
 _ABOUT_ONE_ITEM: Final = (
     *("supply.unknown_item", "supply.final", "supply.not_custodian", "supply.not_receiver"),
     *("supply.in_transit", "supply.not_in_transit", "supply.not_in_container"),
 )
-"""The codes with which one wrong item or lot fails a whole event."""
+"""The error codes with which one wrong item or lot fails a whole event."""
 _MISDATED: Final = "supply.future_event"
 _MEASURED: Final = ("type", "value", "minValue", "maxValue", "meanValue", "uom")
 
@@ -196,8 +196,8 @@ def recordings(
 
     A rejection cannot take medicine back from a patient or an outside customer, so a recall must
     still find them. Capture the first recording whose ID is free. The last one's ID derives from
-    the content, so if it is taken, the event is recorded already. A report that goods are unusable,
-    or of their temperature, becomes a binding observation. Other kinds of event have no recording.
+    the content, so if it is taken, the event is recorded already. A temperature report, or a report
+    that goods are unusable, becomes a binding observation. Other kinds of event have no recording.
     """
     parsed = event.parsed()
     is_given = step_of(parsed.biz_step) in DISPENSING_STEPS
@@ -214,7 +214,7 @@ def recordings(
         is_detail = code in _ABOUT_ONE_ITEM or code == _MISDATED
         return (_observation(event, parsed, now_ms),) if is_report and is_detail else ()
     if parsed.error_declaration is not None and code != "supply.unknown_event":
-        return ()  # The event that it corrects is not a recording.
+        return ()  # The event that this error declaration corrects is not a recording.
     untagged = (NO_PATIENT,) if is_given else ()
     recording = replace(event, binding=False, tags=event.tags or untagged)
     # Events without IDs are identical if two patients get the same medicine at the same time.
@@ -228,8 +228,8 @@ def recordings(
 
 
 def _observation(event: PlannedEvent, parsed: Event, now_ms: int) -> PlannedEvent:
-    """Returns an observation that holds those of an event's goods that the member has. If only its
-    readings can speak against them, it repeats these, because the ledger knows the limits."""
+    """Returns an observation that puts the member's share of an event's goods on quality hold. For
+    a temperature report, it repeats the readings instead, and the ledger checks the limits."""
     raw, event_id = parsed.raw, _derived_id(_fallback_id(event), "holding")
 
     def listed(*names: str) -> list[Value]:

@@ -96,7 +96,7 @@ class _Node:
         return f"line {self.line}, element {child_pointer('', self.name)[1:]}"
 
     def named(self, name: str) -> list["_Node"]:
-        """Returns the children with this name in any namespace. Many faults can share a parent."""
+        """Returns the children with this name in any namespace, indexed for repeated lookups."""
         if self._by_name is None:
             self._by_name = {}
             for each in self.children:
@@ -151,7 +151,7 @@ class _Parser:
             cause = f"invalid XML: {expat.ErrorString(error.code)}"
             _refuse("xml.malformed", f"line {error.lineno}", cause)
         finally:
-            parser.StartElementHandler = None  # The handler refers to the parser.
+            parser.StartElementHandler = None  # Breaks the reference cycle with the parser.
         return self._open[0][0].children[0]
 
     def _refuse(self, code: str, cause: str) -> NoReturn:
@@ -237,7 +237,7 @@ class XmlDocument:
         self.header = _header(root)
 
     def place(self, pointer: str) -> str:
-        """Returns the line and element that a JSON pointer into the converted document means."""
+        """Returns the XML line and element for a JSON pointer into the converted document."""
         steps = pointer.split("/")[3:]
         if not steps or not steps[0].isdecimal():
             return self._root.place

@@ -12,8 +12,8 @@ LOW_DAYS: Final = 7
 
 
 class StockLot(Record, frozen=True):
-    """A lot in hand. `holds` are those on the whole lot, and `will_expire` is the usable part that
-    expires before it is used."""
+    """A lot in hand. `holds` are the quality holds on the whole lot, and `will_expire` is the
+    usable part that expires before it is used."""
 
     id: ItemClass
     expires_ms: Milliseconds | None

@@ -118,7 +118,7 @@ class ItemDetails(AboutGoods, frozen=True):
     serious first, and `reasons` explains them. `custodian` is null while the item is in transit in
     `shipment`. `containers` lists the containers around it, innermost first, and `contents` its own
     contents by lot. `events` are its latest events, newest first. `vouched_by` is the member that
-    took it in from outside the consortium, in which case its manufacturer does not answer for it.
+    took it in from outside the consortium, and is responsible for it.
     """
 
     id: Item
@@ -173,7 +173,7 @@ class Verdict(AboutGoods, frozen=True):
     `unmeasured` is true if the goods have a temperature range, but no reading was ever recorded.
     `amendment` is set if the lot's expiry date was changed, so that the label may show another one.
     `vouched_by` lists the members that took the pack, or some of the lot, in from outside the
-    consortium. Their word replaces the manufacturer's.
+    consortium. Those members vouch for the goods in place of the manufacturer.
     """
 
     item: str

@@ -1,8 +1,8 @@
 """The connections between patients and apps, with their codes and refresh tokens.
 
 A connection has at most one valid secret: first its code, then its latest refresh token. Each
-secret starts with the connection's random ID. A request with that ID and anything wrong therefore
-shows that a secret has leaked, and ends the connection (RFC 9700 §4.14).
+secret starts with the connection's random ID. An invalid request with that ID therefore shows that
+a secret has leaked, and ends the connection (RFC 9700 §4.14).
 """
 
 import hmac
@@ -48,7 +48,7 @@ _SECRET: Final = re.compile("[0-9a-f]{96}")
 
 
 class Code(msgspec.Struct, frozen=True):
-    """What the exchange of an authorization code must match. `challenge` is for PKCE (RFC 7636)."""
+    """The values that a request must match to redeem a code. `challenge` is for PKCE (RFC 7636)."""
 
     redirect_uri: str
     challenge: str
@@ -131,8 +131,8 @@ class Connections:
 
     @contextmanager
     def _changing(self) -> Iterator[Rows]:
-        """Opens a write transaction, and counts it in the database and in a file. A database with
-        the lower count was restored and would accept spent secrets, so its connections end."""
+        """Opens a write transaction, and counts it in the database and in a file. A lower count in
+        the database reveals a restore, which ends all connections so that no secret is reused."""
         with self._database.writing() as rows:
             count = cursors.height(rows, SCHEMA.name)
             if count < self._count:

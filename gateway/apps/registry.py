@@ -40,7 +40,7 @@ def read_apps(raw: bytes) -> dict[bytes, App]:
                 f"{principal.hex()} has an invalid redirect URI: use https with a lowercase host, "
                 "http on loopback, or a scheme such as com.example.app, and no fragment"
             )
-        # A control character, such as a right-to-left override, can garble the question it is in.
+        # A control character, such as a right-to-left override, can garble the approval page.
         if apps[principal].name.isspace() or not apps[principal].name.isprintable():
             raise ValueError(
                 f"{principal.hex()} has an invalid name: use visible characters and ordinary spaces"

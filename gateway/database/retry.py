@@ -24,7 +24,7 @@ async def watch(backend: Backend, database: Database) -> None:
         while True:
             await asyncio.sleep(RETRY_S_MAX)
             if database.position is not None:
-                # Asked twice, because a node that has only just fallen behind can still commit.
+                # Check twice, because a node that has only just fallen behind can still commit.
                 before, can_commit = can_commit, backend.can_commit()
                 database.position.is_caught_up = before and can_commit
             with suppress(DatabaseProblem):  # The database reports the problem itself.

@@ -29,7 +29,7 @@ def acknowledge(header: Segment, outcome: str, problems: Sequence[Problem], now_
         return encoding.component.join(str(each or "").translate(escapes) for each in components)
 
     def echo(position: int) -> str:
-        return re.sub(r"[\x00-\x1f]", "", header.raw(position))  # These could end the frame.
+        return re.sub(r"[\x00-\x1f]", "", header.raw(position))  # Control bytes can end a frame.
 
     time = f"{datetime.fromtimestamp(now_ms // 1_000, UTC):%Y%m%d%H%M%S%z}"
     kind = field("ACK", re.sub(r"\W", "", header.value(9, 2)), "ACK")

@@ -154,7 +154,7 @@ class Builder:
             new = _combined(self._added[key][0], new)
         self._added[key] = new, source.header
         self._counts["entries"] += 1 + len(new.binaries)
-        if self._counts["entries"] >= RESOURCES_MAX:  # The Patient is one more.
+        if self._counts["entries"] >= RESOURCES_MAX:  # The Patient also counts.
             text = f"the message yields over {RESOURCES_MAX} resources; send it in several parts"
             raise Rejected(Problem("hl7v2.too_large", text))
         return {"reference": new.placeholder}

@@ -27,7 +27,7 @@ _COMMANDS: Final = {
     "ADT^A23": "erasure request",
     **dict.fromkeys((f"ADT^A{each}" for each in (37, 43, 44, 45)), "patient separate"),
 }
-"""The command that replaces an event of `NEVER_IGNORED`, unless it is `patient merge`."""
+"""The command to run instead of each event in `NEVER_IGNORED`, if not `patient merge`."""
 
 
 def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
@@ -40,7 +40,9 @@ def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
     event = f"{kind}^{message.trigger}"
     if event in NEVER_IGNORED and event not in MERGES:
         command = _COMMANDS.get(event, "patient merge")
-        text = f"this event may not merge, move, unlink or delete records; use `medlock {command}`"
+        text = (
+            f"this event moves or deletes records, so staff must apply it; use `medlock {command}`"
+        )
         raise Rejected(header.problem("hl7v2.needs_staff", text, 9))
     if event not in MERGES and (kind in sender.ignore or event in sender.ignore):
         return Conversion(event)

@@ -65,7 +65,7 @@ class Credentials:
         if self._tls is not None:
             context = load_certificate(self._tls).context
             context.verify_mode = ssl.CERT_REQUIRED
-            context.verify_flags = ssl.VERIFY_X509_PARTIAL_CHAIN  # Its issuer need not be trusted.
+            context.verify_flags = ssl.VERIFY_X509_PARTIAL_CHAIN  # The CA need not be trusted.
             context.num_tickets = 0  # A resumed session would skip the certificate check.
         known: dict[tuple[bytes, str | None], Sender] = {}
         for sender in self.senders:

@@ -23,7 +23,7 @@ _TIME: Final = re.compile(
 _NUMBER: Final = re.compile(r"(?:\+|(-))?(?=\.?\d)0*(\d*)(?:(\.\d+)|\.)?", re.ASCII)
 _DAY: Final = len("YYYYMMDD")
 _SPANS_S: Final = {8: 86_400, 10: 3_600, 12: 60}
-"""How long a time with this many digits lasts, in seconds."""
+"""The length in seconds of the period that a time denotes, by its number of digits."""
 
 
 def moment(field: Field, zone: tzinfo) -> Moment:
@@ -145,7 +145,8 @@ def words(field: Field) -> str:
 
 
 def staff(field: Field) -> Element:
-    """Converts an XCN to a reference without a target, because every member could read one."""
+    """Converts a staff member (XCN) to a Reference with only a name and an identifier. It creates
+    no Practitioner, because every member could read that resource."""
     name = " ".join(filter(None, (field.component(3), field.component(2, 1))))
     return {"display": name, "identifier": {"value": field.component(1)}}
 

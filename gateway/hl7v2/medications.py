@@ -125,7 +125,7 @@ def _add_prescription(builder: Builder, order: Message) -> None:
     }
     requested = datatypes.label(order.first("RXO").field(1)) or "Unnamed"
     defaults = {"status": "active", "medicationCodeableConcept": {"text": requested}}
-    if isinstance(authored := builder.time(orc, 9), str):  # Later messages have their own time.
+    if isinstance(authored := builder.time(orc, 9), str):  # Later messages have a new ORC-9.
         defaults["authoredOn"] = authored
     key = builder.numbered(number, orc.value(2, 2))
     added = builder.add(order, "MedicationRequest", key, elements, defaults=defaults)

@@ -243,7 +243,7 @@ def _decoded(data: bytes, codec: str) -> str | None:
 
 def _lines(content: str, separator: str) -> list[str]:
     if re.match(r"[^\r\n]*+\r", content):
-        # A line feed is then part of a text, unless it would hide a segment that is mapped.
+        # If segments end in CR, a line feed is part of a text, unless a mapped segment follows it.
         ending = rf"\r[\r\n]*|\n(?=(?:{_MAPPED}){re.escape(separator)})"
     else:
         ending = r"[\r\n]+"

@@ -47,7 +47,7 @@ _UNKNOWN_SENDER: Final = Problem(
 _NOT_PRODUCTION: Final = Problem(
     "hl7v2.not_production", "the processing ID is not P; use a test network for tests", "MSH", 11, 1
 )
-_DEFECT: Final = Problem("hl7v2.defect", "Medlock failed on this message; report the node's log")
+_DEFECT: Final = Problem("hl7v2.defect", "internal error; report it with the node's log")
 
 Accept = Callable[[Sender, bytes, Message], Awaitable[Sequence[Problem]]]
 """A function that commits a message and returns its warnings, or raises `Rejected` or `Busy`."""

@@ -135,7 +135,7 @@ def apply(
     is_late = is_older(converted, before)
     lacks_content = "content" in before and not _body(before["content"])
     if is_late and not lacks_content and not _addenda(changes.get("content")):
-        # A late report can bring a result that no other had, and the stored report must list it.
+        # A late report can add a result that no other message had, which the report must list.
         results = _union(before.get("result"), changes.get("result"))
         return (
             {converted.placeholder: {**before, "result": results}}
@@ -143,7 +143,7 @@ def apply(
             else {}
         )
     after = _merged(converted, before, changes)
-    if is_late:  # A late document brings its content, but not its former status.
+    if is_late:  # A late message supplies the content, but not its outdated status.
         after |= {name: each for name, each in before.items() if name not in ("content", "meta")}
     if after == before:
         return {}

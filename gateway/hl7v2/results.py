@@ -82,9 +82,9 @@ def add_reports(builder: Builder, message: Message) -> None:
 
 
 def _order_number(segment: Segment, position: int) -> tuple[str, str] | None:
-    """Returns an order number, and a key that tells it from equal numbers of other issuers."""
+    """Returns an order number, and a key that distinguishes it from other issuers' numbers."""
     value = segment.value(position)
-    if len(value) > _NUMBER_LENGTH_MAX:  # Every report of the order repeats it.
+    if len(value) > _NUMBER_LENGTH_MAX:  # Each report of the order stores a copy of the number.
         text = f"the order number has over {_NUMBER_LENGTH_MAX} characters; send a shorter one"
         raise Rejected(segment.problem("hl7v2.too_large", text, position))
     return (value, key_of(str(position), value, segment.value(position, 2))) if value else None
@@ -318,7 +318,7 @@ class _Files:
     def add_document(
         self, source: Message, elements: Element, *, is_addendum: bool = False, **options: Any
     ) -> None:
-        """Adds the owner as a DocumentReference. Without files, its stored content stays."""
+        """Adds the DocumentReference for these files. Without files, its stored content stays."""
         content = [
             {"id": ADDENDUM + each["id"] if is_addendum else None, "attachment": each}
             for each in self.attachments

@@ -98,7 +98,7 @@ def _identity_conflict(other: AnotherPerson) -> Problem:
     return Problem(
         409,
         CONTRADICTED,
-        "the listed fields contradict the hospital's Patient record, or are missing for a join, so "
+        "the listed fields contradict the hospital's Patient record, or a join requires them, so "
         "these may be two different people",
         field=", ".join(f"body.{each}" for each in other.elements),
         fix="correct these fields, either in the request or in the existing Patient",
@@ -166,7 +166,7 @@ async def merge_patients(call: Call) -> web.Response:
     pair = (body.patient, body.into)
     await gateway.indexed()
     with _as_problems():
-        # The comparison reveals content. For a denied caller it is skipped, and the ledger answers.
+        # Comparing reveals content, so a denied caller skips it and gets the ledger's rejection.
         records = await call.backend.in_thread(lambda: _readable_patients(call, *pair))
         if records is not None:
             await gateway.reader.open(Requester(caller.principal, "TREAT"), records)

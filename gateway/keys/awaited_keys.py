@@ -48,7 +48,7 @@ class AwaitedKeys:
         self._grant_timeout_s = grant_timeout_s
 
     def at_hand(self, names: Iterable[CategoryName]) -> dict[CategoryName, CategoryKey]:
-        """Returns those of the category keys that are available without waiting. Blocking."""
+        """Returns the requested category keys that are available without waiting. Blocking."""
         found = {name: self._search(name) for name in set(names)}
         return {name: key for name, key in found.items() if isinstance(key, CategoryKey)}
 

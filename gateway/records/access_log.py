@@ -31,7 +31,7 @@ BATCH_WEIGHT_SHARE: Final = 2
 BATCH_WEIGHT_MAX: Final = 1_024
 """The most state writes in one batch of accesses. Other readers wait until it is on the chain."""
 SMALL_WEIGHT_MAX: Final = 64
-"""Up to this weight, signing a batch takes less time than a trip to a thread."""
+"""Up to this weight, signing a batch takes less time than handing it to a thread."""
 _FRAME_BYTES: Final = 1_024
 """The bytes reserved in a transaction for everything other than its actions."""
 

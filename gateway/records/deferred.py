@@ -139,8 +139,8 @@ def _merged(part: Sequence[AccessLog]) -> Iterator[AccessLog]:
         if not is_repeated:
             yield from run
             continue
-        # The groups interleave, so each takes the hashes of as many lines as it has. The
-        # transaction is atomic, and ends at the hash of the last line.
+        # The groups' lines interleave, so each group takes the next hashes in the log, one for each
+        # of its lines. The transaction is atomic, and ends at the hash of the last line.
         start = 0
         for group, records in _groups(run):
             first, last = _deferred(run[start]), _deferred(run[start + len(group) - 1])

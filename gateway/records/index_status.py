@@ -28,8 +28,8 @@ class IndexStatus:
     def __init__(
         self, backend: Backend, database: Database, indexed: Callable[[int], int], first_live: str
     ) -> None:
-        """`indexed(needed)` returns the index's height, and lets it know which one is awaited.
-        `first_live` is the database key of the height at which it began to follow new blocks."""
+        """`indexed(needed)` returns the index's height, and signals that `needed` is awaited.
+        `first_live` is the database key of the height from which the index followed new blocks."""
         self._backend = backend
         self._database = database
         self._cursors = Cursors(database)

@@ -46,7 +46,8 @@ class _Holdings:
 
 
 class Inventory:
-    """Its synchronous methods block, are thread-safe, and raise like `Permissions.plans_of`."""
+    """Tracks each owner's unindexed records. The synchronous methods block, are thread-safe, and
+    raise the errors of `Permissions.plans_of`."""
 
     def __init__(
         self, backend: Backend, known: Callable[[Sequence[bytes]], Mapping[bytes, IndexedRecord]]
@@ -109,7 +110,7 @@ class Inventory:
     def _note(self, block: FollowedBlock) -> None:
         with self._lock:
             for action in (each.action for each in block.actions):
-                if isinstance(action, ErasureApprove):  # It can also end with the records restored.
+                if isinstance(action, ErasureApprove):  # An erasure can also restore records.
                     self._owners.pop(owner_of(action.erasure), None)
                 elif isinstance(action, _WRITES) and owner_of(action.record) in self._owners:
                     self._owners[owner_of(action.record)].changed.add(action.record)

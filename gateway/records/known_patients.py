@@ -187,7 +187,7 @@ class KnownPatients:
         details of another known patient, or of one of `more`, the transaction's other people."""
         current, state, numbers = stored.person, self._state(), self.numbers(person)
         own = survivor(state, owner_of(stored.record))
-        # A correction that left too little to compare is finished by the update that adds the rest.
+        # If a correction removed the name or birth date, the update that adds them completes it.
         is_unfinished = not current.similarity_keys() and any(
             {"name", "birthDate"}.intersection(each.elements) for each in stored.corrections
         )
@@ -287,8 +287,8 @@ class KnownPatients:
 
 
 def _differences(ones: Sequence[Demographics], others: Sequence[Demographics]) -> tuple[str, ...]:
-    """Returns the details in which every Patient of one person that has them differs from another
-    person."""
+    """Returns the details in which two people differ, given the Patients of each. A detail counts
+    only if all of `ones` that have it contradict `others`."""
     return tuple(
         detail
         for detail in DETAILS

@@ -40,7 +40,8 @@ FILE_BYTES_MAX: Final = 64 << 20
 LINE_BYTES_MIN: Final = 1_024
 """The least space that one line of the local access log counts toward a reader's quota."""
 REPEATED_LINES_MAX: Final = 8_192
-"""With this many lines waiting, repeated reads wait for a block. The rest is for an outage."""
+"""Once this many lines are waiting, repeated reads are logged on the chain first. The log's
+remaining capacity is reserved for reads without a quorum."""
 LOG_FILE: Final = "local.log"
 MARK_FILE: Final = "local.mark"
 SALVAGE_FILE: Final = "local.salvage"

@@ -315,7 +315,7 @@ class PatientRepairs:
         records = [one for each in owners for one in self._records(each)]
         with self._backend.store.snapshot() as snapshot:
             for old in (it for each in owners for it, _ in RECORD.scan(snapshot, each)):
-                # A record's ID ends with the hash of its client-assigned id, which must go along.
+                # Keep the end of the ID, which is the hash of the record's client-assigned id.
                 fresh = hmac.digest(secret, into + old, "sha256")[: 16 - SUFFIX_BYTES]
                 ids[old] = new_record_id(into, fresh + old[-SUFFIX_BYTES:])
         for each in {owner_of(record.id) for record in records}:

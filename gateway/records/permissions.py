@@ -146,7 +146,7 @@ class Permissions:
 
     def covers_whole_record(self, patient: bytes) -> bool:
         """Returns whether consents let the requester read what any author writes about `patient`.
-        The answer does not depend on which records exist, and ignores restricted ones."""
+        The result does not depend on which records exist, and ignores restricted ones."""
         ids = same_person(self._state, patient)
         named = {it for each in ids for entry in self._consents(each) for it in entry.categories}
         decisions = (

@@ -50,7 +50,7 @@ TRIES_MAX: Final = 3
 STREAM_CHUNK_BYTES: Final = 1 << 20
 """Approximate size of each decrypted chunk of a stream."""
 RECENT_MAX: Final = 32_768
-"""The most recent accesses that are remembered for repeated reads and searches."""
+"""The maximum number of recent accesses that are remembered for repeated reads and searches."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -314,7 +314,7 @@ class AuditedReader:
         listed: Sequence[Listed],
         includes: Callable[[Permissions, bytes], bool],
     ) -> tuple[int, dict[Listed, _Outcome]]:
-        """Decides again on the first of `listed`, and decrypts about 1 MiB under their accesses.
+        """Authorizes the first records of `listed` again, and decrypts about 1 MiB of them.
 
         Returns how many it has dealt with, and the outcome of those that may still be exported and
         whose owner passes `includes`. Raises `Denied` if the requester may not read at all.
@@ -397,9 +397,8 @@ class AuditedReader:
         *,
         may_repeat: bool = True,
     ) -> T:
-        """Takes one trip to a thread before the log entry and one after it, unless a key or
-        content is missing. Raises `Busy`, so that no result is shorter because of where content is
-        stored."""
+        """Plans, logs and decrypts reads, and returns the result of `use`. Raises `Busy` if content
+        is unavailable, so that a result never depends on where content is stored."""
         is_current = may_repeat and await self._may_repeat(requester, owners)
         logged = await self._log(requester, owners, planner, may_repeat=is_current)
         return await self._open(logged, use, is_limited=may_repeat)
@@ -696,8 +695,8 @@ def _plan_or_error(
 
 
 def _again(permissions: Permissions, plan: ReadPlan) -> ReadPlan | ReadError:
-    """Authorizes a read again. One that stood for its whole category and author still does, if they
-    are still permitted as a whole."""
+    """Authorizes a read again. A read that represented its whole category and author keeps doing so
+    if those are still permitted as a whole."""
     if plan.whole_group and plan.version is None:
         with suppress(ReadError):
             for each in permissions.plans_of(owner_of(plan.record), [plan.record]):

@@ -188,7 +188,7 @@ class _Decisions:
     failed: bool = False
 
     def shared_groups(self, author: bytes) -> dict[GroupKey, int]:
-        """Returns the shared group for each of `author`'s groups that one describes exactly."""
+        """Maps each of `author`'s groups to a shared group with the same permissions, if any."""
         masks: defaultdict[GroupKey, list[int]] = defaultdict(list)
         for (group, *_), purposes in self.permitted.items():
             masks[group].append(purposes)

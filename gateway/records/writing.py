@@ -90,7 +90,7 @@ class Draft:
         if wallet is None:
             key = self.builder.register_without_keys(patient.principal, author)
         else:
-            # The saved wallet must fit whichever attempt of a repeated request is committed.
+            # Seed the keys, so that the saved wallet fits whichever attempt is committed.
             random, self.builder.random = self.builder.random, seeded(wallet.signing_seed)
             key = self.builder.register_patient(card(wallet), wallet.signing_key, author)
             self.builder.random = random

@@ -67,7 +67,7 @@ DEFERRABLE: Final[tuple[BasisKind, ...]] = ("author", "emergency")
 """The grounds for access that let an organization read while the network has no quorum, and log the
 read later: it wrote the records, or it already has the keys for an emergency that it opened."""
 REPEAT_MS: Final = 5 * 60_000
-"""How long after an access the same reader's further reads may be logged locally first."""
+"""The time after an access in which the same reader's further reads may first be logged locally."""
 
 
 def request_access(request: Request, action: AccessRequest) -> None:
@@ -293,7 +293,7 @@ def _check_deferred(
     it would also keep all later lines of the node's local log off the chain.
     """
     if not request.principal.gateway:
-        # Anyone else could take the log's next line, and so keep the true one off the chain.
+        # Any other sender could forge the log's next line, and keep the true one off the chain.
         raise Rejected("access.not_deferrable", "deferred")
     if deferred.repeats is not None:
         first, at_ms = deferred.repeats, deferred.accessed_ms

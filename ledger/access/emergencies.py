@@ -154,7 +154,7 @@ def close(request: Request, action: EmergencyClose) -> None:
     if now_ms >= entry.ends_ms:
         raise Rejected("emergency.not_open", "emergency")
     if entry.opened_by != request.sender:
-        # A colleague who still needs the access must open it again, which uses their share.
+        # Limit this, because a colleague who must reopen an emergency uses up their own share.
         count = sum(it.closed_by == request.sender != it.opened_by for it in _unreviewed(request))
         if 2 * count >= policies(request.state).clinician_emergencies_max:
             raise Rejected("emergency.closed_too_many", "emergency")

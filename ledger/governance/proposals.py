@@ -171,7 +171,7 @@ def _barred(state: Overlay, subject: Subject, members: list[bytes]) -> set[bytes
     barred = suspended if member is None else suspended | {organization_owner(member)}
     others = len(set(members) - barred)
     if isinstance(subject, OrganizationRelease):
-        # Fewer than half would not be a majority after the removal either, and could never vote.
+        # With fewer than half, the others would lack a majority after the removal too.
         return suspended if 2 * others == len(members) else barred
     may_join = isinstance(subject, OrganizationPrefixes | ValidatorAdmit | ValidatorRemove)
     return suspended if may_join and 2 * others <= len(members) else barred

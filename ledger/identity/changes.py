@@ -248,8 +248,8 @@ def may_object(state: EntryReader, patient: bytes, person: bytes, at_ms: int) ->
 
 def _may_withdraw(request: Request, entry: IdentityChangeEntry) -> bool:
     """Returns True if the sender can withdraw a change alone. A privacy officer, the proposer, or
-    the gateway once the change is due, can do so unless that takes keys away. Officers and the
-    hospital's staff can withdraw any change that has lost its grounds."""
+    (once the change is due) the gateway can, unless that takes keys away. Officers and the
+    hospital's staff can withdraw any change that fails `_check_grounds`."""
     sender = request.principal
     is_officer = _is_officer(request.state, sender, entry)
     hospital = acting_for(request.state, entry.organization)
@@ -345,7 +345,7 @@ def _check_signer(request: Request, entry: IdentityChangeEntry, signer: Signer) 
     if _is_void(state, signer):
         raise Rejected("identity.void", "change")
     if _has_set_keys(entry):
-        return  # These denials come from the new keys, whose holder must not lose them as a result.
+        return  # The new keys signed any denials, and must not be withdrawn because of them.
     # Denying the hospital denies all its officers. Its staff can still propose to a regulator.
     needs_regulator = signer is entry.approver and staff.organization == entry.organization
     hospital = organization_owner(entry.organization)
@@ -378,7 +378,7 @@ def _has_set_keys(entry: IdentityChangeEntry) -> bool:
 
 
 def _holders(state: EntryReader, entry: IdentityChangeEntry) -> list[bytes]:
-    """Returns the ids whose keys can agree or object. First keys cannot vouch for themselves."""
+    """Returns the ids whose keys can agree or object. First keys cannot agree to themselves."""
     ids = () if entry.kind == "first_keys" else entry.patients
     return [each for each in ids if persons.has_keys(state, each)]
 

@@ -70,7 +70,7 @@ def share_records(request: Request, patient: bytes, *, waited: tuple[bytes, ...]
         entry = check_registered(state, proxy, "change")
         if not entry.signing_keys or entry.provisional:
             continue
-        # As with first keys, other authors' records about an id without keys open after a wait.
+        # As with first keys, other authors' records about a keyless id need a waiting period.
         waits = (
             owner not in waited
             and not has_keys(state, owner)
@@ -120,8 +120,8 @@ def separate(request: Request, change: bytes, entry: IdentityChangeEntry) -> Non
 
 
 def join(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
-    """Records where the first patient's records move. The second gets no link, so the first one's
-    hospital gains no power over them."""
+    """Records where the first patient's records move. The second patient gets no link, so that the
+    first patient's hospital gains no rights over them."""
     patient, into = entry.patients[:2]
     _link(request, patient, into, "joined", change)
     _unlink(request, into, patient)  # An earlier join may have been undone.

@@ -58,7 +58,7 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Ask one of these auditors to review the case.",
         ),
         "identity.not_objected": Explanation(
-            "No objection to this identity change stands.",
+            "This identity change has no active objection.",
             "Check the id and the status of the change.",
         ),
         "identity.not_party": Explanation(
@@ -78,7 +78,7 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "identity.objected": Explanation(
             "The patient has objected to an identity change of this kind, and the objection "
-            "stands.",
+            "has not been overruled.",
             "Ask the patient to co-sign, or an outside privacy officer to overrule the objection.",
         ),
         "identity.overruled": Explanation(
@@ -123,7 +123,7 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Set up their first keys with medlock patient activate.",
         ),
         "patient.join_has_keys": Explanation(
-            "Both patient ids have keys, and a join would leave one phone without its records.",
+            "Both patient ids have keys. After a join, one id's keys would open no records.",
             "Keep both records. If the first keys are still provisional, take them back first.",
         ),
         "patient.join_not_permitted": Explanation(

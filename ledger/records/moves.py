@@ -45,7 +45,7 @@ def check_join(state: EntryReader, actor: Actor, patient: bytes, into: bytes, at
     # Someone else can repeat a join, in case its proposer may no longer read what remains.
     if persons.joined_to(state, patient) != into:
         persons.check_not_joined(state, patient, "change")
-    # For an unknown author, only a permission counts, and not one signed with provisional keys.
+    # Deciding for an unknown author leaves only permissions that no provisional key signed.
     categories = (ANY_CATEGORY, *sorted(named_categories(state, actor, into)))
     targets = (Target(into, each, bytes(16), None, at_ms) for each in categories)
     if not persons.has_keys(state, into) or not any(

@@ -322,7 +322,7 @@ class AccessEntry(Record, frozen=True):
 
     @property
     def reads(self) -> int:
-        """How many reads the entry stands for."""
+        """The number of reads that the entry represents."""
         return 1 if self.deferred is None else self.deferred.lines
 
     @property

@@ -170,7 +170,7 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     own key in `declaration`.
 
     A `vouched` event is part of an intake, or a return, from a company outside the consortium, and
-    the sender answers for it. `labels` names the unregistered products that it commissions.
+    the sender is responsible for it. `labels` names the unregistered products that it commissions.
     `due_ms` says when a shipment should arrive, instead of the consortium's default.
 
     Sender: an administrator, clinician, device or service of the organization that the business
@@ -327,7 +327,7 @@ class LotEntry(Record, frozen=True):
 
     @property
     def is_packaging(self) -> bool:
-        """True if the lot is no stock. One vouched item that was never filled makes it stock."""
+        """True if the lot is not stock. One vouched item that was never filled makes it stock."""
         is_all = self.packaging >= self.pieces and self.amount is None
         return self.packaging > 0 and (self.from_manufacturer or is_all)
 
@@ -339,7 +339,7 @@ class LotEntry(Record, frozen=True):
 
 class Vouch(Record, frozen=True):
     """The `member` that took an item in from outside the consortium, and the `exporter` that had
-    sold it there, if any. The manufacturer does not answer for such an item."""
+    sold it there, if any. The manufacturer is not responsible for such an item."""
 
     member: MemberId
     exporter: MemberId | None
@@ -431,7 +431,7 @@ class ContainerEntry(Record, frozen=True):
 
 
 class ImpliedEntry(Record, frozen=True):
-    """What an error declaration needs to know about one item or lot of an event. Either the event
+    """The data that an error declaration needs about one item or lot of an event. Either the event
     took the item out of the container in `packed`, whose time out of temperature range added
     `inherited_ms` to its own, or `packed` is None and the event skipped it."""
 

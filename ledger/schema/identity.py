@@ -227,7 +227,7 @@ class RekeyingsEntry(Record, frozen=True):
 
 
 class BlockingEntry(Record, frozen=True):
-    """When an administrator last replaced a principal's signing keys without an overlap."""
+    """The time when an administrator last blocked a principal's signing keys."""
 
     blocked_ms: Milliseconds
 

@@ -30,7 +30,7 @@ class Signer(Record, frozen=True):
 
 
 Corrections = Annotated[tuple[Signer, ...], Meta(max_length=CORRECTIONS_MAX)]
-"""Who last changed the name or birth date in a hospital's Patient, and when, oldest first."""
+"""The staff who last changed a Patient's name or birth date, with the times, oldest first."""
 
 
 class PatientJoin(Record, frozen=True, tag="patient.join"):

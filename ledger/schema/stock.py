@@ -1,4 +1,4 @@
-"""What each member uses, and the notices with which members ask for and offer goods."""
+"""The state of each member's usage, and the notices with which members request and offer goods."""
 
 from typing import Annotated, Final, Literal
 
@@ -76,7 +76,7 @@ class UnnamedEntry(Record, frozen=True):
 
 
 UNNAMED: Final = Table("unnamed/", UnnamedEntry, terminated("member") + text("class"))
-"""What each member gave from a lot of serialized packs without naming the packs."""
+"""The packs that each member gave to patients by lot, without their serial numbers."""
 BLOCKED: Final = Table("blocked/", BlockedEntry, terminated("member") + text("class"))
 """The part of each member's lots in hand that is blocked (see `ledger.supply.blocked`)."""
 USAGE: Final = Table("usage/", UsageEntry, terminated("member") + text("GTIN") + text("unit"))

@@ -67,11 +67,11 @@ Gln = Annotated[str, Meta(pattern=r"^[0-9]{13}\Z")]
 
 PRODUCT_NAME_MAX: Final = 120
 ProductName = Annotated[str, Meta(max_length=PRODUCT_NAME_MAX)]
-"""What people call a product, with its strength and form. Empty if it has not been given."""
+"""A product's name, with its strength and form. Empty if it has not been given."""
 ProductCode = Annotated[str, Meta(max_length=32, pattern=r"^([0-9A-Za-z][0-9A-Za-z.:_-]*)?\Z")]
 """A code from a list of medicines, such as an NDC, a PZN or an RxNorm concept. May be empty."""
 AmendmentReason = Annotated[str, Meta(min_length=1, max_length=200)]
-"""Why a lot's expiry date was changed. All members can read it."""
+"""The reason that a lot's expiry date was changed. All members can read it."""
 EARLIER_DATES_MAX: Final = 8
 """The most earlier expiry dates that are kept for a lot: the first and the latest ones."""
 Doses = Annotated[int, Meta(ge=1, le=1_000_000)]

@@ -185,7 +185,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.lot_differs": Explanation(
             "The ledger knows this pack, but as part of another lot.",
-            "Compare the label with the supplier's file. If they agree, report the pack.",
+            "Compare the label with the supplier's file. If they agree, report it as suspect.",
         ),
         "supply.not_intake": Explanation(
             "An intake can only commission, pack, unpack and observe goods, and ship them to you.",
@@ -235,8 +235,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "supply.not_in_transit": Explanation(
             (
                 "The item is not in transit. It was never shipped, has already been received, or "
-                "the event mixes items in transit with others. A return can exceed what you gave "
-                "out, too."
+                "the event mixes items in transit with others. Or a return exceeds what you gave "
+                "out."
             ),
             (
                 "Check the item's location with GET /v1/items/{epc}. If an outside customer "

@@ -21,8 +21,8 @@ from ledger.supply.tallies import Tally
 
 
 def add_dispensing(context: EventContext, given: Tally) -> None:
-    """Adds the current event to the dispensing index of every lot in `given`. Without any,
-    the event gave away a container whose contents are not on the ledger, and may be anything."""
+    """Adds the current event to the dispensing index of every lot in `given`. If there is none, the
+    event dispensed a container with unknown contents, and is indexed under `ANY_GOODS`."""
     for content in given.contents() or (Content(ANY_GOODS, 1, None),):
         entry = DispensingEntry(content.pieces, content.amount)
         _write(context, content.item_class, context.number, entry)

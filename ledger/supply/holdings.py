@@ -111,8 +111,9 @@ def hold_amount(state: Overlay, item_class: str, location: str, *, held: bool) -
 def _count_unnamed(state: Overlay, member: str, lot: str, given: Mapping[Status, int]) -> int:
     """Adds the packs that were `given` by lot, in millionths, and returns the change in use.
 
-    A pack can be reported as dispensed and as administered, each by lot or by serial number. Only
-    what the other step does not explain counts, and no more than the packs that nobody has named.
+    A pack can be reported as dispensed and as administered, each by lot or by serial number. To
+    count it once, a report by lot counts only beyond the serialized packs of the other step, and
+    only up to the number of packs that were not given by serial number.
     """
     if (known := UNNAMED.get(state, member, lot)) is None and not given:
         return 0
@@ -265,10 +266,10 @@ class Moves:
             lot = LOT.get(request.state, item_class)
             if gtin is None:
                 continue
-            # Packaging is no stock, but it may have been shipped before its lot was marked.
+            # Packaging is not stock, but it may have been shipped before its lot was marked.
             is_stock = lot is None or not lot.is_packaging or (receiver and pieces < 0)
             lot_unit = sums.unit or self._units.get(item_class, "")
-            # Only the sender's own events change what it shipped. A receipt does not.
+            # Only the sender's own events, and not a receipt, change how much it has shipped.
             leaves = status == "exported" or receiver not in {None, member}
             is_use = status in _USED or (leaves and supplies and member == request.member)
             before = by_unit(sums.pieces - pieces, sums.count - count, lot_unit)

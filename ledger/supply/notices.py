@@ -47,7 +47,7 @@ def post(request: Request, action: NoticePost) -> None:
 def _has_usable(request: Request, subject: str, unit: str) -> bool:
     state, member, now_ms = request.state, request.member, request.block.timestamp_ms
     start = len(STOCKED.key(member, ""))
-    # A lot sorts before the lots whose names it begins, so the first entry decides for a lot.
+    # For a lot, only the first entry counts. Later ones are lots whose names start with its name.
     scanned = state.scan(STOCKED.key(member, subject), STOCKED)
     found = list(islice(scanned, LOTS_CHECKED_MAX + 1 if is_product(subject) else 1))
     for key, holding in found:

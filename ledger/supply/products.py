@@ -128,7 +128,7 @@ def _offer(
     is_owner = owner is not None and request.member == acting_for(request.state, owner)
     by_regulator = is_regulator(request)
     if by_regulator:
-        # Taking a key needs two members, because a GLN's owner receives confidential documents.
+        # A regulator cannot offer a key to itself, because a GLN's owner gets confidential events.
         is_permitted = is_owner or action.organization != request.member
     else:
         is_permitted = is_owner and not (previous is not None and previous.by_regulator)

@@ -18,7 +18,7 @@ class Tally:
         self.amounts: dict[str, int] = {}
         self.units: dict[str, str] = {}
         self.blocked: list[Content] = []
-        """The part that holds on items block. Only `EventContext.tally` adds to it."""
+        """The goods that are blocked by holds on items. Only `EventContext.tally` adds to it."""
         self.add(contents)
 
     def count(self, item_class: str, pieces: int = 1) -> None:

@@ -27,7 +27,7 @@ _LOTS_READ_MAX: Final = 64
 
 @dataclass(slots=True)
 class Flow:
-    """How one event changes a `UsageEntry`. `used` is negative for a return or a correction."""
+    """One event's change to a `UsageEntry`. `used` is negative for a return or a correction."""
 
     lots: int = 0
     used: int = 0

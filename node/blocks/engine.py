@@ -503,7 +503,7 @@ class Engine:
     async def _replay(self, block: Block, certificate: Certificate) -> Executed:
         """Executes a block that a quorum has decided, even if this node found it invalid as a
         proposal. Raises `Diverged` if the outcome differs from the hashes in its header, and
-        `OtherHistory` if it follows another block than the tip."""
+        `OtherHistory` if its parent is not the tip."""
         height = block.header.height
         if block.header.parent_hash != self.tip.hash:
             raise OtherHistory(

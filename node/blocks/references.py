@@ -1,8 +1,8 @@
 """Keeps the attachment store in step with the chain.
 
-The store has a position of its own, so it may be older or newer than the chain beside it. Up to
-that position, each attachment of a block is stored, awaited or left to other nodes, and each one
-with a tombstone is marked as erased.
+The store has a position of its own, so it may be older or newer than the chain. Up to that
+position, each attachment of a block is stored, awaited or left to other nodes, and each one with a
+tombstone is marked as erased.
 
 Readers therefore never have to look for a tombstone themselves.
 """
@@ -125,5 +125,5 @@ def catch_up_attachments(
 def _check_history(position: Position, header: Header) -> None:
     if position.contradicts(header):
         raise AttachmentsOfOtherHistory(
-            f"attachments/ has followed another block {header.height} than the one in data/"
+            f"attachments/ and data/ belong to different versions of block {header.height}"
         )

@@ -67,7 +67,7 @@ class ReadIndex:
         replica = self._replica()
         validators, tip = replica.tip.validators, replica.tip.header.height
         latest = self._rounds.get(self._begun)
-        # A round that only waits for a block must not delay the next, since one may always be due.
+        # Start the next round without waiting for blocks, since a busy chain always has one due.
         is_answered = latest is None or len(latest.heights) >= validators.quorum
         if is_answered and self._begun + 1 in self._rounds:
             self._begun += 1

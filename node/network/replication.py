@@ -72,7 +72,7 @@ OBJECT_READS_MEMBER_MAX: Final = 8
 POLL_S: Final = 0.1
 """How often to check whether a request for a missing attachment should be repeated."""
 OBTAIN_S: Final = 4.0
-"""How long a reader waits for attachments. A download that has begun continues afterward."""
+"""The time that a reader waits for attachments. A download that has begun continues afterward."""
 ROUND_S_MIN: Final = 0.5
 ROUND_S_MAX: Final = 30.0
 """The longest pause between scans for missing attachments, reached if none arrive."""

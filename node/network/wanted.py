@@ -251,7 +251,7 @@ class Wanted:
         if digest in self._urgent:
             want.backoff_s = BACKOFF_S_MIN
         elif want.owner in {COMMITTED, READ}:
-            # The store still lists it, or its reader asks again, so let others go first.
+            # It will be requested again by the store or its reader, so let others go first.
             self.forget(digest)
             return
         want.retry_at_s = now_s + want.backoff_s

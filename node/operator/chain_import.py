@@ -76,7 +76,7 @@ class ChainImport:
             if free < self._config.storage_reserve_bytes:
                 raise DiskFull(
                     f"{reader.place}: only {free >> 20} MiB of the disk are free",
-                    why="the disk is too small for the state, or the source sends a false one",
+                    why="the disk is too small for the state, or the source sends invalid data",
                     fix=f"enlarge the disk or use another source, and delete {self._store.path}",
                 )
             self._store.add_state(page)
@@ -88,8 +88,8 @@ class ChainImport:
         return self._store.finish(progress)
 
     def reject_state(self, progress: Callable[[int], None]) -> NoReturn:
-        """Raises `VerificationFailed` for the first false entry of the state. A header has only the
-        root, so finding the entry takes executing the blocks. `progress` gets each height."""
+        """Raises `VerificationFailed` for the first incorrect entry of the state. A header has only
+        the root, so finding the entry takes executing the blocks. `progress` gets each height."""
         store, genesis, last = self._store, self._genesis, self.tip.height
 
         def frames() -> Iterator[bytes]:

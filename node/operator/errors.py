@@ -435,8 +435,8 @@ class InvalidArgument(OperatorError):
 
 class OtherHistory(OperatorError):
     code, exit_code = "E071", Exit.INTEGRITY
-    cause = "other members have certified another history than this node's"
-    why = "validators returned to older copies and voted again, so the chain has forked"
+    cause = "other members have certified a history that differs from this node's"
+    why = "validators were restored from older copies and voted again, so the chain has forked"
     fix = (
         "keep data/ and attachments/, which may hold the only copy of acknowledged records, and "
         "agree with the other members on one history (docs/operating.md#resolve-a-fork)"
@@ -445,9 +445,9 @@ class OtherHistory(OperatorError):
 
 class AttachmentsOfOtherHistory(OperatorError):
     code, exit_code = "E072", Exit.INTEGRITY
-    cause = "attachments/ belongs to another history than data/"
+    cause = "attachments/ and data/ belong to different histories"
     why = (
-        "it comes from another network, or from before the members returned to older copies, so "
+        "it comes from another network, or from before the members restored older copies, so "
         "it may hold content that no erasure would reach"
     )
     fix = "move DIR/attachments out of DIR and start the node; it fetches the attachments again"
@@ -544,7 +544,7 @@ class ObjectsLeftBehind(OperatorError):
     why = "the node could neither serve nor erase the documents that it has moved there"
     fix = (
         "restore the setting; DIR/objects has its first value. To give up that store, delete its "
-        "objects, then DIR/objects and DIR/attachments; the node fetches all from its peers"
+        "objects, then DIR/objects and DIR/attachments; the node fetches the content from peers"
     )
 
 

@@ -32,7 +32,7 @@ STEPS: Final = 256
 SCRATCH_BYTES_MIN: Final = 256 << 20
 """The free space that the node's directory needs to hold the scratch directory."""
 LISTED_MAX: Final = 10
-"""How many damaged attachments are named."""
+"""The most damaged attachments that a report lists."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,12 +56,12 @@ def inspect_directory(
     found, warnings = attachments.found, []
     if chain.problem is None and found.get("height", 0) > chain.found.get("height", 0):
         warnings.append(
-            "attachments/ has followed blocks that data/ lacks. If they never return, no "
-            "erasure reaches their content, so delete DIR/attachments once it is recovered."
+            "attachments/ has content of blocks that data/ lacks, which no erasure reaches. If "
+            "those blocks are lost, recover any records that you need, then delete DIR/attachments."
         )
     if "unnamed_objects" in found:
         warnings.append(
-            "No known block names the unnamed objects, so no erasure reaches them. If the node "
+            "No known block refers to the unnamed objects, so no erasure reaches them. If the node "
             "has caught up, delete them from the object store once their records are recovered."
         )
     if warnings:

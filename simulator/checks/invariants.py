@@ -493,7 +493,7 @@ class AttachmentsStored(Invariant):
                     self.fail(machine.name, record.height, description)
 
     def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
-        """Checks that the node has restored the marks that a crash took."""
+        """Checks that the node has restored the attachments' commit marks that a crash lost."""
         del block_hash
         self._check_marked(machine, range(1, height + 1))
 

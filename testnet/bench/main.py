@@ -79,7 +79,7 @@ ITEMS_FROM: Final = 10_000
 """The number of items on the ledger at which the CPU time per EPCIS event is first measured."""
 TRACE_V: Final = 200.0
 STOCK_LIST_V: Final = 1_500.0
-"""100 ms at 15,000 verifications a second."""
+"""The target for a stock list, in verifications. It equals 100 ms at 15,000 a second."""
 RECALL_S: Final = 2.0
 PATIENT_RECORDS: Final = (100, 100_000)
 SEARCH_FACTOR: Final = 2.0
@@ -351,7 +351,7 @@ async def _long_chain(
 ) -> list[Figure]:
     size = int(LONG_CHAIN * scale)
     progress(f"measuring throughput after {size:,} transactions")
-    # The earlier measurements have committed three quarters of them.
+    # Earlier measurements have already committed three quarters of these transactions.
     await throughput(testnet, author, size // 4, 1)
     late = await throughput(testnet, author, size // 4, 1)
     return [_rate(f"transactions after {size:,}", late.transactions_per_s, late.meter, aim)]

@@ -43,7 +43,7 @@ async def search_cpu_ms(path: Path, sizes: tuple[int, ...], searches: int) -> li
         return [1_000 * each / (ROUNDS * searches) for each in spent_s]
     finally:
         stop_all(testnet)
-        node.kill()  # A node that is still starting is not stopped above.
+        node.kill()  # `stop_all` misses a node that is still starting.
         node.wait()
 
 

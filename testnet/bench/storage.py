@@ -29,7 +29,7 @@ async def bytes_per_record(path: Path, bundles: int) -> tuple[float, float, floa
         restarted = await asyncio.to_thread(restart, testnet, other)
         await await_ready(testnet, {other: restarted}, lambda _: None)
         before = [disk_bytes(testnet, name) for name in names]
-        await resources_per_s(testnet, author, bundles - 1)  # It posts one more to warm up.
+        await resources_per_s(testnet, author, bundles - 1)  # Posts one more as a warm-up.
         await await_agreement(testnet, 1, lambda _: None, WAIT_S)
         records = bundles * BUNDLE_RESOURCES
         return (

@@ -213,7 +213,7 @@ class Captures:
             candidates = await self._backend.in_thread(
                 partial(self._composer.recordings, event, code)
             )
-            with suppress(EpcisProblem):  # A different event has its ID.
+            with suppress(EpcisProblem):  # A different event may have the same ID.
                 if not candidates or (event.binding and not await self._uncommitted([event])):
                     continue
             for recording in candidates:

@@ -78,7 +78,7 @@ class Shipments:
     def _is_ours(self, opened: Opened) -> bool:
         entry = opened.entry
         is_shipping = is_effective(entry) and rule_of(entry).effect == "ship"
-        # The shipping in an intake is the supplier's.
+        # A shipping event in an intake describes the supplier's shipment, not ours.
         return is_shipping and not entry.vouched and entry.organization == self.submitter.member
 
     def _write(
@@ -109,7 +109,7 @@ class Shipments:
         for amount in (each for load in loads for each in load.amounts):
             amounts.setdefault(amount.item_class, []).append(amount)
         for lot in amounts:
-            # Amounts have no identity, so any of them may be the ones that were vouched for.
+            # Amounts have no serial numbers, so any of them may be the ones that were vouched for.
             vouched = any(store.state.scan(VOUCHED.prefix_for(lot)))
             groups.setdefault((origins[lot], lot, vouched), [])
         made = list[FileEvent]()
@@ -169,7 +169,7 @@ class _Documents:
         self.prefixes = set[str]()
         self._hidden = dict[str, Identifier]()
         for each in opened:
-            with suppress(InvalidMessage, ValueError):  # Another member may have sealed anything.
+            with suppress(InvalidMessage, ValueError):  # Another member's event may be malformed.
                 (self.events[each.number],) = parse_document(each.document).events
         for event in self.events.values():
             keys = products.readable(event)

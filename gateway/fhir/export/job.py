@@ -138,14 +138,14 @@ class _Run:
                 patient = self._waiting.pop()
                 try:
                     batch += self._plans(permissions, patient)
-                except TooLarge as error:  # One patient's many categories must not stop the rest.
+                except TooLarge as error:  # One oversized patient must not stop the export.
                     record, _ = next(RECORD.scan(permissions.state, patient))
                     self._omit(Listed(record, 0, b""), error)
         return batch
 
     def _plans(self, permissions: Permissions, patient: bytes) -> list[tuple[ReadPlan, int]]:
-        """Returns the read and current version of each record to open. If any record has changed,
-        that includes the others, because one of them is the Patient that it must refer to."""
+        """Returns the read plan and current version of each of a patient's records, or nothing if
+        none has changed. The unchanged ones are needed to find the patient's Patient record."""
         if not is_included(self._job, permissions, patient):
             return []
         if permissions.widened_ms(patient) > self._since_ms:
@@ -191,7 +191,7 @@ class _Run:
         job, owner, resource = self._job, owner_of(line.record), resource_of(opened)
         kind, is_deleted = str(resource["resourceType"]), opened.entry.version != line.version
         is_public = owner in self._organizations
-        # Another member's software can seal anything.
+        # Another member's software may have stored an invalid or forged resource.
         if kind not in SUPPORTED or is_ledgers(resource) or (is_public and kind == "Patient"):
             raise Unreadable("fhir.not_a_resource")
         if not is_deleted:
@@ -209,7 +209,7 @@ class _Run:
             self._add(job.files.setdefault(DELETED if is_deleted else kind, File()), line)
 
     def _omit(self, line: Listed, error: ReadError) -> None:
-        # An error tells a client to run the export again, which helps only if the cause can pass.
+        # An error makes a client run the export again, which helps only if the cause is temporary.
         issue = to_problem(error).issues[0]
         issue = issue if isinstance(error, Unavailable) else replace(issue, severity="warning")
         self._add(self._job.omitted.setdefault(issue, File()), line)

@@ -43,7 +43,7 @@ class Job:
     id: str
     requester: Requester
     key: bytes
-    """The key of the service's hashes."""
+    """The key with which this service's ids are hashed."""
     url: str
     groups: tuple[str, ...]
     types: frozenset[str]
@@ -63,7 +63,7 @@ class Job:
     notices: list[Issue] = field(default_factory=list)
 
     def rank(self, named: bytes) -> str:
-        """Returns a sort key for an owner or record. The order of ids would match the chain's."""
+        """Returns a sort key for an owner or record that hides its order on the chain."""
         return hashed(self.key, named.hex())
 
 

@@ -157,8 +157,6 @@ def _url(context: RequestContext, job: Job) -> str:
 
 
 class _Files:
-    """Produces the content of a job's files."""
-
     def __init__(self, context: RequestContext, job: Job) -> None:
         self._context, self._job, self._gateway = context, job, context.gateway
 

@@ -1,4 +1,4 @@
-"""Removes from a resource what leads back to the chain. Its content still identifies people."""
+"""Removes the data that links a resource to the chain. Its content still identifies people."""
 
 import hmac
 import re
@@ -21,7 +21,7 @@ _HEX: Final = re.compile(r"([0-9a-fA-F]{32,})(?:/_history/[0-9]+)?")
 _BASE64: Final = re.compile(r"(?![0-9a-f]{64}\b)(?<![A-Za-z0-9.-])[A-Za-z0-9.-]{43,}")
 """The ids of Consents, AuditEvents and Provenances, which also start with a pseudonym."""
 _PREFIX_MAX: Final = 16
-"""The most characters of an id's alphabet that may precede it, as in a URL's `%2F`."""
+"""The most id-like characters that can directly precede an id, such as the `2F` in `%2F`."""
 
 
 def hashed(key: bytes, text: str) -> str:

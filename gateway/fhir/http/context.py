@@ -247,7 +247,7 @@ class RequestContext:
 
     async def pseudonyms(self, patients: Collection[bytes]) -> tuple[bytes, ...]:
         """Returns `patients` with those who were merged with them, and notes joins in `omitted`.
-        Call it before fetching their records, because a move can end in between."""
+        Call it before fetching their records, because a join can finish moving them in between."""
         if self.requester.is_app and not all(map(self.requester.may_ask_about, patients)):
             return tuple(patients)  # Even a warning would reveal something about another patient.
 
@@ -295,7 +295,7 @@ class RequestContext:
         only = self.searchable if logged_only else None
         with self.gateway.record_index.view(self.requester, only) as view:
             self.omitted.undecided |= view.row_filter.incomplete
-            # Even for the author's own records, research and apps rest on a consent.
+            # Research and apps need a consent even for this organization's own records.
             needs_consent = self.requester.purpose == RESEARCH or self.requester.is_app
             own = b"" if needs_consent else self.gateway.submitter.owner
             yield view.written_by(own, with_public=True) if self.omitted.unconfirmed else view
@@ -405,7 +405,7 @@ def as_handler(
         caller = call.authenticated
         purpose = purpose_of(call.request) if caller.consent is None else APP_PURPOSE
         if caller.consent is not None:
-            # The ledger decides a read by the app's consents, not by the approving key or proxy.
+            # The ledger checks only the app's consents, so its approval must be checked here.
             if not await call.is_current():
                 cause = "this node cannot reach enough validators to confirm the app's connection"
                 raise Busy("quorum.out_of_reach", cause)

@@ -89,8 +89,8 @@ def follows_references(query: Query) -> bool:
 
 
 def note_unopened(context: RequestContext, view: View, query: Query, opened: set[bytes]) -> None:
-    """Adds a warning if `query` reaches records through a patient's details, and those match nobody
-    or somebody whose records are neither all indexed nor just `opened`. Blocking."""
+    """Adds a warning if a search by a patient's details may miss records: the details match nobody,
+    or a patient whose records are neither all indexed nor just `opened`. Blocking."""
     details = tuple(one for each in query.criteria for one in _details(query.type, each))
     if not is_indirect(query) or not (details or query.type == "Patient"):
         return
@@ -179,8 +179,8 @@ def is_lookup(query: Query) -> bool:
 
 
 def is_unlogged(context: RequestContext, query: Query) -> bool:
-    """Returns whether the result of `query` can depend on patients who have not been logged, in the
-    context in which the patients whom it names are logged."""
+    """Returns whether the result of `query` can depend on patients whose access is not logged, even
+    after the accesses to the patients whom it names have been logged."""
     return context.searchable is None or is_lookup(query)
 
 

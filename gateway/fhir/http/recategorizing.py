@@ -34,7 +34,7 @@ _FOLLOWERS: Final = (
     ("Provenance", "entity"),
     ("AuditEvent", "entity"),
 )
-"""The types that follow a record into restriction, with the search parameter that names it."""
+"""The types that are restricted along with their target, each with its search parameter."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -125,8 +125,8 @@ def _proposal(
 
 
 def still_cited(gateway: Gateway, opened: Opened, content: bytes) -> bytes:
-    """Returns the `content` that replaces `opened`. If both are the same proposed care plan, it is
-    marked so that the patient's response still belongs to it. Does blocking I/O."""
+    """Returns `content`, the update of `opened`. If both are the same proposed care plan, adds a
+    mark that keeps the patient's response attached to it. Does blocking I/O."""
     if b"CarePlan" not in opened.content:
         return content
     try:

@@ -25,17 +25,17 @@ RESOURCES_MAX: Final = 450
 BYTES_MAX: Final = 1 << 20
 """The most resources and bytes in a transaction, unless one resource or cycle has more."""
 SHARED_BYTES_MAX: Final = 150_000
-"""The most bytes of patients who share a transaction. Encrypted, that still travels with it, so
-the other nodes need not fetch each record."""
+"""The most bytes in a transaction with several patients. Up to this size, the encrypted records are
+sent inline, so the other nodes need not fetch each one."""
 CONCURRENT_REQUESTS: Final = 4
 KEY_BYTES: Final = 32
 _REJECTED: Final = (400, 403, 404, 405, 409, 410, 412, 413, 422)
 _FATAL: Final = ("auth.", "http.no_such_path", "organization.", "sender.")
-"""The beginnings of error codes that no other resource would escape."""
+"""The prefixes of the error codes that would reject every resource, and so end the import."""
 _MAY_PASS: Final = frozenset(
     {"reference.unknown", "reference.in_use", "reference.not_identifying", "condition.none"}
 )
-"""The error codes that writing or deleting another resource may cure."""
+"""The error codes that may no longer apply once another resource is written or deleted."""
 _KNOWN: Final = "patient.other_id"
 _ENTRY: Final = re.compile(r"Bundle\.entry\[(\d+)\](?:\.resource)?\.?(.*)")
 _NEXT_OWNERS: Final = """
@@ -104,7 +104,8 @@ class Sender:
             owners, count, size = [], 0, 0
             for owner, more, more_bytes, has_patient in found:
                 count, size = count + more, size + more_bytes
-                # The gateway gives what names nobody to a transaction's only Patient.
+                # The gateway assigns a resource without a subject to the transaction's only
+                # Patient, so owners with and without a Patient must not share a transaction.
                 is_alike = has_patient == found[0][3]
                 if owners and (not is_alike or count > RESOURCES_MAX or size > SHARED_BYTES_MAX):
                     break
@@ -131,7 +132,7 @@ class Sender:
             rows += [each for each in rows if each.name in known]
             places = [_ENTRY.match(each["expression"][0]) for each in issues]
             parts = [list(it) for _, it in groupby(cycles, lambda cycle: cycle[0].owner)]
-            if len(parts) == 1 and not all(places):  # Halving finds the cause, or makes it fit.
+            if len(parts) == 1 and not all(places):  # Halve it to find the cause or to fit.
                 parts = [
                     it for it in (cycles[: len(cycles) // 2], cycles[len(cycles) // 2 :]) if it
                 ]
@@ -187,7 +188,7 @@ class Sender:
         return entry | {"fullUrl": row.name} if row.type == "Binary" else entry
 
     def _fail(self, row: Row, cycle: list[Row], code: str, problem: str) -> None:
-        """Takes a rejected resource out of the import, with those that cannot be without it."""
+        """Removes a rejected resource from the import, along with those that depend on it."""
         is_erased = code.endswith(".erased")
         if not self._spool.queued([row]):
             return
@@ -197,7 +198,7 @@ class Sender:
         rows = [row] if is_erased else cycle
         failed: Iterator[tuple[Row, str]] = ((each, problem) for each in rows)
         if code == "patient.erased" or any(each.name == row.owner for each in rows):
-            # The rest might be filed under another person, or register an erased one again.
+            # The patient's other resources could be misfiled, or register an erased patient again.
             rest = "import.patient_rejected: the resource's Patient was rejected"
             failed = chain(failed, ((each, rest) for each in self._spool.of_owner(row.owner)))
         for each, text in failed:
@@ -216,7 +217,7 @@ class Sender:
 
 
 def _alias(patient: Row) -> Resource:
-    """Returns the entry that gives a known patient the name that their Patient cannot have."""
+    """Returns an entry that makes the imported Patient's id an alias of a known patient."""
     alias = PATIENT_ALIAS + patient.name.partition("/")[2]
     resource: Resource = {
         "resourceType": "Basic",

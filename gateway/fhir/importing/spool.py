@@ -45,7 +45,7 @@ ORGANIZATION: Final = ""
 """The `owner` of the organization's own resources. Any other owner stands for a patient."""
 Report = Callable[[str, str], None]
 """A function that receives the place of a rejected resource, and the error's code and text."""
-# The input is parsed strictly only once.
+# `load` has already validated the input, so this decoder need not be strict.
 _DECODER: Final = json.JSONDecoder(parse_float=Number, parse_int=Number)
 
 # A resource's `name` is `Type/id` at the gateway. Its `state` goes from `new` through `queued` to
@@ -102,7 +102,8 @@ _USERS: Final = """
 SELECT min(owner), max(owner) FROM link JOIN resource ON name = source
     WHERE target = ? AND owner <> ''
 """
-# The gateway judges an identifier of two resources. Two entries' name must lead nowhere.
+# If two resources share an identifier, the gateway resolves it. If two entries of a Bundle share a
+# name, references to that name must not resolve.
 _ADD_ALIAS: Final = """
 INSERT INTO alias VALUES (?, ?, ?) ON CONFLICT DO UPDATE
     SET name = iif(scope = '', NULL, excluded.name || '-ambiguous') WHERE name <> excluded.name
@@ -151,8 +152,8 @@ class Spool:
         self._report(place, problem)
 
     def load(self, root: Path, advance: Callable[[], None]) -> None:
-        """Reads the files under `root` and decides whose each resource is. If a resource occurs
-        twice, the later one counts. Calls `advance` after each one."""
+        """Reads the files under `root` and determines the owner of each resource. If a resource
+        occurs twice, the later one counts. Calls `advance` after each one."""
         for path, name in data_files(root).items():
             for item in items(path, name):
                 try:
@@ -229,7 +230,7 @@ class Spool:
             name = self._name(kind, fhir_id)
         elif item.scope is not None and url:
             name = self._name(kind, f"{item.scope} {url}")
-        elif item.scope is not None:  # By position, another day's file would replace it.
+        elif item.scope is not None:  # A name by position could collide with a later file's.
             content = self._name(kind, f"{item.scope} {compact(resource).decode()}")
             name = self._name(kind, f"{content} {self.run(_COUNT_UNNAMED, content)[0][0]}")
         elif kind not in SUPPORTED:  # Such as the OperationOutcomes in an export's `error` files.
@@ -237,7 +238,7 @@ class Spool:
         else:
             raise InvalidMessage("import.no_id", "", "a resource in NDJSON needs a valid id")
         aliases = [(item.scope, str(it)) for it in (url, f"{kind}/{fhir_id}") if it and item.scope]
-        if kind == "Patient" and to_record(str(fhir_id)):  # Medlock also refers to pseudonyms.
+        if kind == "Patient" and to_record(str(fhir_id)):  # Medlock exports use pseudonyms too.
             aliases.append(("", f"Patient/{str(fhir_id)[:32]}"))
         if kind == "Patient" or kind in SHAREABLE_TYPES:
             prefix = "~Patient" if kind == "Patient" else kind

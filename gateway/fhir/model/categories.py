@@ -131,7 +131,7 @@ def _with_trails(
     written: Mapping[bytes, Step], found: dict[bytes, bytes | None], stored: Stored
 ) -> dict[bytes, bytes | None]:
     trails = {record: step for record, step in written.items() if step.type in TRAILS}
-    while trails:  # One of them may report on another.
+    while trails:  # One Provenance or AuditEvent may report on another.
         chosen = {it: _trail_category(it, step, found, stored) for it, step in trails.items()}
         if chosen.items() <= found.items():
             break
@@ -142,8 +142,8 @@ def _with_trails(
 def _trail_category(
     record: bytes, step: Step, found: Mapping[bytes, bytes | None], stored: Stored
 ) -> bytes | None:
-    """Returns a category for a Provenance or AuditEvent whose readers may know all of its targets.
-    The emergency summary hides nothing, so it counts as the general category."""
+    """Returns a category for a Provenance or AuditEvent, such that everyone who can read it may
+    know of all its targets. The emergency summary is no secret, so it counts as general."""
     restricted, theirs = restricted_category(owner_of(record)), set[bytes | None]()
     for each in (*_records(step.resource, "target"), *_records(step.resource, "entity.what")):
         category = found[each] if each in found else stored.category(each)

@@ -127,8 +127,8 @@ def says_less(current: Demographics, new: Demographics, systems: Collection[str]
 
 
 def _implies(detail: str, precise: Collection[str], vague: Collection[str]) -> bool:
-    """Returns whether any `precise` value equals a `vague` one or, like a full date or given name,
-    starts with it."""
+    """Returns whether any `precise` value equals a `vague` one. For birth dates and given names, it
+    is enough to start with one."""
     if detail in {"birthDate", "name.given"}:
         return any(each.startswith(tuple(vague)) for each in precise)
     return not set(precise).isdisjoint(vague)

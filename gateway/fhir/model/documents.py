@@ -1,4 +1,4 @@
-"""Finds out whom a document Bundle (FHIR R4 §3.3) is about. References in a document resolve only
+"""Identifies the patient of a document Bundle (FHIR R4 §3.3). References in a document resolve only
 within it, so only a patient number can tie it to a patient on this server."""
 
 from collections.abc import Callable, Iterable

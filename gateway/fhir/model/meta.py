@@ -43,8 +43,8 @@ def without_server_elements(resource: Resource) -> Resource:
 
 
 def with_origin(resource: Resource) -> Resource:
-    """Returns a record with the tag that tells it from the ledger's Consents and AuditEvents. The
-    tag comes first, because only so many tags are indexed."""
+    """Returns a record with the tag that distinguishes it from the ledger's Consents and
+    AuditEvents. The tag comes first, because only so many tags are indexed."""
     if resource.get("resourceType") not in ("AuditEvent", "Consent"):
         return resource
     tags = [each for _, each in objects_at(resource, ("meta.tag",)) if each != NOT_ENFORCED]
@@ -52,7 +52,7 @@ def with_origin(resource: Resource) -> Resource:
 
 
 def is_ledgers(resource: Resource) -> bool:
-    """Returns whether a resource claims to be one of the ledger's, and so is no record."""
+    """Returns whether a resource claims to be built from the ledger, and so cannot be a record."""
     return is_privacy_consent(resource) or any(
         resource.get("resourceType") == kind and each.get(name) == mark
         for kind, path, name, mark in _LEDGER_MARKS
@@ -82,6 +82,5 @@ def with_server_elements(
 
 
 def with_meta(resource: Resource, **elements: Value) -> Resource:
-    """Returns `resource` with `elements` set in its `meta`."""
     meta = resource.get("meta")
     return {**resource, "meta": {**(meta if isinstance(meta, dict) else {}), **elements}}

@@ -116,8 +116,8 @@ class People(Protocol):
         ...
 
     def described(self, patient: Resource, entry: Entry) -> Collection[int | bytes]:
-        """Returns the patients who have a number of `patient`, the Patient in the document `entry`,
-        like `numbered`. Raises `FhirProblem` (409) if they are another person."""
+        """Like `numbered`, but for the numbers of `patient`, the Patient in the document `entry`.
+        Raises `FhirProblem` (409) if a number belongs to another person."""
         ...
 
     def duplicate_of(self, entry: Entry) -> tuple[str, bool] | None:
@@ -418,7 +418,7 @@ class Ownership:
         resource = self._written[index].resource or {}
         if person == OwnOrganization():
             self._check_names_nobody(resource, here)
-        # An import marks what only one patient uses in its files, but that may be public already.
+        # An import tags a resource PRIVATE if one patient uses it, but it may already be public.
         is_public = has_tag(resource, PUBLIC) or (is_update and has_tag(resource, PRIVATE))
         if person == OwnOrganization() and is_revealing(resource) and not is_public:
             cause = "every member could read this Device or Medication, which names no patient"
@@ -443,8 +443,8 @@ class Ownership:
         return self._numbered(mention) is not None
 
     def _check_matches(self, index: int, person: Owner | None) -> None:
-        """Raises `FhirProblem` (409) if a condition found another patient's resource, and only the
-        context tells whose resource was meant. A reference by id may point to anyone's resource."""
+        """Raises `FhirProblem` (409) if a condition matched a resource that belongs to someone
+        other than the bundle's patient. A reference by id may point to anyone's resource."""
         entry = self._written[index]
         if self._is_bare_match(index) and self._persons and person not in self._persons:
             raise _matched_another(entry.resource_expression)

@@ -46,7 +46,8 @@ class _Rewriting:
     issues: list[Issue] = field(default_factory=list)
 
     def object(self, value: Value, definition: Definition, path: str) -> Value:
-        if not isinstance(value, dict) or definition.name == "Bundle":  # A document is complete.
+        # References in a document Bundle resolve only within it, so they stay as they are.
+        if not isinstance(value, dict) or definition.name == "Bundle":
             return value
         members = {
             name: self.member(name, member, definition, path) for name, member in value.items()

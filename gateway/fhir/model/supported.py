@@ -73,7 +73,7 @@ SUPPORTED: Final[Mapping[str, Support]] = MappingProxyType(
         ),
         "Consent": Support(
             _RECORD,
-            "The scope patient-privacy is the ledger's: only the patient can grant or revoke such "
+            "The ledger owns the scope patient-privacy: only the patient can grant or revoke such "
             "a Consent, and posting one creates an access request. Other Consents are stored as "
             "documents with the tag not-enforced.",
         ),

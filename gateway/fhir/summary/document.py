@@ -219,7 +219,7 @@ class Summary:
 
 
 def _texts(name: str, value: Value) -> list[str]:
-    """Returns the words for a person to read for the `value` of the element `name`."""
+    """Returns the human-readable text for the `value` of the element `name`."""
     found: list[str] = []
     match value:
         case bool():

@@ -324,7 +324,7 @@ class EventContext:
             each.item_class: f"quantities[{index}].amount"
             for index, each in enumerate(self.action.quantities)
         }
-        # Nobody knows which goods are missing, so the held ones may still be in stock.
+        # A loss does not say which goods are missing, so assume that those on hold are still here.
         is_loss = self.action.disposition == "unknown" and self.rule.effect == "finish"
         held_first = self.action.declares_error or not is_loss
         self.moves.write(self.request, fields, held_too=self._moves_held, held_first=held_first)

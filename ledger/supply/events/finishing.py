@@ -166,7 +166,7 @@ def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]
         if not may_be_held:
             context.check_free(item, entry)
         if status == "decommissioned" and entry.contains and not is_empty(context.container(item)):
-            # Only the label would end, so the contents are put on hold until they are unpacked.
+            # Only the container is decommissioned, so its contents go on hold until unpacked.
             waits = True
         if waits:
             # With no single prior status, the event is irreversible. Its holds can be lifted.

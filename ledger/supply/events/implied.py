@@ -1,4 +1,4 @@
-"""Fills in the steps that an event leaves out, and sets aside what it only repeats.
+"""Performs the steps that an event omits, and skips those that the ledger already has.
 
 Events report what has already happened. If a member uses goods that are still packed, or still on
 their way to it, it could have captured the unpacking or the receipt itself, so these are implied.
@@ -143,7 +143,7 @@ class _Steps:
         parent = context.action.parent if effect in PACKING else None
         for each in found:
             if each.item == parent:
-                continue  # The rule needs its parent, and rejects one that is among the contents.
+                continue  # The rule needs the parent, and rejects it if it is also a child.
             if self._repeats(each) or self._moves_with(each, subjects):
                 context.skipped[each.item] = None
             elif effect not in {"commission", "unpack", "detach"}:
@@ -161,7 +161,7 @@ class _Steps:
         self._receive()
 
     def _unusual(self, items: Iterable[str]) -> list[Custody]:
-        """Returns the custody of those `items` that may need an implied step, or be repeated."""
+        """Returns the custody of those `items` that may need an implied step or may be skipped."""
         state, member = self._context.state, self._context.organization
         may_repeat = self._effect in {"commission", "unpack", "detach", *_ARRIVING}
         found = []
@@ -197,7 +197,7 @@ class _Steps:
                 is_out = action.parent not in found.containers
                 repeats = is_out and (not found.containers or self._is_late(found))
             case "ship":
-                # Amounts have no identity, so a repeated event would ship them twice.
+                # Amounts have no serial numbers, so a repeated event would ship them twice.
                 repeats = not action.quantities and action.receiver is not None
                 repeats = repeats and receiver == action.receiver
             case "receive" | "accept" | "void":
@@ -386,7 +386,8 @@ def _has_expiry(context: EventContext, item_class: str) -> bool:
 
 
 def _is_stated(context: EventContext, quantity: ClassQuantity) -> bool:
-    """Returns True if the event commissions a quantity of another's product that the member has."""
+    """Returns True if the event commissions an amount that the member already has in stock, of
+    another manufacturer's product."""
     state, member, item_class = context.state, context.organization, quantity.item_class
     if context.rule.effect != "commission" or context.action.vouched:
         return False
@@ -400,8 +401,8 @@ def _is_stated(context: EventContext, quantity: ClassQuantity) -> bool:
 
 
 def _is_given_by_lot(context: EventContext, item_class: str) -> bool:
-    """Returns True if a site dispenses from a lot of which it has, had or is to receive only
-    serialized packs. The ledger cannot tell which pack was used, so the event moves nothing."""
+    """Returns True if the member dispenses by lot, but its past, current and incoming goods of the
+    lot are all serialized. The pack that was used is unknown, so the event moves nothing."""
     if context.rule.who != "dispenser" or context.action.parent is not None:
         return False
     places = (location_of(context.organization, status) for status in get_args(Status))

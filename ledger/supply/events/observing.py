@@ -34,9 +34,9 @@ def observe(context: EventContext) -> None:
 
 
 def skip_strays(context: EventContext) -> None:
-    """Makes a report against goods skip what the organization cannot report on, such as unknown,
-    used or another member's packs, so that it holds the rest. If there is no rest, nothing is
-    skipped, and the event is rejected."""
+    """Makes a report of unusable goods skip those that the organization cannot report on, such as
+    unknown, used or another member's packs, so that the rest still go on quality hold. If no goods
+    would remain, nothing is skipped, and the event is rejected."""
     action = context.action
     if context.rule.effect != "observe" or not (context.verdict == "hold" or is_outside(context)):
         return

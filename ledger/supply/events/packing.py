@@ -65,9 +65,10 @@ def link_packaging(context: EventContext, change: int, *, is_new: bool = False) 
     """Marks the lot of the event's parent as packaging, and links it to the lots that the event
     packs, so that its recall reaches them. A `change` of -1 undoes that.
 
-    Only the member's own products count, or it could recall any lot by packing one pack of it.
-    An intake links packaging levels of one trade item. It counts only a case that the member
-    vouched for and fills for the first time (`is_new`), or it could hide other members' stock.
+    Only the member's own products count, because it could otherwise recall any lot by packing one
+    pack of it. An intake links packaging levels of one trade item. It counts only a case that the
+    member vouched for and fills for the first time (`is_new`), so that nobody can hide other
+    members' stock.
     """
     state, member = context.state, context.organization
     parent = context.known(parent_of(context))

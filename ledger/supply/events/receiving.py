@@ -221,7 +221,7 @@ class Arrivals:
             lots += len(arrival.carried.classes()) + len(arrival.loose.classes())
             self._write(number, arrival)
         context.check_lots(lots)
-        # An implied receipt stands, so an event that confirms one cannot be reversed.
+        # An implied receipt is never reversed, so neither is an event that confirms one.
         if len(numbers) == 1 and not self._confirms:
             context.shipment = numbers[0]
 

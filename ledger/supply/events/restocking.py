@@ -20,7 +20,7 @@ from ledger.supply.tallies import Tally
 _RETURNED_FROM: Final[tuple[Status, ...]] = ("dispensed", "decommissioned")
 """The statuses from which an amount comes back from within the organization, in order."""
 _FOUND_IN: Final[tuple[Status, ...]] = ("decommissioned", "dispensed", "exported")
-"""The same for the surplus of a count, which most likely corrects an earlier write-off."""
+"""The statuses from which the surplus of a count comes back, the likeliest first."""
 
 
 class Restock:

@@ -139,7 +139,7 @@ TABLE: Final[tuple[Row, ...]] = (
 )
 
 INTAKE_EFFECTS: Final = ("commission", "pack", "unpack", "observe", "ship")
-"""What a supplier's file may do. Its shipping must be addressed to the member that takes it in."""
+"""The effects permitted in a supplier's file. A shipment must go to the member that takes it in."""
 
 RETURNED: Final = "returned"
 """The EPCIS disposition (condition of goods) for returns, which may ship despite a quality hold."""

@@ -60,7 +60,7 @@ def undo(context: EventContext) -> int | None:
         picked = load_steps(context, number.number)
         if not is_repeat(context):
             _reverse(context, number.number, entry)
-        # An implied receipt stands, because a later receipt may have been skipped as a repeat.
+        # An implied receipt is not reversed, because a later one may have been skipped as a repeat.
         if picked:
             context.settle()  # Putting items back needs the counts after the reversal.
         for container, items in picked.items():

@@ -66,7 +66,7 @@ def _set(state: Overlay, item: Item, holds: int) -> None:
     # The item and the counts in all of its containers must change together.
     state.write(ITEM.key(item), ITEM, replace(entry, holds=holds))
     change = int(holds != 0) - int(entry.holds != 0)
-    # Goods that a hold further inside blocks stay blocked either way.
+    # Goods that have their own hold inside this item stay blocked either way.
     changed = Tally(blocked_in(state, item, replace(entry, holds=1)))
     changed.add(blocked_in(state, item, replace(entry, holds=0)), -1)
     goods = changed.contents() if change else ()

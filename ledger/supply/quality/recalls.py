@@ -101,9 +101,9 @@ def _as_voucher(request: Request, recalled: Recalled, item_class: str, field: st
 
 
 def _inherited(state: Overlay, recall: bytes, source: CoveredEntry, outcome: str) -> Recalled:
-    """Returns the mark for the lot `outcome`, made from `source` or packed in it. The recall of a
-    member that vouched for only part of `source`, or for cases, covers that lot, so that its
-    holders are alerted, but holds only what the member vouched for."""
+    """Returns the recall mark for the lot `outcome`, made from `source` or packed in it. If the
+    recalling member vouched for only part of `source`, or only for cases, the recall alerts all
+    holders of `outcome`, but blocks only the goods that the member vouched for."""
     name = source.item_class
     # Derived goods without a lot number are named like their product, but are marked as a lot.
     is_named_product = source.source is None and is_product(name)

@@ -56,7 +56,7 @@ def request_verification(request: Request, action: VerificationRequest) -> None:
 
 
 def _verifier(request: Request, item: str, entry: ItemEntry | None) -> str | None:
-    """Returns the member that answers for an item. A regulator can answer its own request about a
+    """Returns the member that must verify an item. A regulator can answer its own request about a
     product without a manufacturer, whose goods could otherwise never be cleared of suspicion."""
     product = product_of(request.state, item)
     if product is not None and product.manufacturer is None and is_regulator(request):

@@ -33,7 +33,7 @@ class Inventory(NamedTuple):
 
 def inventory_of(state: StateReader, item_class: str, after: str = "") -> Iterator[Inventory]:
     """Yields a lot's quantity at each location, in name order, starting after location `after`.
-    Packaging is no stock, so it yields nothing."""
+    Packaging is not stock, so it yields nothing."""
     lot = LOT.get(decoded(state), item_class)
     if lot is not None and lot.is_packaging:
         return

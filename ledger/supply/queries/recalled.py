@@ -38,8 +38,8 @@ _PIECE: Final = 10**-EXPONENT_MIN
 
 
 Caution = Literal["refused", "lot_unknown", "no_patient"]
-"""Why a dispensing needs a closer look: the event was only recorded, its lot may not be the
-recalled one, or the goods went to a ward."""
+"""The reason to check a dispensing: the event was only recorded, its lot may not be the recalled
+one, or the goods went to a ward."""
 
 
 class DispensingCursor(NamedTuple):
@@ -141,8 +141,8 @@ def covered_lots(
 def searched_lots(
     state: StateReader, recall: bytes, position: int = 0, after: str = ""
 ) -> Iterator[tuple[int, str, bool]]:
-    """Yields what `covered_lots` does, with True. With False, it also yields the wider classes that
-    index events whose lot is unknown: first `ANY_GOODS`, and each product before its first lot."""
+    """Yields each result of `covered_lots` with True, and with False the wider classes that index
+    events whose lot is unknown: first `ANY_GOODS`, then each product before its first lot."""
     if position == 0 and after < ANY_GOODS:
         yield 0, ANY_GOODS, False
     entries = [(at, each.item_class) for at, each in covered(state, recall)]

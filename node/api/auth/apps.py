@@ -1,4 +1,4 @@
-"""What the token endpoint needs to know about patients' apps, whose connections a gateway keeps."""
+"""The token endpoint's interface to patients' apps, whose connections a gateway stores."""
 
 from collections.abc import Mapping
 from typing import Final, Protocol

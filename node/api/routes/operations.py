@@ -68,7 +68,7 @@ _FOR_APPS: Final = {
         *("permission-patient", "permission-offline"),
     ),
 }
-"""What a node with a gateway adds to its SMART configuration."""
+"""The fields that a node with a gateway adds to its SMART configuration."""
 
 
 class CutLinks(Record, frozen=True):

@@ -189,7 +189,7 @@ async def get_identity_change(call: Call) -> ListedChange:
     change = call.arguments["id"]
     found = await read_state(call, lambda state: IDENTITY_CHANGE.get(decoded(state), change))
     entry = or_404(found, "change", "path.id")
-    # The caller's own ID comes first, because only that needs no quorum.
+    # Try the caller's own ID first, because it is the only one that needs no quorum.
     for patient in sorted(entry.patients, key=lambda it: it != call.authenticated.principal):
         is_proposer = entry.proposer.principal == call.authenticated.principal
         if is_proposer or await _may_see_changes(call, patient):

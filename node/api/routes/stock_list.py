@@ -135,7 +135,7 @@ def _row(
         elif quantity and rate:
             points.append((days, left - quantity))
         left -= quantity
-    # Anyone can join a group and announce a delivery, which must not rename what the member uses.
+    # Name a group after a product in use, because any manufacturer can add a product to it.
     first = max(products, key=lambda each: (any(each.usage.used), bool(each.lots))).entry
     return StockRow(
         member,

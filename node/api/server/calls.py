@@ -47,7 +47,8 @@ JSON: Final = "application/json"
 CHAIN_BYTES: Final = 16
 """How many bytes of the genesis hash appear in the path of the token endpoint."""
 CONFIRM_TRIES_MAX: Final = 5
-"""How often a request asks the validators, for a second each, whether this node is current."""
+"""The most attempts, of one second each, to confirm with the validators that this node is
+current."""
 
 
 class Slots:

@@ -102,7 +102,7 @@ def test_refused_dispensings_are_recorded_and_marked(cli: SupplyCommands) -> Non
     text = cli.output(
         "supply", "recall", "patients", recall, "--patients", file, "--as", "hospital-a"
     )
-    assert "carl; refused by the ledger: check; possibly affected" in text
+    assert "carl; rejected by the ledger (verify it); possibly affected" in text
     assert "ask the ward" in text
 
 

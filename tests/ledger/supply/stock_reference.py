@@ -126,7 +126,7 @@ class StockReference:
         self._day = today
 
     def rows(self, who: str, now_ms: int) -> dict[str, tuple[Fraction | int | None, ...]]:
-        """Returns (usable, held, on the way, use a day, days of supply, will expire) by product."""
+        """Returns (usable, held, on the way, daily use, days of supply, will expire) by product."""
         self._pass_days(now_ms)
         goods, found = self.goods(), {}
         damaged = Counter(self.packs[each] for each in self.damaged)

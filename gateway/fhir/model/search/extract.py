@@ -54,7 +54,7 @@ _NAME_PARTS: Final = ("family", "given", "prefix", "suffix", "text")
 _ADDRESS_PARTS: Final = ("text", "line", "city", "district", "state", "postalCode", "country")
 
 SECURITY_CONTEXT: Final = "securityContext"
-"""The element of a Binary that is indexed so that it can follow that resource into restriction."""
+"""The element of a Binary that is indexed so that it can be restricted along with its target."""
 
 
 def extract(resource: dict[str, Value], zone: tzinfo = UTC) -> Entry:
