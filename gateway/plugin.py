@@ -63,7 +63,7 @@ class GatewayPlugin:
 
         async def serve(*arguments: P.args, **options: P.kwargs) -> T:
             if not self._has_started:
-                cause = "the gateway starts once this node is admitted and at its checkpoint"
+                cause = "the gateway is waiting for this node's admission or checkpoint block"
                 raise Busy("gateway.behind", cause)
             with using(self._requests):
                 return await work(*arguments, **options)

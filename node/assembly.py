@@ -82,7 +82,7 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
     drift_ms = active.highest.timestamp_drift_ms_max
     tip = Tip(found.header, found.certificate, validators_of(parts.store.state))
     record = VOTE_RECORD.decode(stored.record) if stored.record is not None else None
-    # An old tip may list a former validator, which must be able to catch up.
+    # An outdated tip may still list this node as a validator, and it must be able to catch up.
     height = tip.header.height
     may_be_old = not height or stored.condition != "ok" or (record and record.height > height + 1)
     if not parts.keeps_all and parts.me in tip.validators and not may_be_old:

@@ -246,7 +246,7 @@ class Survivor:
     def _seal(
         self, header: Header, so_far: Certificate, parent: _Parent, keys: Sequence[SigningKey]
     ) -> Certificate:
-        """Returns a certificate for `header` with the seals `so_far` and this node's."""
+        """Returns a certificate for `header` with the signatures in `so_far` and this node's."""
         key = next((each for each in keys if each.public == parent.validators.key(self._me)), None)
         if key is None:
             fix = "restore keys/node.keys from the latest backup"
@@ -303,7 +303,7 @@ def check_peers(
     for member, voter in reached.items():
         prepared = voter["prepared_view"]
         if member in gone:
-            fix = "declare only members gone whose nodes will never run again"
+            fix = "use --gone only for members whose nodes will never run again"
             raise RecoveryRefused(f"{member} is not gone: its node is running", fix=fix)
         if (voter["height"] or 0) > height:
             raise RecoveryRefused(f"{member} has committed a block after block {height}")

@@ -211,7 +211,7 @@ class ObjectMover:
             self._attachments.mark_objects_deleted(hashes)
 
     def _check_unnamed(self) -> None:
-        """Starts a new comparison once the unnamed object is named or gone, to find the next."""
+        """Starts a new comparison once the object in `unnamed` is committed or deleted."""
         if (digest := self.unnamed) is not None and (
             self._attachments.committed([digest]) or not any(self._objects.listing(digest))
         ):
@@ -286,8 +286,8 @@ def declared_store(store: Store, member: str) -> bytes | None:
 def unreached_content(
     store: Store, member: str, attachments: AttachmentStore, mover: ObjectMover | None
 ) -> Iterator[NodeWarning]:
-    """Yields a warning for each place with content that no erasure reaches. A node that is behind
-    gets false ones, because blocks that it has yet to see may explain the content."""
+    """Yields a warning for each place with content that no erasure reaches. On a node that is
+    behind, a warning can be spurious, because later blocks may refer to the content."""
 
     def warning(cause: str, fix: str) -> NodeWarning:
         return NodeWarning("erasure.withheld", f"{cause}, so this member attests no erasures", fix)

@@ -93,7 +93,7 @@ class AttachmentStore:
         self._arrived: set[bytes] = set()
         """The committed attachments that were missing and have arrived since the last `sync`."""
         self.has_remote = next(self._scan(keyspace.REMOTE), None) is not None
-        """False if no committed attachment was left to other nodes to store."""
+        """Whether any committed attachment may have been left to other nodes to store."""
         self._incoming = 0
         self._dropped: list[Path] = []
         self._writers: dict[AttachmentWriter, bytes | None] = {}
@@ -216,7 +216,7 @@ class AttachmentStore:
         """Returns part of an attachment, unverified. The receiving peer verifies the whole."""
         location = self._location(digest)
         if location.pack == OWN_OBJECT and start == 0 and size >= location.size:
-            return self.read(digest)  # A peer would blame this node for the object store's fault.
+            return self.read(digest)  # Verify it, or a peer would blame this node for damage.
         return self._read(location, start, size)
 
     def stream(self, digest: bytes, chunk_bytes: int = CHUNK_BYTES) -> Iterator[bytes]:
@@ -451,7 +451,7 @@ class AttachmentStore:
         return (digest for digest, _ in self._scan(keyspace.OBJECT))
 
     def movable(self) -> list[bytes]:
-        """Lists the committed attachments that have a file, without the lock of `is_movable`."""
+        """Lists the committed attachments that have a file. Unlike `is_movable`, takes no lock."""
         return self._pending.others(map(bytes.fromhex, self._disk.names(self._files.large)))
 
     def is_movable(self, digest: bytes) -> bool:

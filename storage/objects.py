@@ -87,8 +87,8 @@ class ObjectStore:
             raise
 
     def write(self, digest: bytes, size: int, chunks: Iterable[bytes]) -> None:
-        """Uploads `size` bytes as one object. The upload only replaces an object that exists, so
-        even one that this node has given up on cannot complete after `delete`."""
+        """Uploads `size` bytes as one object. The upload is conditional on a placeholder object, so
+        that an abandoned upload cannot complete after `delete`."""
         if not self._is_conditional:
             # No object has this name, so the condition must fail.
             if self._put(_PROBE, 0, (), {"If-Match": '"0"'}, 200, 404, 412) == 200:
@@ -97,7 +97,7 @@ class ObjectStore:
                 what = "the object store ignores the header If-Match of an upload"
                 raise ObjectStoreProblem("objects.retained", what)
             self._is_conditional = True
-        # The placeholder is random, so that a late one matches no earlier upload's condition.
+        # The placeholder is random, so that a delayed one cannot satisfy an earlier upload.
         name = digest.hex()
         self._put(name, 16, [os.urandom(16)], {"If-None-Match": "*"}, 200, 412)
         with _translated():

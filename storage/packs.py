@@ -21,7 +21,7 @@ LARGE_BYTES_MIN: Final = 256 << 10
 """Attachments of at least this size get their own file."""
 CHUNK_BYTES: Final = 1 << 20
 UNSYNCED_BYTES_MAX: Final = 8 << 20
-"""The most zeros that are written between syncs. Votes wait for the disk while it flushes them."""
+"""The most bytes that are zeroed between syncs, because votes wait while the disk flushes them."""
 OWN_FILE: Final = 0
 """The pack file number that marks an attachment as stored in a file of its own."""
 OWN_OBJECT: Final = 0xFFFF_FFFF

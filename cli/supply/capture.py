@@ -73,7 +73,7 @@ _ERRORS_SHOWN: Final = 8
 _ACTION: Final = re.compile(r"actions\[(\d+)\]")
 _REJECTIONS: Final = (TransactionRejected, MalformedFile, NotARecipient)
 _CODE: Final = re.compile(r"(?:^| )([a-z]+\.[a-z_]+)(?=[: ]|$)")
-"""Finds the code in the cause of a rejection."""
+"""Matches the error code in the cause of a rejection."""
 _UNREGISTERED: Final = frozenset({"party.unknown", "product.unknown"})
 
 

@@ -76,7 +76,7 @@ def as_intake(
                 labels=tuple(labels[:QUANTITIES_MAX]),
             )
         )
-    # The ID is public, so it is keyed. The oldest tag stays the same when a new key is added.
+    # The ID is public, so it is a keyed hash. The oldest key's tag survives key rotations.
     record = intake_record(wallet.author, tags_of(wallet, "", sha256(file).hexdigest())[-1])
     return (*(replace(each, file=file, record=record) for each in found[:1]), *found[1:])
 
@@ -118,7 +118,7 @@ def addressed(
         if receiver is None:
             found[position] = replace(each, visibility="parties", is_export=True)
     if sum(each.is_export or each.vouched for each in found) > 1 and any(map(is_return, found)):
-        # A return is checked against the exports and returns that are on the chain.
+        # Commit one at a time, because a return is checked against the exports on the chain.
         return tuple(replace(each, stepwise=True) for each in found)
     return tuple(found)
 

@@ -140,7 +140,7 @@ class Connections:
             count = max(count, self._count) + 1
             cursors.advance(rows, SCHEMA.name, count)
             yield rows
-        # The change has committed, so a full disk must not cost the app its next secret.
+        # The change has committed, so the app must get its new secret even if the disk is full.
         with self._count_lock, suppress(OSError):
             self._count = max(count, self._count)
             write_atomically(self._count_path, b"%d" % self._count)

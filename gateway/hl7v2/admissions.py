@@ -37,7 +37,7 @@ def person(builder: Builder, group: Message, *, is_merge: bool) -> Person:
     placeholders = map(str.casefold, builder.sender.placeholder_names)
     defaults: Element = {}
     if family.casefold() in placeholders or pid.value(31).upper() == "Y":
-        # Invented details must neither replace real ones nor contradict them later.
+        # An unidentified patient's placeholder details must not replace or contradict real ones.
         defaults["name"] = [{"text": f"{given} {family}".strip() or "Unidentified"}]
     else:
         elements["name"] = builder.each(pid, 5, datatypes.human_name)

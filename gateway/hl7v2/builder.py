@@ -83,7 +83,7 @@ class Builder:
         return found if isinstance(found, Moment) else None
 
     def past_moment(self, segment: Segment, position: int) -> Moment | None:
-        """Returns the time of an event, unless it is after its message and would block updates."""
+        """Returns an event's time, or None if it is so far ahead that it would block updates."""
         found = self.moment(segment, position)
         is_ahead = found and self._sent and found.earliest > self._sent.latest + _AHEAD_MAX
         return None if is_ahead else found

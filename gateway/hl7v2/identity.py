@@ -1,4 +1,4 @@
-"""Decides whom a message is about, and what it may change about their Patient (docs/hl7v2.md).
+"""Finds a message's patient, and limits its changes to their Patient (docs/hl7v2.md).
 
 The comparisons are those of FHIR writes. Functions that take a gateway block.
 """

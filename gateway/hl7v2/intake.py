@@ -53,7 +53,7 @@ VERSION_TAG: Final = "urn:medlock:hl7v2-version"
 """The system of the `meta.tag` with the number of the version that the intake wrote. A FHIR update
 keeps or drops the tag, so its version never matches."""
 EDITS_MAX: Final = 16
-"""The most consecutive FHIR updates of a resource that the intake looks behind."""
+"""The most consecutive FHIR updates that are skipped to find the intake's own last version."""
 MERGE_PROPOSED: Final = Problem(
     "hl7v2.merge_proposed",
     "a patient has keys, so the merge takes effect only after a privacy officer has approved it",
@@ -103,7 +103,7 @@ class Intake:
 
 
 async def _file(new_filing: Callable[[], "_Filing"]) -> "_Filing":
-    """Runs a filing, and starts over if a concurrent write has changed what it found."""
+    """Runs a `_Filing`, and starts over if a concurrent write has changed what it looked up."""
     for _ in range(ATTEMPTS_MAX):
         filing = new_filing()
         try:
@@ -194,12 +194,12 @@ class _Filing:
         self._stored: dict[str, _Stored] = {}
         """The stored resources that the message concerns, by placeholder."""
         self._edits: defaultdict[str, list[tuple[Resource, int]]] = defaultdict(list)
-        """What each FHIR update since the intake's last version replaced, and when."""
+        """The content that each FHIR update since the intake's last version replaced, and when."""
         self._inheriting: set[str] = set()
         """The placeholders of the documents whose parent is restricted."""
         self.warnings: list[Problem] = []
         self.events: dict[bytes, Converted] = {}
-        """What the message says about each record for which it is the latest."""
+        """The message's content for each record that has no later event."""
 
     async def run(self) -> bool:
         """Returns False if someone else has registered the patient meanwhile."""
@@ -210,13 +210,13 @@ class _Filing:
         await gateway.indexed()
         if not await self.feed.in_thread(lambda: gateway.message_history.has(self.feed.digest)):
             return await self._compare(is_repeat=False)
-        # The message was accepted, so it is compared only to recover its times, if it still fits.
+        # A repeated message is compared only to restore its event times, so errors do not matter.
         with suppress(Rejected, AnotherPerson, FhirProblem, ReadError):
             await self._compare(is_repeat=True)
         return True
 
     async def _compare(self, *, is_repeat: bool) -> bool:
-        """Compares the message with what is stored and, unless it `is_repeat`, commits the news."""
+        """Compares the message with what is stored, and commits changes unless `is_repeat`."""
         known, other, records = self._found = await self.feed.in_thread(self._look_up)
         await self._open(records)
         await self._open_edited()
@@ -255,7 +255,7 @@ class _Filing:
         permissions = self.feed.permissions(self._state)
         for each in self._conversion.resources:
             if (record := identity.find_record(gateway, each, known)) is not None:
-                # If only a change were denied, an AA would confirm a guess of the stored value.
+                # Deny even an unchanged record, or an AA would confirm a guess of its content.
                 if (decision := permissions.decision(record)) is not None and not decision.permit:
                     raise Denied(decision)
                 records[each.placeholder] = record
@@ -290,8 +290,8 @@ class _Filing:
                 after = before
 
     def _is_overruled(self, converted: Converted, references: Mapping[str, str]) -> bool:
-        """Returns whether the message only repeats what a later FHIR update has replaced, as
-        one does that was delayed, or that its sender has generated again with other bytes."""
+        """Returns whether the message only repeats content that a later FHIR update replaced. This
+        happens if it was delayed, or if its sender generated it again with different bytes."""
         event_ms = converted.event_time.earliest.timestamp() * 1_000
         return any(
             (event_ms <= edited_ms or stamped(converted, replaced) == replaced)
@@ -362,7 +362,7 @@ class _Filing:
         for each in self._conversion.resources:
             if each.placeholder in stored and each.type == "DiagnosticReport":
                 writes |= self._canceled_results(each, writes)
-        # Even a late message restricts, so that the order of messages does not decide who can read.
+        # Even a late message can restrict records, so that message order does not decide access.
         reports = self._restricted_reports()
         hidden = {each.placeholder for each in reports}
         hidden |= {name for each in reports for name in _results(each.changes)}
@@ -398,15 +398,15 @@ class _Filing:
         return history.with_latest_time(stored.record, stored.resource, converted, now_ms)
 
     def _patient_writes(self, known: Known | None) -> tuple[dict[str, Resource], list[Converted]]:
-        """Returns the new version of the Patient, if any, and the PID if it is the latest word."""
+        """Returns the new version of the Patient, if any, and the PID unless it is outdated."""
         person, is_master = self._person, self._sender.master
         pid, before = person.patient, self._before(person.patient)
         if person.prior and not is_master:
-            text = "only a master may merge patients or change their numbers; set master = true"
+            text = "this sender may not merge patients or change their numbers; set master = true"
             raise Rejected(Problem("hl7v2.not_master", text, "MRG"))
         if known is None or before is None:
             patient = identity.renumbered(pid.resource, person)
-            if not is_master:  # Without a time, it yields even to the master's earlier messages.
+            if not is_master:  # Without a time, any message from a master can replace it.
                 del patient["extension"]
             return {pid.placeholder: patient}, [pid] if is_master else []
         differing = identity.differences(self._gateway, known.record, pid)
@@ -454,7 +454,7 @@ class _Filing:
         gateway, state = self._gateway, self._state
         await self.feed.in_thread(lambda: gateway.known_patients.check_mergeable(patient, into))
         if has_keys(state, patient) and not has_keys(state, into):
-            patient, into = into, patient  # The patient's phone must go on opening new records.
+            patient, into = into, patient  # Keep the id whose keys can open new records.
         await gateway.repairs.merge(patient, into, None)
         if survivor(decoded(gateway.submitter.backend.store.state), patient) == patient:
             self.warnings.append(MERGE_PROPOSED)

@@ -23,7 +23,7 @@ RESTRICTED: Final[Resource] = {
     "code": "R",
 }
 NO_CONTENT: Final[list[Value]] = [{"attachment": {"title": "The content was not received"}}]
-"""The content of a document that only a notification, replacement or withdrawal has named."""
+"""The placeholder content of a document that messages have referred to, but never sent."""
 ADDENDUM: Final = "addendum-"
 """The start of the `id` of a document's content that was appended under the document's number."""
 UNIT_NOTE: Final = "Unit: "

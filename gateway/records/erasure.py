@@ -32,8 +32,8 @@ Forget = Callable[[bytes, bytes | None, bytes | None], None]
 
 
 async def declare_object_store(submitter: Submitter) -> None:
-    """Declares the node's object store whenever its member has none on the chain. The node moves
-    no document before that, so that no restore can make it forget one."""
+    """Declares the node's object store whenever its member has none on the chain. Documents move
+    there only afterward, so that a node restored from a backup still learns of the store."""
     backend = submitter.backend
     while backend.objects_url is not None:
         if declared_store(backend.store, submitter.member) is None:
@@ -83,7 +83,7 @@ class Eraser:
                 await self._erase(erasure, entry)
         moved = [each.action for each in block.actions if isinstance(each.action, RecordMove)]
         if moved:
-            # Otherwise a feed could register the number of a moved Patient again.
+            # Wait for the index, or a feed could register a moved Patient's number again.
             with suppress(Busy):
                 await self._indexed()
         for move in moved:

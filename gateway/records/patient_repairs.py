@@ -159,7 +159,7 @@ class PatientRepairs:
         def find() -> tuple[list[_Record], list[_Record]]:
             state = decoded(self._backend.store.state)
             check_join(state, Actor(actor, member), patient, into, now_ms)
-            # Any hospital can write a Patient, so only the one that gave out the card counts.
+            # Any hospital can write a Patient, so trust only the hospital that issued the card.
             home = check_registered(state, into, "into").organization
             theirs = self._records(into, {home, acting_for(state, home) or home})
             ours = [one for each in same_person(state, patient) for one in self._records(each)]
@@ -320,7 +320,7 @@ class PatientRepairs:
                 ids[old] = new_record_id(into, fresh + old[-SUFFIX_BYTES:])
         for each in {owner_of(record.id) for record in records}:
             self._check_not_held(each)
-        # Writes by number wait as long as a Patient is left (`KnownPatients.check_moved`).
+        # Move Patients last, because `KnownPatients.check_moved` delays writes while one is left.
         last = {record for each in owners for record, _ in self._vault.patients_of(each)}
         return sorted(records, key=lambda each: each.id in last), ids
 

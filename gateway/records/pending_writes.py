@@ -1,4 +1,4 @@
-"""Keeps a write from being planned while an earlier one could still change what it looks up.
+"""Delays a write while an earlier one with an unknown outcome could change its lookups.
 
 A transaction that has timed out stays in other nodes' mempools. If its repeat found nothing and
 created the same patient or resource under other IDs, the ledger would accept both.

@@ -610,7 +610,7 @@ class AuditedReader:
         settled: dict[ReadPlan, ReadPlan | _Permitted | ReadError] = {}
         lines: list[tuple[AccessClaim, Sequence[ReadPlan]]] = []
         for claim, plans in claims:
-            # Even the author's research rests on a consent, which may have been revoked unseen.
+            # Research always needs a consent, and this node may have missed its revocation.
             is_deferrable = claim.basis in DEFERRABLE and claim.purpose != RESEARCH
             if is_deferrable and await self._has_keys(plans):
                 lines.append((claim, plans))

@@ -441,7 +441,7 @@ class Visibility:
         left = [(*each, int(decided.failed)) for each in readers if each[2]]
         rows.many("INSERT INTO undecided VALUES (?, ?, ?, ?)", left)
         widened = {GroupKey(owner, *each[:2]) for each in _permitted(rows, owner) - permitted}
-        # A reader who is no longer named may have been denied what all other staff see.
+        # A reader who is no longer named may have had a denial, and so may gain any group.
         stamp_groups(rows, groups if left or named - _named_readers(rows, owner) else widened)
 
     def _decide(
@@ -544,7 +544,7 @@ def _groups_of(rows: Rows, owner: bytes) -> dict[GroupKey, tuple[int, int]]:
 
 
 def _permitted(rows: Rows, owner: bytes) -> set[tuple[Any, ...]]:
-    """Returns what lets readers see a patient's groups. Each starts with a category and author."""
+    """Returns the permission rows of a patient's groups, each starting with category and author."""
     select = (
         "SELECT category, author, carried, reader, low, high, purposes FROM grp"
         " LEFT JOIN permission ON permission.grp = id WHERE owner = ?"

@@ -81,7 +81,7 @@ class Draft:
         self.fresh: list[CategoryKey] = []
         """The keys of the general categories of the patients that this transaction registers."""
         self.send: Callable[[BuiltTransaction, float], Awaitable[Committed]] | None = None
-        """What commits this transaction instead of `Submitter.send`."""
+        """The function that commits this transaction instead of `Submitter.send`."""
 
     def register(self, patient: NewPatient, author: Recipient) -> None:
         """Registers a new patient and creates a general category that this transaction can write

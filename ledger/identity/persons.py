@@ -35,7 +35,7 @@ def check_merge(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> N
         raise Rejected("patient.merge_loses_keys", "into")
     if has_keys(state, into) and has_unconfirmed_merge(state, patient, at_ms):
         raise Rejected("identity.unconfirmed", "change")
-    # A direct merge corrects a mistaken separation. An indirect one would undo it unnoticed.
+    # Merging the two directly corrects a wrong separation. An indirect merge would hide that.
     joined = same_person(state, into)
     for each in same_person(state, patient):
         for link in links_of(state, each):
@@ -47,7 +47,7 @@ def check_merge(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> N
 def merge(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
     """Merges a duplicate patient id, and any ids already merged into it, into the other one."""
     patient, into = entry.patients[:2]
-    # Earlier merges keep their change, because a privacy officer may still have to confirm it.
+    # Earlier merges keep their own identity change, which an officer may still have to confirm.
     earlier = [each for each in links_of(request.state, patient) if each.kind == "replaces"]
     for each, cause in ((patient, change), *((link.other, link.change) for link in earlier)):
         _link(request, each, into, "replaced-by", cause)

@@ -97,8 +97,8 @@ def register_product(request: Request, action: ProductRegister) -> None:
 
 
 def _swap_keys(request: Request, gtin: str, previous: str, seals: bytes) -> bytes:
-    """Turns the previous manufacturer's copy of a product's key into a share, and returns the copy
-    that was shared with the sender."""
+    """Transfers a product's key to the sender, and leaves the `previous` manufacturer a shared
+    copy. Returns the attachment that seals the key to the sender."""
     share = PRODUCT_SHARE.get(request.state, gtin, organization_owner(request.member))
     if share is None:
         raise Rejected("product.key_missing", "gtin")

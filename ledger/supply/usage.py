@@ -35,7 +35,7 @@ class Flow:
 
 
 def by_unit(pieces: int, count: int, unit: str) -> dict[str, int]:
-    """Returns `pieces` packs plus `count` millionths of `unit` as millionths by unit."""
+    """Converts `pieces` packs and `count` millionths of `unit` to a total for each unit."""
     found = {"": pieces * PIECE} if pieces else {}
     if count:
         found[unit] = found.get(unit, 0) + count

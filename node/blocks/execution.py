@@ -240,8 +240,8 @@ class Executor:
         except Exception as error:
             if isinstance(error, ExecutionFailed) or not prepared:
                 raise
-            # The steps after the last transaction failed, so any of them can be the cause. Leaving
-            # out half of them bounds the attempts, and `failures` then tries each one alone.
+            # The block's final steps failed, so any transaction can be the cause. Leaving out half
+            # of the transactions bounds the attempts, and `failures` then tries each one alone.
             suspects = range(len(prepared) // 2, len(prepared))
             raise ExecutionFailed(dict.fromkeys(suspects, error)) from error
 

@@ -60,7 +60,7 @@ def tombstones(keys: Iterable[bytes]) -> list[bytes]:
 def erased_by(store: Store, erasure: bytes) -> list[bytes]:
     """Returns the hashes of the attachments that `erasure` may cover. Reads every tombstone."""
     entry = ERASURE.get(decoded(store.state), erasure)
-    # A tombstone names only its first erasure, which a wider one for the same patient includes.
+    # A tombstone names only its first erasure, so a wide erasure matches all of the patient's.
     start = erasure if entry and entry.record else owner_of(erasure)
     pairs = store.state.scan(TOMBSTONE.prefix)
     return tombstones(key for key, raw in pairs if TOMBSTONE.decode(raw).erasure.startswith(start))

@@ -337,7 +337,7 @@ class Replication:
         if objects and (
             readers := await self._serving.run(lambda: objects.readers_for(request.hashes))
         ):
-            # The caller also serves what votes need, so it must not wait for the object store.
+            # This task also serves attachments for votes, so it must not wait for the object store.
             self._object_reads.put(member, (request, readers))
             self._object_wanted.set()
         else:
@@ -567,7 +567,7 @@ class Replication:
     ) -> None:
         """Fetches the rest of an attachment whose `first` part has arrived."""
         reason = asked[digest]
-        # The download reserves the size that the peer claims, so a lie must use the peer's quota.
+        # A download reserves the size that the peer claims, so a wrong size is charged to the peer.
         is_agreed = reason.account == NOBODY or first.size == self._declared_size(digest)
         account = reason.account if is_agreed else account_of(member)
         try:

@@ -133,7 +133,7 @@ class Sync:
 
     def _not_polled(self) -> list[str]:
         """Returns the observers to skip when there is no proof of a new block. Idle observers would
-        otherwise all poll each other. They take turns, in case the validators have changed."""
+        otherwise all poll each other. One is polled each time, in case it is now a validator."""
         connected = self._mesh.connected(Channel.BULK)
         observers = [each for each in connected if each not in self._validators()]
         if self._target >= self._height() or len(observers) in {0, len(connected)}:

@@ -165,7 +165,7 @@ class _Files:
         return chain.from_iterable(map(file.lines, owners))
 
     async def resources(self, file: File) -> AsyncIterator[bytes]:
-        """Yields the lines that may still be exported. Raises if one of them does not open."""
+        """Yields the lines that may still be exported. Raises if a record cannot be decrypted."""
         context, job, lines = self._context, self._job, await self._lines(file)
         waiting: list[Listed] = []
         while waiting := [*waiting, *islice(lines, PAGE - len(waiting))]:

@@ -128,7 +128,7 @@ def check_unused(gateway: Gateway, named: Mapping[Name, Entry]) -> dict[Name, li
 
 
 def _outlives_patient(gateway: Gateway, alias: bytes) -> bool:
-    """Returns whether an erasure has removed the Patient that `alias` stands for, but not it."""
+    """Returns whether an erasure has removed the Patient behind `alias`, but not the alias."""
     state = decoded(gateway.submitter.backend.store.state)
     owners = same_person(state, owner_of(alias))
     patients = (record for each in owners for record, _ in gateway.vault.patients_of(each))

@@ -168,7 +168,7 @@ class PatientEntries:
             demo_wallet = self._demo_wallets and len(self.new) < APPROVALS_MAX
             new = self._gateway.writer.new_patient(self._random_for(entry), demo_wallet=demo_wallet)
             patient = new.principal
-            if queries.principal(self._state, patient) is None:  # Else the request is repeated.
+            if queries.principal(self._state, patient) is None:  # A retry finds it registered.
                 self.new.append(new)
                 self._new.add(patient)
         elif patient not in self._new:
@@ -214,8 +214,8 @@ class PatientEntries:
         self._check_numbers(step.entry, owner_of(record))
 
     def _check_numbers(self, entry: Entry, patient: bytes) -> None:
-        """Raises `FhirProblem` (403) if a person gives a patient with keys a new number, or leaves
-        them none. Those keys would open all that is then written by someone else's number."""
+        """Raises `FhirProblem` (403) if staff add a number to a patient with keys, or remove the
+        last one. Adding someone else's number would let those keys open that person's records."""
         ids, known = same_person(self._state, patient), self._gateway.known_patients
         if self._is_service or not any(has_keys(self._state, each) for each in ids):
             return

@@ -82,7 +82,7 @@ def is_indirect(query: Query) -> bool:
 
 
 def follows_references(query: Query) -> bool:
-    """Returns whether `query` can reach other records than those that it names by their own ids."""
+    """Returns whether `query` can reach records beyond those that it names by their own ids."""
     references = (it for it in query.criteria if isinstance(it, Filter))
     is_referring = any(each.parameter.kind == "reference" for each in references)
     return is_referring or bool(query.includes) or is_indirect(query)
@@ -94,7 +94,7 @@ def note_unopened(context: RequestContext, view: View, query: Query, opened: set
     details = tuple(one for each in query.criteria for one in _details(query.type, each))
     if not is_indirect(query) or not (details or query.type == "Patient"):
         return
-    # A chain does not lead from a Patient that the patient wrote to the hospitals' records.
+    # A chained search does not follow a self-reported Patient to the hospitals' records.
     matching = partial(view.owners, reported=query.type == "Patient")
     owners = matching(Query("Patient", details), NAMED_PATIENTS_MAX + 1)
     alone = (matching(Query("Patient", (each,)), 1) for each in _alternatives(details))

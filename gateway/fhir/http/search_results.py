@@ -194,7 +194,7 @@ def index_batch(context: RequestContext, part: Sequence[Opened]) -> bool:
 async def find(context: RequestContext, query: Query, position: Position | None) -> Page:
     """Runs a search, then logs and decrypts the page of results after the cursor `position`."""
     scope = scope_of(query)
-    if not (scope.owners or scope.records):  # Only what an id names is fetched if it is missing.
+    if not (scope.owners or scope.records):  # Without an id, missing records stay missing.
         await context.gateway.index_status.wait_until_resumed()
     for _ in range(ATTEMPTS_MAX):
         opened, denials = await opened_for(context, scope)

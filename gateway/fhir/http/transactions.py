@@ -106,7 +106,7 @@ class TransactionWriter:
 
     @property
     def _request(self) -> RequestContext:
-        """The caller, for what only FHIR requests contain: conditions and requests for consent."""
+        """The FHIR request, which is needed only for conditions and access requests."""
         assert isinstance(self._exchange, RequestContext), "this entry must come from a request"
         return self._exchange
 
@@ -148,7 +148,7 @@ class TransactionWriter:
             mark = None if any(each.action == "keep" for each in steps) else self._mark
             try:
                 done |= await self._commit(changes, drafts, mark, is_guarded=is_guarded)
-            except (Busy, CancelledError):  # Either can come between the commit and the indexing.
+            except (Busy, CancelledError):  # Either can be raised after the commit.
                 self._gateway.index_status.note_missed_write()
                 raise
         return [
@@ -162,8 +162,8 @@ class TransactionWriter:
         return await match_entries(self._request, self._entries, conditions, self._patients)
 
     async def _check_dangling(self) -> None:
-        """Rejects an update that adds a reference without a target. It may keep one, because
-        another member can delete the target. The comparison is authorized and logged as a read."""
+        """Rejects an update that adds a reference without a target. An existing one may stay,
+        because another member can delete its target. This is a logged read."""
         for record, wanted in self._dangling.items():
             (stored,) = await self._exchange.read([(record, None)])
             if not isinstance(stored, Opened):
@@ -204,14 +204,14 @@ class TransactionWriter:
         try:
             yield
         except (FhirProblem, Rejected, Denied, Erased):
-            if isinstance(self._exchange, RequestContext):  # Only a response reveals anything.
+            if isinstance(self._exchange, RequestContext):  # HL7 v2 ACKs have no content.
                 await self._exchange.logged({owner_of(each) for each in self._revealed})
                 self._exchange.omitted.raise_if_unavailable()
             raise
 
     def _has_other_type(self, record: bytes, resource_type: str) -> bool:
-        """Returns whether `record` is known not to be a `resource_type`. That is content, so it is
-        hidden from a caller who may not read the record, and otherwise logged."""
+        """Returns whether `record` is known not to be a `resource_type`. The type is content, so it
+        is revealed only to a caller who may read the record, and that read is logged."""
         known = self._gateway.record_index.type_of(record)
         if known in {None, resource_type} or not self._request.may_read(record):
             return False
@@ -444,7 +444,7 @@ class TransactionWriter:
         *,
         is_guarded: bool,
     ) -> dict[int, StepResult]:
-        """`is_guarded` means that a repeat would rely on a lookup to find what this writes."""
+        """Commits the changes. `is_guarded` means that a retry would find them by a lookup."""
         if not changes and not drafts and mark is None:
             return {}
         gateway = self._gateway

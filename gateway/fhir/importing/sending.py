@@ -97,7 +97,7 @@ class Sender:
                 tasks.create_task(work())
 
     def _groups(self) -> Iterator[list[str]]:
-        """Yields each large patient alone, and as many small ones as fit into a transaction."""
+        """Yields batches of patients that fit into one transaction. A large patient goes alone."""
         owners = [ORGANIZATION]
         # On a test network, each new patient's demo wallet approves the transaction.
         while found := self._spool.run(_NEXT_OWNERS, owners[-1], APPROVALS_MAX):

@@ -361,8 +361,8 @@ def _plain(reference: str) -> str:
 
 
 def _subjects(resource: Resource) -> Iterator[str]:
-    """Yields the references that may name the resource's patient. One by number starts with `~`:
-    the gateway resolves it, but only after it has accepted the files' Patient with that number."""
+    """Yields the references that may name the resource's patient. A reference by patient number
+    gets the prefix `~`, because the gateway can resolve it only after that Patient is imported."""
     for _, each, is_subject in mentions(resource):
         if isinstance(text := each.get("reference"), str):
             yield f"~{text}" if text.startswith("Patient?") else text

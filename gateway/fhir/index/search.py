@@ -108,7 +108,7 @@ class Search:
         return SearchResult(records, total, included, truncated, following, changed)
 
     def _stamp(self, position: Position | None, *, changed: bool) -> int:
-        """Returns the stamp for the next cursor. After a change it stays, so the warning does."""
+        """Returns the next cursor's stamp. After a change, the old one keeps the warning on."""
         return position.stamp if position is not None and changed else latest_stamp(self._rows)
 
     def _has_gained(self, query: Query, position: Position) -> bool:

@@ -1,4 +1,4 @@
-"""Stamps what may have appeared in search results, so that a long list can tell that it changed.
+"""Gives index changes increasing numbers (*stamps*), so that paging can detect new matches.
 
 A record gets a stamp when it is indexed, and a group of records when it may have gained a reader.
 A page token has the latest stamp, and the next page examines only what has a later one.

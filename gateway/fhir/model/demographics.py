@@ -83,8 +83,8 @@ def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | No
 
 
 def contradictions(one: Demographics, *others: Demographics) -> tuple[str, ...]:
-    """Returns the `DETAILS` in which two people differ. `others` are the Patients of one person, so
-    that one which lacks a detail does not hide what the rest say about it."""
+    """Returns the `DETAILS` in which two people differ. `others` are all Patients of the second
+    person, because each of them may lack some details."""
 
     def differs(detail: str) -> bool:
         ours = one.values(detail)
@@ -115,7 +115,7 @@ def losses(current: Demographics, new: Demographics) -> tuple[str, ...]:
 
 def says_less(current: Demographics, new: Demographics, systems: Collection[str]) -> bool:
     """Returns whether replacing `current` with `new` would lose a detail, one of several names or
-    identifiers, or an element. Elements do not count if `new` is the first to have a name."""
+    identifiers, or an element. Lost elements are ignored if only `new` has a name."""
     before, after = (*current.numbers, *current.former), (*new.numbers, *new.former)
     is_named_now = bool(new.families) and not current.families
     return (

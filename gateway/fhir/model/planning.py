@@ -240,8 +240,8 @@ class _Planning:
                 conditions.add(lookup)
 
     def name_conditions(self) -> None:
-        """Makes each conditional reference that matches nothing stored a name of the entry that
-        will match it, because FHIR resolves conditional references last."""
+        """Resolves each conditional reference without a stored match to the entry that will match
+        it, because FHIR resolves conditional references last."""
         deleted = {fhir_id for action, fhir_id in self.actions.values() if action == "delete"}
         unmatched = {
             text: (condition, f"{entry.resource_expression}.{path}")

@@ -115,8 +115,8 @@ def _count(
         if context.known(name).holds:
             blocked = moved
     if sign > 0 and around.status == "active" and around.shipment is None:
-        # A container may have been put on hold since. Picked items, in contrast, inherit its hold.
-        # Counts stop at 0 and do not include this event's moves yet, so the addition comes first.
+        # The container may have been put on hold since the pick. Add before subtracting, because
+        # the counts stop at 0 and do not include this event's moves yet.
         count_blocked(context.state, around.custodian, blocked, 1)
         count_blocked(context.state, around.custodian, tally.blocked, -1)
     if around.shipment is not None:

@@ -69,7 +69,7 @@ def count_vouched(context: EventContext, goods: Tally, sign: int = 1) -> None:
         known = VOUCHED.get(context.state, content.item_class, context.organization)
         total = Tally(() if known is None else (known,))
         total.add((content,), sign)
-        # Goods count again each time that they are exported and taken in.
+        # Cap the total, because goods count again each time that they are exported and taken in.
         total.amounts = {name: min(it, LOT_MILLIONTHS_MAX) for name, it in total.amounts.items()}
         entry = next(iter(total.contents()), None)
         VOUCHED.put(context.state, content.item_class, context.organization, entry=entry)

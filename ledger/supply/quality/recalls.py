@@ -95,7 +95,7 @@ def _as_voucher(request: Request, recalled: Recalled, item_class: str, field: st
     if own is None or lot is None or manufacturer_of_class(state, item_class) is not None:
         raise Rejected("recall.not_permitted", field)
     sole = not is_product(item_class) and (own.pieces, own.amount) == (lot.pieces, lot.amount)
-    # A member can raise its own count by exporting goods and taking them in again.
+    # Counts can be inflated by exporting and taking in again, so also require a single voucher.
     sole = sole and len(list(islice(state.scan(VOUCHED.prefix_for(item_class), VOUCHED), 2))) == 1
     return replace(recalled, voucher=request.member, sole=sole)
 

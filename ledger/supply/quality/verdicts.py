@@ -33,7 +33,7 @@ def hold_unmatched(context: EventContext) -> None:
     """Quarantines the organization's stock of each lot or product in an adverse event whose
     quantity does not identify particular goods. The event's handler skips those quantities."""
     action, rule, request = context.action, context.rule, context.request
-    # These events must say what they used, or a recall could not follow the goods.
+    # These events must identify their goods, or a recall could not follow them.
     if is_export(action) or rule.who in {"dispenser", "manufacturer"} or rule.effect == "transform":
         return
     manual = [each for each in action.readings if each.device is None]

@@ -116,7 +116,7 @@ class Include(NamedTuple):
 
 
 def by_number(wanted: Filter) -> Chain | None:
-    """Returns the chain `patient.identifier` for `patient:identifier`, which matches it too.
+    """Returns the chain `patient.identifier`, which a search by `patient:identifier` also tries.
     Otherwise, a list by patient number would omit the records that refer to the Patient by id."""
     if wanted.modifier != "identifier" or not wanted.parameter.compartment:
         return None
