@@ -143,15 +143,18 @@ class Submitter:
     async def send(self, built: BuiltTransaction, timeout_s: float = COMMIT_S) -> Committed:
         """Submits a signed transaction and waits until it is committed. Safe to retry.
 
-        Raises `Rejected` (on admission or in the block), `InvalidMessage`, `Busy`, or `NoQuorum` if
-        the transaction was not committed in time.
+        Raises `Rejected` (on admission or in the block), `InvalidMessage`, `Busy` (nothing was
+        sent), or `NoQuorum` if the transaction was not committed in time.
         """
         async with self._large if len(built.attachments) > MANY_ATTACHMENTS else nullcontext():
             if not self.backend.can_commit():
                 raise NoQuorum(submitted=False)
             inline = await self._inline(built)
             transaction_id = await self.backend.submit(built.raw, inline)
-            committed = await self.backend.committed(transaction_id, timeout_s)
+            try:
+                committed = await self.backend.committed(transaction_id, timeout_s)
+            except Busy:  # This node no longer waits for it, but the others may have it.
+                committed = None
         if committed is None:
             raise NoQuorum(submitted=True)
         if not committed.result.ok:

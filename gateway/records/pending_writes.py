@@ -39,9 +39,11 @@ class PendingWrites:
         """The transactions of unknown outcome, by ID. Those that a request still awaits are not
         here, because that request holds the locks on what it has looked up."""
         for path in folder.glob(f"{_PREFIX}*"):
-            with suppress(InvalidMessage):  # A damaged file must not keep the node from starting.
+            # A damaged file must keep the node neither from starting nor from writing.
+            with suppress(InvalidMessage, OSError):
                 signed = SIGNED.decode(path.read_bytes())
-                self._unconfirmed[signed.id] = signed
+                if path == self._path(signed.id):
+                    self._unconfirmed[signed.id] = signed
 
     async def send(self, built: BuiltTransaction, timeout_s: float = COMMIT_S) -> Committed:
         """Does the same as `Submitter.send`, and keeps the transaction if it may still commit."""
@@ -72,17 +74,19 @@ class PendingWrites:
             await self._forget(signed.id)
 
     async def _is_decided(self, signed: SignedTransaction) -> bool:
-        """Returns whether the transaction is in a block or has expired. The clock cannot tell: a
-        block that was proposed before an outage keeps its time, however late it is committed."""
-        store = self._submitter.backend.store
+        """Returns whether the transaction is in a block or cannot get into one. The clock does not
+        show expiry: a block that was proposed before an outage keeps its time."""
+        submitter, backend = self._submitter, self._submitter.backend
+        is_in_mempool = backend.pending(signed.id)
 
         def look() -> bool:
-            tip = store.tip()
-            assert tip is not None, "the store has no genesis block"
-            has_expired = tip.header.timestamp_ms >= BODY.decode(signed.body).valid_until_ms
-            return has_expired or store.find_transaction(signed.id) is not None
+            until_ms = BODY.decode(signed.body).valid_until_ms
+            # No other node has admitted what was signed while this clock was far ahead.
+            is_early = until_ms > submitter.next_block_ms() + submitter.parameters().validity_ms_max
+            is_void = submitter.tip_ms() >= until_ms or (is_early and not is_in_mempool)
+            return is_void or backend.store.find_transaction(signed.id) is not None
 
-        return await self._submitter.backend.in_thread(look)
+        return await backend.in_thread(look)
 
     async def _hasten(self, signed: SignedTransaction) -> None:
         """Sends the transaction again or, if it is too old, makes block time advance."""
