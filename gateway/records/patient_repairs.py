@@ -295,13 +295,16 @@ class PatientRepairs:
         if not records or not are_separated(decoded(self._backend.store.state), patient, other):
             return [], {}
         self._check_not_held(patient)
-        secret = self._vault.derive_for_ids(IDS_KEY)
         for _, each in self._changes(patient, "separation"):
             if each.patients[1] == other and each.status != "withdrawn":
                 listed.update(each.records)
-        digests = {each: hmac.digest(secret, other + each, "sha256") for each in listed}
-        ids = {each: new_record_id(other, it[:16]) for each, it in digests.items()}
-        return records, ids | {patient: other}
+        return records, {each: self._moved_id(each, other) for each in listed} | {patient: other}
+
+    def _moved_id(self, record: bytes, owner: bytes) -> bytes:
+        """Returns the ID of `record` under `owner`. It keeps the hash of the client-assigned id at
+        its end, or the client's next PUT would store the resource again where it was."""
+        digest = hmac.digest(self._vault.derive_for_ids(IDS_KEY), owner + record, "sha256")
+        return new_record_id(owner, digest[: 16 - SUFFIX_BYTES] + record[-SUFFIX_BYTES:])
 
     def _remaining_of_join(
         self, change: bytes, entry: IdentityChangeEntry
@@ -311,13 +314,11 @@ class PatientRepairs:
         link, owners = join_of(state, patient), same_person(state, patient)
         if link is None or link.change != change:
             return [], {}
-        secret, ids = self._vault.derive_for_ids(IDS_KEY), dict.fromkeys(owners, into)
+        ids = dict.fromkeys(owners, into)
         records = [one for each in owners for one in self._records(each)]
         with self._backend.store.snapshot() as snapshot:
             for old in (it for each in owners for it, _ in RECORD.scan(snapshot, each)):
-                # Keep the end of the ID, which is the hash of the record's client-assigned id.
-                fresh = hmac.digest(secret, into + old, "sha256")[: 16 - SUFFIX_BYTES]
-                ids[old] = new_record_id(into, fresh + old[-SUFFIX_BYTES:])
+                ids[old] = self._moved_id(old, into)
         for each in {owner_of(record.id) for record in records}:
             self._check_not_held(each)
         # Move Patients last, because `KnownPatients.check_moved` delays writes while one is left.

@@ -114,7 +114,21 @@ async def test_join_moves_everything_and_later_writes_follow(harness: Harness) -
     undo = {"patient": card.hex(), "other": guest[:32], "records": [moved]}
     assert (await repaired(harness, "separate", undo, harness.b)).status == 200
     assert (await written(harness.b, result("undone")))[:32] == guest[:32]
+    before = len(RECORD.page(harness.solo.store.state, b"", 99))
+    assert (await written(harness.b, result("later")))[:32] == guest[:32]
+    assert len(RECORD.page(harness.solo.store.state, b"", 99)) == before
+    again = await harness.b.put("/Patient/p-b", patient("Liz", "b", id="p-b"))
+    assert (again.status, ledger_id(harness.b.gateway, "Patient", "p-b")[:32]) == (200, guest[:32])
     assert not harness.b.gateway.failures.document()["count"]
+
+
+async def test_repeated_put_does_not_undo_a_separation(harness: Harness) -> None:
+    first, other = await admitted(harness), await admitted(harness, "c", birthDate="1999-09-09")
+    misfiled = await written(harness.b, result("misfiled"))
+    move = {"patient": first[:32], "other": other[:32], "records": [misfiled]}
+    assert (await repaired(harness, "separate", move, harness.b)).status == 200
+    assert (await harness.b.put("/Observation/misfiled", result("misfiled"))).status == 422
+    assert ledger_id(harness.b.gateway, "Observation", "misfiled")[:32] == other[:32]
 
 
 async def test_write_during_a_move_is_repeated_and_the_move_resumes_after_a_restart(
