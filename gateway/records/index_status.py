@@ -39,6 +39,7 @@ class IndexStatus:
         self._rebuilt_at: int | None = None
         self._started_at: int | None = None
         self._missed_at = 0
+        self._wanted = 0
 
     async def start(self) -> None:
         """Records how far the search index must get before it is complete. Waits until the node has
@@ -58,7 +59,7 @@ class IndexStatus:
 
     def awaited_height(self) -> int:
         """Returns the height that the search index must reach before waiting requests proceed."""
-        return max(self._missed_at, self._or_tip(self._started_at))
+        return max(self._wanted, self._missed_at, self._or_tip(self._started_at))
 
     def note_missed_write(self) -> None:
         """Records that a write was committed to the chain but could not be indexed."""
@@ -71,13 +72,13 @@ class IndexStatus:
     async def wait_until_resumed(self) -> None:
         """Waits until the index is complete, including writes from before the last restart. Without
         a quorum, it waits only for writes that are known to be missing from the index."""
-        await self._wait_for(
-            self.awaited_height() if self._backend.can_commit() else self._missed_at
-        )
+        started_at = self._or_tip(self._started_at) if self._backend.can_commit() else 0
+        await self._wait_for(max(self._missed_at, started_at))
 
     async def wait_until_current(self) -> None:
         """Waits until the search index has every block up to the current tip."""
-        await self._wait_for(tip_height(self._backend))
+        self._wanted = tip_height(self._backend)
+        await self._wait_for(self._wanted)
 
     async def _wait_for(self, height: int) -> None:
         clock = asyncio.get_running_loop().time

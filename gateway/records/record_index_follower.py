@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, TypeAlias
 
-from gateway.follower import FollowedBlock
+from gateway.follower import READY_POLL_S, FollowedBlock
 from gateway.records.record_index import CURSOR, RecordIndex
 from ledger import queries
 from ledger.actions import Action
@@ -67,9 +67,10 @@ class RecordIndexUpdater:
             part = records[start : start + BATCH_RECORDS]
             started_s = loop.time()
             await self._record_index.index(part, block.height - 1)
-            if len(records) > BATCH_RECORDS and block.height > self._awaited():
-                pause_s = (THROTTLE_FACTOR - 1) * (loop.time() - started_s)
-                await asyncio.sleep(max(0.0, min(pause_s, until_s - loop.time())))
+            if len(records) > BATCH_RECORDS:
+                end_s = min(until_s, started_s + THROTTLE_FACTOR * (loop.time() - started_s))
+                while block.height > self._awaited() and loop.time() < end_s:  # noqa: ASYNC110
+                    await asyncio.sleep(READY_POLL_S)
 
     def _may_be_indexable(self, sender: bytes, change: Change) -> bool:
         """Returns False for a new patient record by another organization, which is not indexed.

@@ -21,7 +21,7 @@ from gateway.fhir.http.negotiation import Prefer
 from gateway.hl7v2 import intake
 from gateway.hl7v2.intake import SENDER_TAG, Intake
 from gateway.hl7v2.message import parse
-from gateway.records import index_status, patient_repairs
+from gateway.records import index_status, patient_repairs, record_index_follower
 from ledger.access import decision, patient_queries
 from ledger.access.task_queries import identity_changes, identity_changes_open
 from ledger.ids import new_case_id
@@ -674,6 +674,14 @@ async def test_marks_cannot_be_linked_and_count_only_from_the_gateway(ward: Ward
     await ward.harness.b.gateway.submitter.commit_actions(first)
     await ward.accept(admission)
     assert len(ward.versions()) == 2
+
+
+async def test_throttled_indexing_of_a_large_write_does_not_hold_up_a_message(
+    ward: Ward, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(record_index_follower, "BATCH_RECORDS", 1)
+    monkeypatch.setattr(record_index_follower, "THROTTLE_FACTOR", 1 << 40)
+    await ward.accept(oru(1, pid(), "O1", K="1"), oru(2, pid(), "O2", K="2"))
 
 
 async def test_merge_that_timed_out_is_proposed_once(ward: Ward) -> None:
