@@ -4,6 +4,7 @@ Signatures are keyed hashes; `is_genuine` and `is_certified` check them as the e
 """
 
 from collections.abc import Mapping
+from functools import lru_cache
 from hashlib import sha256
 
 import nacl.bindings
@@ -68,8 +69,9 @@ def genesis_tip(n: int) -> Tip:
     return Tip(header, None, validators)
 
 
+@lru_cache(maxsize=1_024)
 def seal(key: str, message: Message) -> bytes:
-    """Returns the signature of `message` with the named key."""
+    """Returns the signature of `message` with the named key. Every receiver asks for it."""
     digest = sha256(key.encode() + b"\0" + MESSAGE.encode(message)).digest()
     return digest + digest
 

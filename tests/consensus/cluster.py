@@ -7,8 +7,9 @@ Its minimal engine performs effects in order, keeps what was persisted, and veri
 import heapq
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from functools import partial
+from functools import lru_cache, partial
 from hashlib import sha256
+from math import inf
 from random import Random
 
 from chain.block import Block
@@ -63,6 +64,17 @@ def member_of(node: str) -> str:
     return node.removesuffix(TWIN)
 
 
+@lru_cache(maxsize=1_024)
+def _twins_see(twins: frozenset[str], seed: int, period: int, source: str, target: str) -> bool:
+    for copy, other in ((source, target), (target, source)):
+        if member_of(copy) in twins:
+            turn = f"{seed} {period} {member_of(copy)} {other}"
+            sees_first = sha256(turn.encode()).digest()[0] % 2 == 0
+            if sees_first == copy.endswith(TWIN):
+                return False
+    return True
+
+
 class PowerCutError(Exception):
     """The node crashed between two effects."""
 
@@ -73,6 +85,8 @@ class Node:
 
     name: str
     chain: list[tuple[Block, Certificate]] = field(default_factory=list)
+    transactions: set[bytes] = field(default_factory=set)
+    """The transactions in `chain`."""
     validators: ValidatorSet | None = None
     record: bytes | None = None
     blocks: dict[bytes, Block] = field(default_factory=dict)
@@ -135,6 +149,8 @@ class Cluster:
         self.filter: Callable[[str, str, Packet], bool] = lambda source, target, packet: True
         self._queue: list[tuple[float, int, Callable[[], None]]] = []
         self._order = 0
+        self._deadlines: dict[str, tuple[float, str]] = {}
+        """Each running node's deadline after its latest input, with its name to break ties."""
         self._spoken: dict[tuple[str, type, int, int], bytes] = {}
         self._decided: dict[int, bytes] = {}
         for name in self.names:
@@ -145,6 +161,7 @@ class Cluster:
 
     def crash(self, name: str) -> None:
         self.nodes[name].replica = None
+        self._deadlines.pop(name, None)
         for other in self.up():
             self._lose(other, name)
 
@@ -212,16 +229,11 @@ class Cluster:
         twins."""
         if not self.twins:
             return True
-        for copy, other in ((source, target), (target, source)):
-            if member_of(copy) in self.twins:
-                turn = f"{self.seed} {int(self.now / TWINS_SWAP_S)} {member_of(copy)} {other}"
-                sees_first = sha256(turn.encode()).digest()[0] % 2 == 0
-                if sees_first == copy.endswith(TWIN):
-                    return False
-        return True
+        return _twins_see(self.twins, self.seed, int(self.now / TWINS_SWAP_S), source, target)
 
     def wipe_chain(self, name: str) -> None:
-        self.nodes[name].chain, self.nodes[name].validators = [], None
+        node = self.nodes[name]
+        node.chain, node.transactions, node.validators = [], set(), None
 
     # Work and progress.
 
@@ -273,12 +285,9 @@ class Cluster:
     def run_until_committed(self, *transactions: bytes, within: float) -> float:
         """Runs until every running honest node has committed `transactions`."""
         wanted = set(transactions)
+        honest = [node for node in self.nodes.values() if member_of(node.name) not in self.twins]
         return self.run_until(
-            lambda: all(
-                wanted.issubset(self.committed(name))
-                for name in self.up()
-                if member_of(name) not in self.twins
-            ),
+            lambda: all(node.replica is None or wanted <= node.transactions for node in honest),
             within=within,
         )
 
@@ -326,12 +335,7 @@ class Cluster:
 
     def _advance(self, end: float) -> bool:
         """Runs the next event or timeout. Returns False if none is due before `end`."""
-        deadlines = [
-            (deadline, name)
-            for name, node in self.nodes.items()
-            if node.replica is not None and (deadline := node.replica.deadline) is not None
-        ]
-        at, name = min(deadlines, default=(end + 1, ""))
+        at, name = min(self._deadlines.values(), default=(inf, ""))
         if self._queue and self._queue[0][0] <= min(at, end):
             due_s, _, action = heapq.heappop(self._queue)
             self.now = max(self.now, due_s)
@@ -346,6 +350,9 @@ class Cluster:
         return True
 
     def _perform(self, name: str, effects: list[Effect]) -> None:
+        """Performs the effects of an input that the node's replica has just handled."""
+        deadline = self._replica(name).deadline
+        self._deadlines[name] = (inf if deadline is None else deadline, name)
         try:
             for effect in effects:
                 self._maybe_cut_power(name)
@@ -410,7 +417,7 @@ class Cluster:
                 node.abstaining = True
 
     def copies(self, member: str) -> list[str]:
-        return [name for name in self.names if member_of(name) == member]
+        return [name for name in (member, member + TWIN) if name in self.nodes]
 
     def _send_decided(self, name: str, to: str, height: int) -> None:
         block, certificate = self.nodes[name].chain[height - 1]
@@ -439,18 +446,18 @@ class Cluster:
         message = packet.signed.message
         if node.replica is None or self.is_cut(source, target):
             return
+        direct = member_of(source) == packet.signed.sender
         if not is_genuine(packet, self.validators(target)):
-            if member_of(source) == packet.signed.sender:
+            if direct:
                 said = node.replica.receive_unverified(packet.signed.sender, message, self.now)
                 self._perform(target, said)
             return
         if isinstance(message, Status):
             if not self._status_holds(target, message):
                 return
-            if member_of(source) == packet.signed.sender:
+            if direct:
                 self._relay(target).heard(packet.signed.sender, message.heard)
         self._forward(source, target, packet.signed)
-        direct = member_of(source) == packet.signed.sender
         self._perform(target, node.replica.receive(packet, self.now, direct=direct))
 
     def _forward(self, source: str, name: str, signed: Signed) -> None:
@@ -528,6 +535,7 @@ class Cluster:
         self._check_decided(name, block, certificate)
         node.validators = validators_after(self.validators(name), block.transactions)
         node.chain.append((block, certificate))
+        node.transactions.update(block.transactions)
         self._maybe_cut_power(name)
         self._perform(name, self._replica(name).adopt(self.tip(name), self.now))
         if node.replica is not None:
@@ -536,8 +544,7 @@ class Cluster:
     def _update_work(self, name: str) -> None:
         if self.nodes[name].replica is None:
             return
-        done = set(self.committed(name))
-        waiting = any(transaction not in done for transaction in self.pending)
+        waiting = not self.nodes[name].transactions.issuperset(self.pending)
         self._perform(name, self._replica(name).set_work(waiting, self.now))
 
     def _offer(self, name: str) -> None:
@@ -546,8 +553,7 @@ class Cluster:
         due = node.replica.proposal_due if node.replica is not None else None
         if due is None:
             return
-        done = set(self.committed(name))
-        transactions = [one for one in self.pending if one not in done][:3]
+        transactions = [one for one in self.pending if one not in node.transactions][:3]
         if transactions or due.empty_allowed:
             late_ms = 1 + due.view + self.clock_skew_ms.get(name, 0) + 100 * name.endswith(TWIN)
             block = block_on(self.tip(name), member_of(name), *transactions, late_ms=late_ms)
