@@ -10,7 +10,7 @@ import sys
 import threading
 import time
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import NoReturn
 
 import pytest
@@ -71,6 +71,16 @@ def proof(engine: Engine, simulation: Simulation) -> Input:
     return Certified((), "b", done)
 
 
+@pytest.fixture
+def young_objects() -> Iterator[None]:
+    """Keeps all that a test creates in the youngest generation, so that the test can collect its
+    garbage without scanning the whole process, which takes seconds."""
+    gc.disable()
+    yield
+    gc.enable()
+
+
+@pytest.mark.usefixtures("young_objects")
 @pytest.mark.parametrize("late", [rejection, proof])
 def test_interrupted_simulation_is_garbage_collected(
     late: Callable[[Engine, Simulation], Input],
@@ -85,5 +95,5 @@ def test_interrupted_simulation_is_garbage_collected(
     engine.offer(late(engine, simulation))  # the engine has stopped and never reads it
     left = weakref.ref(engine)
     del simulation, process, engine
-    gc.collect()
+    gc.collect(0)
     assert left() is None

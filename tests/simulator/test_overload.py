@@ -104,6 +104,7 @@ def load(block_s: float, n: int = 4) -> Cost:
         simulation.advance(1)
         meter.work = meter.sent_bytes = 0
         submissions = [simulation.submit("b", attachment_bytes=2_000) for _ in range(TRANSACTIONS)]
+        submissions.reverse()  # The condition is checked often, and the last stays pending longest.
         simulation.until(lambda: all(each.state == "acknowledged" for each in submissions), 1_000)
         return Cost(
             meter.work / TRANSACTIONS,
