@@ -192,7 +192,7 @@ class Cluster:
 
     def height(self, name: str) -> int:
         """Returns the height of a machine's durable tip, even if the machine is down."""
-        return self.machines[name].tip[0]
+        return self.machines[name].height
 
     def heights(self) -> dict[str, int]:
         return {name: self.height(name) for name in self.names}

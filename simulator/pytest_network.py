@@ -57,7 +57,8 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
 
     def _all_connected(self) -> bool:
         others = self.simulation.validators.current.n - 1
-        return all(len(self.status(name).peers) == others for name in self.names)
+        processes = (machine.process for machine in self.simulation.machines.values())
+        return all(each is not None and len(each.node.connected()) == others for each in processes)
 
     @property
     def names(self) -> tuple[str, ...]:

@@ -8,11 +8,11 @@ errors as a real file system.
 import errno
 import os
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path, PurePath
 from random import Random
 from typing import Final, Literal
 
+from chain.codec import Value
 from simulator.runtime.power_loss import Power
 from simulator.runtime.processor import handle_bytes
 
@@ -44,8 +44,7 @@ class Faults:
             raise OSError(errno.EIO, "input/output error on the simulated device")
 
 
-@dataclass(frozen=True, slots=True)
-class _Write:
+class _Write(Value, frozen=True):
     """An unsynced write, or a resize to `offset` if `raw` is None."""
 
     offset: int
@@ -163,8 +162,8 @@ class SimulatedDisk:
 
     def is_durable(self, path: PurePath) -> bool:
         """Returns whether both the content and the name of a file would survive a power loss."""
-        file = self.file(path)
         directory, name = _split(path)
+        file = self._names.get(directory, {}).get(name)
         named = self._durable.get(directory, {}).get(name)
         return file is not None and named is file and not file.pending
 

@@ -100,17 +100,15 @@ class VirtualLoop(asyncio.BaseEventLoop):
         context: Context | None = None,
     ) -> Call:
         """Schedules a callback at `when` seconds. Simultaneous timers run in creation order."""
-        return self._at(ceil(when * _US - 0.001), Call(callback, args, context or copy_context()))
+        due_us = ceil(when * _US - 0.001)
+        return self.schedule(due_us, Call(callback, args, context or copy_context()))
 
-    def call_at_us(
-        self, due_us: int, callback: Callable[..., object], *args: Any, context: Context
-    ) -> Call:
-        """Schedules a callback at a time given in microseconds."""
-        return self._at(due_us, Call(callback, args, context or copy_context()))
-
-    def _at(self, due_us: int, call: Call) -> Call:
+    def schedule(self, due_us: int, call: Call) -> Call:
+        """Schedules `call` at a time given in microseconds."""
+        if due_us <= self.now_us:
+            due_us = self.now_us + 1
         self._sequence += 1
-        heappush(self._timers, (max(due_us, self.now_us + 1), self._sequence, call))
+        heappush(self._timers, (due_us, self._sequence, call))
         return call
 
     def call_later(  # type: ignore[override]

@@ -28,7 +28,7 @@ from p2p.mesh import Channel
 from p2p.scores import MALFORMED_POINTS, Scores
 from p2p.versions import SoftwareVersion, common_version, incoming, outgoing
 from p2p.wire import Kind
-from simulator.runtime.loop import OWNER, VirtualLoop
+from simulator.runtime.loop import OWNER, Call, VirtualLoop
 from simulator.runtime.power_loss import Power, PowerCut
 from simulator.runtime.processor import FRAME_BYTES, Processor, handle_bytes
 from simulator.runtime.trace import Event, EventKind, Trace
@@ -153,6 +153,9 @@ class _Lane:
     """The bytes sent but not yet handled by the target."""
     free_at_us: int = 0
     """The time at which the last queued byte is transmitted."""
+
+    def has_capacity(self, frame: Frame) -> bool:
+        return self.waiting_bytes + len(frame.payload) <= _LIMITS.queue_bytes_max(frame.channel)
 
 
 class Network:
@@ -366,7 +369,8 @@ class Network:
 
     def _carry(self, frame: Frame, connection: _Connection) -> bool:
         """Applies faults to `frame` and schedules its delivery; returns False on a full queue."""
-        if self._is_full(frame, connection):
+        lane = connection.lanes.get((frame.target, frame.channel))
+        if lane is not None and not lane.has_capacity(frame):
             self._trace.faults["full"] += 1
             if frame.channel is Channel.CONSENSUS:
                 self._close(connection, "full")
@@ -375,7 +379,7 @@ class Network:
         self._note("send", frame.source, frame.target, summary)
         if packet is not None:
             self.on_send(frame, packet)
-        if self._is_lost(frame, summary):
+        if (self._blocked or self.filters) and self._is_lost(frame, summary):
             self._note("drop", frame.source, frame.target, summary)
             return True
         conditions, rng = self.conditions, self._rng
@@ -402,15 +406,10 @@ class Network:
             self._deliver_later(frame, summary, connection, rng.random() * 20, in_order=False)
         return True
 
-    def _is_full(self, frame: Frame, connection: _Connection) -> bool:
-        lane = connection.lanes.get((frame.target, frame.channel))
-        most = _LIMITS.queue_bytes_max(frame.channel)
-        return lane is not None and lane.waiting_bytes + len(frame.payload) > most
-
     def _is_lost(self, frame: Frame, summary: FrameSummary) -> bool:
-        if self._blocked and (frame.source, frame.target) in self._blocked:
+        if (frame.source, frame.target) in self._blocked:
             return True
-        return bool(self.filters) and any(is_lost(frame, summary) for is_lost in self.filters)
+        return any(is_lost(frame, summary) for is_lost in self.filters)
 
     def _deliver_later(
         self,
@@ -439,8 +438,8 @@ class Network:
         if in_order:
             key = (frame.source, frame.target, frame.channel is Channel.BULK)
             at_us = self._last_us[key] = max(at_us, self._last_us.get(key, 0) + 1)
-        context = target.context
-        loop.call_at_us(at_us, self._deliver, frame, summary, connection, target, context=context)
+        delivery = Call(self._deliver, (frame, summary, connection, target), target.context)
+        loop.schedule(at_us, delivery)
 
     def _transmit(self, frame: Frame, connection: _Connection) -> int:
         """Queues `frame` on its channel and returns the time at which its last byte is sent."""

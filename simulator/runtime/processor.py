@@ -9,7 +9,7 @@ from contextvars import Context
 from typing import Final
 
 from limits.queue import FairQueue
-from simulator.runtime.loop import OWNER, Owner, VirtualLoop
+from simulator.runtime.loop import OWNER, Call, Owner, VirtualLoop
 
 FRAME_BYTES: Final = 1_000
 """The measured CPU overhead of one frame, expressed as an equivalent number of bytes."""
@@ -47,11 +47,12 @@ class Processor:
 
     def take(self, queue: Hashable, job: Callable[[], Finish | None]) -> None:
         """Adds `job` to `queue`. The callback that `job` returns runs after the job's CPU time."""
-        self._waiting.put(queue, job)
-        if not self._is_busy:
+        if self._is_busy:
+            self._waiting.put(queue, job)
+        else:
             self._is_busy = True
             self._owner.unpaid_bytes = 0  # the CPU was idle, so earlier work is free
-            self._next(None)
+            self._run(job)
 
     def _next(self, finish: Finish | None) -> None:
         if finish is not None:
@@ -59,11 +60,13 @@ class Processor:
         turn = self._waiting.take()
         if turn is None:
             self._is_busy = False
-            return
-        _, job = turn
+        else:
+            self._run(turn[1])
+
+    def _run(self, job: Callable[[], Finish | None]) -> None:
         finish = job()
         # Work done outside a job, such as sending, is charged to the next job.
         handled, self._owner.unpaid_bytes = self._owner.unpaid_bytes, 0
         took_us = round(handled * self._ms_per_mb() / 1_000)
         due_us = self._loop.now_us + took_us
-        self._loop.call_at_us(due_us, self._next, finish, context=self._context)
+        self._loop.schedule(due_us, Call(self._next, (finish,), self._context))
