@@ -31,7 +31,7 @@ _ML_KEM_SEED_BYTES: Final = 32
 _ML_KEM_MODULUS: Final = 3_329
 
 
-class Domain(Enum):
+class Domain(bytes, Enum):
     """Domain separators, one for each kind of signed message. Never reuse or change a value."""
 
     TRANSACTION = b"transaction"
@@ -75,7 +75,7 @@ class EncryptionKey(Record, frozen=True):
 
 def payload(genesis_hash: bytes, domain: Domain, canonical: bytes) -> bytes:
     """Returns the bytes that a signature covers."""
-    return b"".join((_PREFIX, genesis_hash, domain.value, b"\0", canonical))
+    return b"".join((_PREFIX, genesis_hash, domain, b"\0", canonical))
 
 
 class SigningKey:

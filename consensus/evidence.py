@@ -86,10 +86,11 @@ class EvidenceLog:
             return None
         slot: _Slot = (type(vote.message), vote.message.height, vote.message.view)
         first = self._first(vote, slot)
-        is_same = first.message == vote.message
+        if first.message == vote.message:
+            return None
         found = self._found.setdefault(vote.sender, set())
         is_full = len(found) >= EVIDENCE_AUTHOR_MAX or len(self) >= EVIDENCE_MAX
-        if is_same or slot in found or is_full:
+        if slot in found or is_full:
             return None
         found.add(slot)
         return Evidence(first, vote)
@@ -104,7 +105,9 @@ class EvidenceLog:
         return sum(map(len, self._found.values()))
 
     def _first(self, vote: SignedVote, slot: _Slot) -> SignedVote:
-        slots = self._authors.setdefault(vote.sender, OrderedDict())
+        slots = self._authors.get(vote.sender)
+        if slots is None:
+            slots = self._authors[vote.sender] = OrderedDict()
         self._authors.move_to_end(vote.sender)
         first = slots.setdefault(slot, vote)
         if len(slots) > MESSAGES_PER_AUTHOR_MAX:

@@ -1,9 +1,10 @@
 """Keeps the last minutes of three metrics in memory, for the charts in the web app."""
 
 from collections import deque
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from prometheus_client.registry import Collector
+from prometheus_client import Metric
 
 from client.models.node import ActivitySample
 from node.clock import Clock
@@ -50,7 +51,7 @@ class ActivityLog:
                 now.wall_ms,
                 (now.transactions - last.transactions) / elapsed_s,
                 1_000 * (now.latency_sum_s - last.latency_sum_s) / blocks if blocks else None,
-                int(_total(self._metrics.mempool_transactions, "_transactions")),
+                int(_total(self._metrics.mempool_transactions.collect(), "_transactions")),
             )
         )
 
@@ -60,16 +61,17 @@ class ActivityLog:
         return tuple(it for it in self._samples if 0 <= now_ms - it.time_ms <= WINDOW_S * 1_000)
 
     def _read(self) -> _Reading:
+        latency = list(self._metrics.commit_latency.collect())
         return _Reading(
             self._clock.monotonic_s(),
             self._clock.wall_ms(),
-            _total(self._metrics.transactions, "_total"),
-            _total(self._metrics.commit_latency, "_sum"),
-            _total(self._metrics.commit_latency, "_count"),
+            _total(self._metrics.transactions.collect(), "_total"),
+            _total(latency, "_sum"),
+            _total(latency, "_count"),
         )
 
 
-def _total(metric: Collector, suffix: str) -> float:
-    """Returns the sum of the metric's series whose name ends with `suffix`."""
-    series = (each for family in metric.collect() for each in family.samples)
+def _total(families: Iterable[Metric], suffix: str) -> float:
+    """Returns the sum of a metric's series whose name ends with `suffix`."""
+    series = (each for family in families for each in family.samples)
     return sum(each.value for each in series if each.name.endswith(suffix))

@@ -2,13 +2,13 @@
 
 from collections.abc import Awaitable, Collection, Mapping, Sequence
 from dataclasses import dataclass
-from enum import Enum
+from enum import StrEnum
 from typing import Protocol
 
 from p2p.versions import SoftwareVersion
 
 
-class Channel(Enum):
+class Channel(StrEnum):
     """The type of a peer connection. Votes use a separate one, so bulk data never delays them."""
 
     CONSENSUS = "consensus"

@@ -334,8 +334,9 @@ class Engine:
     async def _next_effects(self, tasks: asyncio.TaskGroup) -> list[Effect]:
         """Waits for the next input or the replica's deadline, and returns the resulting effects."""
         while (item := self._next_input()) is None:
-            assert self.replica.deadline is not None, "the replica has not started"
-            deadline, now = min(self.replica.deadline, self._flush_s), self._clock.monotonic_s()
+            replica_deadline = self.replica.deadline
+            assert replica_deadline is not None, "the replica has not started"
+            deadline, now = min(replica_deadline, self._flush_s), self._clock.monotonic_s()
             if deadline <= now:
                 return self.replica.on_timeout(now)
             await self._wait(deadline, now)
