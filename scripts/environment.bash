@@ -49,15 +49,20 @@ build_tools_command() {
 }
 
 # Prints the first Python that can install Medlock: $PYTHON, one on the PATH, one from pyenv, or one
-# that uv provides.
+# that uv provides. Those from pyenv come late, because it builds them without profile-guided
+# optimization by default, which makes them slower than a distribution's.
 find_python() {
-    local candidate lacks_headers="" lacks_venv=""
+    local candidate lacks_headers="" lacks_venv="" on_path=()
+    local pyenv="${PYENV_ROOT:-${HOME:-}/.pyenv}"
+    while IFS= read -r candidate; do
+        [[ "$candidate" = "$pyenv"/* ]] || on_path+=("$candidate")
+    done < <(type -ap python3 python3.{14,13,12,11})
     if [ -n "${PYTHON:-}" ] && ! is_supported "$PYTHON"; then
         fail "PYTHON=$PYTHON is not a working Python 3.11, 3.12, 3.13 or 3.14." \
             "Set PYTHON to a supported version, or unset it to search for one."
     fi
-    for candidate in ${PYTHON:+"$PYTHON"} python3 python3.{14,13,12,11} \
-        "${PYENV_ROOT:-${HOME:-}/.pyenv}"/versions/3.1[1-4].*/bin/python3; do
+    for candidate in ${PYTHON:+"$PYTHON"} ${on_path[@]+"${on_path[@]}"} python3 \
+        "$pyenv"/versions/3.1[1-4].*/bin/python3; do
         if ! is_supported "$candidate"; then
             continue
         elif ! can_install_plyvel "$candidate"; then

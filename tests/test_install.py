@@ -75,15 +75,23 @@ def machine(tmp_path: Path) -> Machine:
 @pytest.mark.parametrize("minor", [11, 12, 13, 14])
 def test_finds_each_supported_version(machine: Machine, minor: int) -> None:
     machine.add_python("bin/python3", 10)
-    machine.add_python(f"bin/python3.{minor}", minor)
+    python = machine.add_python(f"bin/python3.{minor}", minor)
     machine.add("bin/c++", "cat")
-    assert machine.run("find_python").stdout == f"python3.{minor}\n"
+    assert machine.run("find_python").stdout.strip() == python
 
 
 def test_prefers_the_requested_python(machine: Machine) -> None:
     machine.add_python("bin/python3", 11)
     requested = machine.add_python("mine", 12)
     assert machine.run("find_python", PYTHON=requested).stdout.strip() == requested
+
+
+def test_prefers_the_system_python_to_that_of_pyenv(machine: Machine) -> None:
+    machine.add_python(".pyenv/shims/python3", 12)
+    machine.add_python(".pyenv/versions/3.12.1/bin/python3", 12)
+    system = machine.add_python("bin/python3", 11)
+    path = f"{machine.path}/.pyenv/shims:{machine.path}/bin"
+    assert machine.run("find_python", PATH=path).stdout.strip() == system
 
 
 def test_falls_back_to_pyenv_when_plyvel_cannot_be_compiled(machine: Machine) -> None:
