@@ -13,11 +13,13 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
+from aiohttp import web_app
 from nacl import bindings
 
 from gateway import gateway
 from gateway.database import Database
 from testnet.plan import free_ports
+from tests.node.api.solo import Solo
 from tests.support import samples
 from tests.support.campaign import configure_hypothesis
 from tests.support.cpu_report import CpuReport
@@ -52,6 +54,8 @@ def pytest_configure(config: pytest.Config) -> None:
         # Stores sync on every write, which on a disk takes a third of a typical test's time.
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(MEMORY_DISK))
     take_turns(free_ports)
+    # At its normal size, this cache keeps hundreds of finished tests' nodes in memory.
+    web_app._cached_build_middleware = lru_cache(maxsize=16)(web_app._build_middlewares)
     # In-process tests poll the gateway's index, which would otherwise pause after every block.
     gateway.LAG_S = 0.02  # type: ignore[attr-defined, misc]
     # Deriving or checking a key takes as long as a signature, or a second if it is derived from a
@@ -207,6 +211,9 @@ def pytest_collection_finish() -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     reseed(item.nodeid.removesuffix(f"@{_group(item)}"))  # Some xdist versions append the group.
+    # A database server can block a statement until another one finishes.
+    has_server = "engine" in getattr(item, "fixturenames", ())
+    Solo.uses_threads = has_server or item.get_closest_marker("threads") is not None
 
 
 @pytest.hookimpl(wrapper=True)

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 import pytest
+import uvloop
 
 from chain.genesis import TESTNET_PARAMETERS, Genesis, Member, NodeEntry, Parameters
 from chain.keys import Suite
@@ -196,7 +197,7 @@ def serve_node(
             await following
         gateway.close()
 
-    thread = threading.Thread(target=lambda: asyncio.run(run()))
+    thread = threading.Thread(target=lambda: uvloop.run(run()))
     thread.start()
     try:
         assert started.wait(10), "the node did not start"

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.gateway.harness import Harness, Hospitals
+from tests.node.api.conftest import pytest_asyncio_loop_factories  # noqa: F401 - a hook
 
 
 @pytest.fixture(scope="session")

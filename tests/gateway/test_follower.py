@@ -191,6 +191,7 @@ class BatchListener(Listener):
 
 
 @pytest.mark.parametrize(("errors", "sizes"), [([], [2, 1]), ([ValueError()], [1, 1, 1])])
+@pytest.mark.threads
 async def test_queued_blocks_are_batched_and_split_on_failure(
     harness: Harness, errors: list[Exception], sizes: list[int]
 ) -> None:

@@ -50,6 +50,7 @@ async def test_validity_starts_at_the_next_block_time(
     assert (await harness.a.submitter.send(built)).result.ok
 
 
+@pytest.mark.threads
 async def test_ledger_rejection_on_admission_or_in_the_block_is_raised(harness: Harness) -> None:
     (record,) = await harness.register(b"content")
     builder = harness.b.submitter.builder()

@@ -168,6 +168,7 @@ async def test_a_stolen_or_reused_secret_ends_the_connection(
     assert error_of(await app.redeem(code)) == denied
 
 
+@pytest.mark.threads
 async def test_a_secret_works_once_despite_a_race_or_a_restored_database(
     hospitals: Hospitals, tmp_path: Path, engine: str
 ) -> None:

@@ -377,6 +377,7 @@ async def test_moved_visit_belongs_to_the_other_person(ward: Ward) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.threads
 async def test_messages_during_a_join_wait_and_then_follow_the_card(
     ward: Ward, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -413,6 +414,7 @@ async def test_messages_during_a_join_wait_and_then_follow_the_card(
     assert sorted(each["valueString"] for each in found) == ["2", "3"]
 
 
+@pytest.mark.threads
 async def test_two_senders_register_one_number_at_once(ward: Ward) -> None:
     stub = oru(5, pid(name="Bell"), "O1", K="1")
     answers = await asyncio.gather(ward.send(stub), ward.send(adt("A01", 1, pid(), "V1")))
@@ -423,6 +425,7 @@ async def test_two_senders_register_one_number_at_once(ward: Ward) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.threads
 async def test_transaction_that_commits_after_a_restart_is_not_doubled(ward: Ward) -> None:
     solo, admission = ward.harness.a.solo, adt("A01", 1, pid(), "V1")
     await ward.harness.settled()

@@ -75,6 +75,7 @@ async def test_messages_wait_for_a_move_that_a_restart_interrupts(
 @pytest.mark.parametrize(
     ("order", "values"), [("O1", ("overtaken",)), ("O2", ("earlier", "overtaken"))]
 )
+@pytest.mark.threads
 async def test_message_that_the_move_overtakes_is_not_lost(
     hospitals: Hospitals,
     tmp_path: Path,

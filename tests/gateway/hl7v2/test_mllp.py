@@ -289,6 +289,7 @@ async def test_the_largest_frame_is_accepted_and_one_more_byte_is_not(port: Port
     assert port.accepted == [("ward", largest)]
 
 
+@pytest.mark.threads
 async def test_frames_without_an_end_take_bounded_memory(
     port: Port, skip_time: Callable[[float], None]
 ) -> None:
@@ -377,6 +378,7 @@ async def test_a_thousand_connections_evict_neither_a_sender_nor_a_commit(port: 
     assert await lab.send(message("LAB")) == await port.send(message()) == ["MSA|AA|1"]
 
 
+@pytest.mark.threads
 async def test_a_slow_parse_holds_up_neither_the_event_loop_nor_other_senders(
     port: Port, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -154,6 +154,7 @@ async def test_rejected_user_loses_access_at_every_node_within_five_minutes(
 
 
 @pytest.mark.parametrize("refreshed", [{}, {"id_token": None}])
+@pytest.mark.threads
 async def test_concurrent_requests_renew_a_lease_once(
     harness: Harness, provider: IdentityProvider, browser: Browser, refreshed: dict[str, Any]
 ) -> None:

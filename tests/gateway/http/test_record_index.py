@@ -51,6 +51,7 @@ async def test_endless_search_is_stopped(harness: Harness, monkeypatch: pytest.M
     assert (await harness.a.get("/Observation", who="service")).document["total"] == 0
 
 
+@pytest.mark.threads
 async def test_conditional_write_does_not_wait_behind_its_callers_searches(
     harness: Harness,
 ) -> None:

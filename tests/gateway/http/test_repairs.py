@@ -250,6 +250,7 @@ def epoch(harness: Harness, owner: bytes, name: CategoryName) -> int:
     return found.epoch
 
 
+@pytest.mark.threads
 async def test_repeated_separation_request_runs_once(harness: Harness) -> None:
     """Simulates a client that retries because it lost the response."""
     father, son, _ = await shared(harness)

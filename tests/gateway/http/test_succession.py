@@ -278,6 +278,7 @@ async def test_former_members_staff_lose_access_immediately_but_its_patients_do_
     assert (page["suspended"], [each["organization"] for each in page["former"]]) == ([], [B])
 
 
+@pytest.mark.threads
 async def test_shared_records_reach_a_new_member_but_not_a_former_one(
     harness: Harness, tmp_path: Path
 ) -> None:

@@ -93,6 +93,7 @@ async def test_category_access_gets_the_current_epoch_and_those_in_use(
     assert {each for _, each in granted_keys(harness)} == {access}
 
 
+@pytest.mark.threads
 async def test_grants_for_one_block_share_a_transaction(consumers: Consumers) -> None:
     harness = consumers.harness
     (record,) = await harness.register(TEXT)
@@ -154,6 +155,7 @@ async def test_no_grant_after_a_revocation(consumers: Consumers) -> None:
     assert harness.height() == before
 
 
+@pytest.mark.threads
 async def test_revocation_during_a_grant_is_not_an_error(
     consumers: Consumers,
 ) -> None:

@@ -106,6 +106,7 @@ async def test_batch_respects_the_transaction_weight_limit(harness: Harness) -> 
     assert max(counts) == 1_024 // (4 + 2 * 128)
 
 
+@pytest.mark.threads
 async def test_every_caller_gets_no_quorum(harness: Harness) -> None:
     (record,) = await harness.register(b"text")
     logger = AccessLogger(harness.a.submitter, commit_s=0.02)

@@ -143,6 +143,7 @@ async def test_repeated_reads_do_not_extend_the_five_minutes(harness: Harness) -
     assert len(await committed(harness)) == 1
 
 
+@pytest.mark.threads
 async def test_read_that_needs_another_key_is_logged_on_the_chain(harness: Harness) -> None:
     await chart(harness)
     assert harness.general is not None

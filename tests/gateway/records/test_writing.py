@@ -94,6 +94,7 @@ async def test_amendment_stays_in_the_records_category(consumers: Consumers) -> 
         await consumers.writer.amend(bytes(32), 2, b"")
 
 
+@pytest.mark.threads
 async def test_other_hospital_writes_to_the_general_category(
     harness: Harness,
 ) -> None:

@@ -6,10 +6,11 @@ import random
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
+from contextvars import copy_context
 from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, ClassVar, TypeVar, cast
 
 from prometheus_client import CollectorRegistry
 
@@ -169,6 +170,9 @@ class Solo:
     busy: Busy | None = None
     failure: Exception | None = None
     groups: list[int] = field(default_factory=list)
+    uses_threads: ClassVar[bool] = False
+    """Whether blocking work runs in threads, which costs more than most of that work and makes its
+    order vary between runs. The `threads` marker turns this on."""
 
     def __post_init__(self) -> None:
         self.genesis = self.consortium.genesis
@@ -307,7 +311,14 @@ class Solo:
         """Does nothing, because a node without peers has nobody to ask."""
 
     async def in_thread(self, work: Callable[[], T]) -> T:
-        return await asyncio.to_thread(work)
+        if self.uses_threads:
+            return await asyncio.to_thread(work)
+        # Other tasks run before and after the work, as they would around a thread.
+        await asyncio.sleep(0)
+        try:
+            return copy_context().run(work)
+        finally:
+            await asyncio.sleep(0)
 
     def reading(self, hashes: Iterable[bytes]) -> AbstractContextManager[None]:
         return nullcontext()

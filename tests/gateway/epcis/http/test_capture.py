@@ -494,6 +494,7 @@ async def _all(client: EpcisClient, **request: Any) -> list[dict[str, object]]:
     return found
 
 
+@pytest.mark.threads
 async def test_concurrent_callers_have_separate_jobs(harness: Harness) -> None:
     clients = [EpcisClient(harness.a, who) for who in ("service", "clinician", "administrator")]
     await asyncio.gather(

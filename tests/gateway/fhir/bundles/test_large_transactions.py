@@ -31,6 +31,7 @@ def admissions(count: int) -> Any:
 
 
 @pytest.mark.long
+@pytest.mark.threads
 async def test_no_function_is_called_quadratically(hospitals: Hospitals, tmp_path: Path) -> None:
     calls: list[str] = []
 

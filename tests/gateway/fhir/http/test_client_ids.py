@@ -11,6 +11,7 @@ from tests.gateway.http.helpers import erase
 from tests.support.waiting import async_until
 
 
+@pytest.mark.threads
 async def test_client_id_works_in_urls_references_and_searches(
     harness: Harness,
 ) -> None:
@@ -106,6 +107,7 @@ async def test_id_of_an_erased_record_is_never_used_again(harness: Harness) -> N
     assert (again.status, again.reason) == (410, "patient.erased")
 
 
+@pytest.mark.threads
 async def test_creates_under_different_ids_do_not_wait_for_each_other(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:

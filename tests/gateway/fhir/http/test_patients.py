@@ -61,6 +61,7 @@ async def test_two_people_in_one_bundle_cannot_share_a_number(harness: Harness) 
     assert len({each["response"]["location"][:40] for each in same.document["entry"]}) == 1
 
 
+@pytest.mark.threads
 async def test_concurrent_creates_yield_one_patient(harness: Harness) -> None:
     same = [post(harness, person("Ames", "7")) for _ in range(4)]
     other = [post(harness, person("Brook", "7")) for _ in range(4)]

@@ -206,6 +206,7 @@ async def test_evidence_is_verifiable_from_the_response_alone(node: Node) -> Non
     assert all(verify(found.key, vote.signature, vote.signed) for vote in found.votes)
 
 
+@pytest.mark.threads
 async def test_chain_is_a_snapshot_for_one_caller_at_a_time(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -232,6 +233,7 @@ async def test_chain_is_a_snapshot_for_one_caller_at_a_time(
     assert [each for page in reader.state() for each in page] == state
 
 
+@pytest.mark.threads
 async def test_caller_that_stops_reading_the_chain_is_dropped(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
