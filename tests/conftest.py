@@ -107,6 +107,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
+@pytest.fixture(scope="module", autouse=True)
+def freeze_survivors() -> None:
+    """Keeps full garbage collections cheap, by exempting what has outlived the earlier files."""
+    gc.collect()
+    gc.freeze()
+
+
 @pytest.fixture(scope="session")
 def fhir() -> Path:
     """The folder of real FHIR bundles."""
@@ -199,7 +206,7 @@ def _group(item: pytest.Item) -> str:
 
 
 def pytest_collection_finish() -> None:
-    # The collected tests live until the end, so the garbage collector need not scan them again.
+    # The collected tests live until the end, so the garbage collector need not scan them at all.
     gc.freeze()
     gc.set_threshold(GARBAGE_OBJECTS, 20, 10)
     gc.enable()

@@ -1,12 +1,20 @@
 """Fixtures for two hospitals on one chain."""
 
-from collections.abc import Iterator
+import asyncio
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+import uvloop
 
 from tests.gateway.harness import Harness, Hospitals
-from tests.node.api.conftest import pytest_asyncio_loop_factories  # noqa: F401 - a hook
+
+
+def pytest_asyncio_loop_factories(item: pytest.Function) -> dict[str, Callable[[], object]]:
+    """Selects uvloop, as a node does, unless the test moves the clock, which uvloop ignores."""
+    if "skip_time" in item.fixturenames:
+        return {"asyncio": asyncio.new_event_loop}
+    return {"uvloop": uvloop.new_event_loop}
 
 
 @pytest.fixture(scope="session")

@@ -25,6 +25,7 @@ from client.transport import Request, Response, Transport
 from gateway.database.errors import DatabaseProblem
 from gateway.fhir.importing import files, sending
 from gateway.fhir.importing.spool import Spool
+from gateway.records import index_status
 from gateway.submitter import VALIDITY_MS
 from ledger.queries import record
 from ledger.schema.record import RECORD
@@ -423,6 +424,7 @@ async def test_import_continues_after_the_disk_of_the_gateway_was_full(
 
     def fills_up(*arguments: Any, **more: Any) -> Any:
         if importer.versions():
+            patch.setattr(index_status, "WAIT_S", 0)  # The index cannot catch up anymore.
             raise DatabaseProblem("database.full")
         return writing(*arguments, **more)
 
