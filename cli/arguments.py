@@ -98,7 +98,8 @@ def proof_file(command: Callable[..., R]) -> Callable[..., R]:
 
 
 def directory_instead(of: str) -> Callable[[Command], Command]:
-    """Declares `--dir` as an alternative to the file argument or option named `of`."""
+    """Declares `--dir`, a node directory that the user can give instead of a file. `of` is the name
+    of the file's argument or option, for the help text."""
     text = f"A node's directory, to use instead of {of}."
     return path_option("--dir", "directory", envvar="MEDLOCK_DIR", help=text)
 

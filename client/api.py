@@ -109,7 +109,8 @@ class Client:
         self._inline_bytes_max = inline_bytes_max
 
     async def get(self, endpoint: Endpoint[T], *path: Argument, **query: Argument | None) -> T:
-        """Requests one of `client.endpoints` and returns the decoded response.
+        """Sends a GET request to `endpoint`, one of `client.endpoints`, and returns the decoded
+        response.
 
         `path` fills the endpoint's placeholders in order. Query arguments that are None are
         omitted, and a trailing underscore is dropped from their names (`from_`).
@@ -203,8 +204,9 @@ class Client:
     async def state(
         self, key: bytes, genesis: Genesis, checkpoint: Checkpoint | None = None
     ) -> ProvenValue:
-        """Returns the value of a state key, verified against `genesis` and `checkpoint`. Without
-        a checkpoint, former validators can forge it. The header shows how recent the value is.
+        """Returns the value of a state key, verified against `genesis` and `checkpoint`. Without a
+        checkpoint, former validators can forge the value. The block header in the result shows how
+        recent the value is.
 
         Raises `NotVerified` if the proof is invalid or no block has been certified yet.
         """
@@ -312,16 +314,19 @@ class Client:
         return (await self.get(endpoints.TIME)).timestamp_ms
 
     async def signing_ms(self, now_ms: int) -> int:
-        """Returns the time (UTC milliseconds) from which a new transaction's validity counts.
+        """Returns the time, in UTC milliseconds, from which to calculate a new transaction's
+        expiry.
 
-        This is `now_ms`, or the chain time if that is later, as it is after the members' clocks
-        have run fast (ADR 0034). It is never more than `AHEAD_MS_MAX` ahead: otherwise a node could
-        obtain a transaction that stays valid longer than its signer thinks, and submit it at will.
+        This is the local time `now_ms`, or the latest block's time if that is later, which happens
+        after the members' clocks have run fast (ADR 0034). The result is at most `AHEAD_MS_MAX`
+        after `now_ms`. Otherwise a node could report a false time to obtain a transaction that
+        stays valid longer than its signer thinks, and submit it at will.
         """
         return max(now_ms, min(await self.time_ms(), now_ms + AHEAD_MS_MAX))
 
     async def lot(self, epc: str) -> LotHolders:
-        """Returns the members that have goods of the lot or product `epc`, from all pages."""
+        """Returns the members that have goods of the lot or product `epc`, with their quantities.
+        Fetches all pages of the list."""
         pages = [page async for page in self.pages(endpoints.HOLDERS, "after", epc)]
         holders = tuple(holder for page in pages for holder in page.holders)
         return replace(pages[0], holders=holders, next=None)
@@ -357,8 +362,8 @@ class Client:
         return decode(_Note, await self.get_json(path)).text
 
     async def reference(self, record: bytes) -> bytes:
-        """Returns the keyed hash that cites a record, from the caller's gateway. This is a logged
-        read."""
+        """Asks the caller's gateway for the keyed hash by which other ledger entries, such as care
+        plans, refer to `record` without revealing its ID. The gateway logs this as a read."""
         path = f"/v1/records/{record.hex()}/reference"
         return decode(_Reference, await self.get_json(path)).reference
 
@@ -368,14 +373,14 @@ class Client:
 
     async def write_fhir(self, transaction: bytes, headers: Mapping[str, str]) -> Any:
         """Posts a FHIR transaction Bundle to the caller's gateway, and returns the response Bundle.
-        It is never sent again, because that could store its resources twice."""
+        The request is never retried, because that could store its resources twice."""
         headers = {"Content-Type": "application/fhir+json", **headers}
         request = Request("POST", "/fhir/R4", {}, transaction, headers, once=True)
         return (await self._transport.call(request)).document()
 
     async def _earlier_attempt(self, raw: bytes, error: ApiError) -> Submitted:
-        """Returns a transaction's result if an earlier attempt to submit it succeeded. Otherwise
-        raises `error`."""
+        """Handles an `error` from submitting the transaction `raw`. Returns the transaction's
+        result if an earlier attempt to submit it succeeded, and otherwise raises `error`."""
         is_client_error = HTTPStatus.BAD_REQUEST <= error.status < HTTPStatus.INTERNAL_SERVER_ERROR
         if error.code != "transaction.committed" and (error.attempts == 1 or not is_client_error):
             raise error

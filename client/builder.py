@@ -178,8 +178,8 @@ class TransactionBuilder:
         return len(self._actions)
 
     def new_case(self, patient: bytes) -> bytes:
-        """Returns a new ID for a patient's access, request, emergency, plan, erasure or legal
-        hold."""
+        """Returns a new random ID for a ledger entry about `patient`, such as a logged access, an
+        access request, an emergency, a care plan, an erasure or a legal hold."""
         return new_case_id(patient, self.random(RANDOM_BYTES))
 
     def open_proposal(self, subject: Subject) -> bytes:
@@ -197,7 +197,8 @@ class TransactionBuilder:
         self.add(ProposalVote(proposal, side, readiness))
 
     def note(self, text: str, patient: bytes, recipients: tuple[Recipient, ...]) -> bytes:
-        """Seals a text to `recipients` and returns the hash to use as an action's `note`."""
+        """Attaches `text` as a note about `patient` that only `recipients` can decrypt. Returns the
+        note's hash, to use in the `note` field of an action."""
         return self._attach_sealed(
             seal_note(text, self.network.chain_id, patient, recipients, self.random)
         )
@@ -224,9 +225,9 @@ class TransactionBuilder:
     ) -> CategoryKey:
         """Registers a patient with their first keys, and returns their general category's key.
 
-        `patient_key` and the privacy `officer` co-sign. `self.actor` is the person who proposes
-        the keys; only a test network needs neither of the two. The category key is sealed to the
-        patient and to `author`, the sender's organization.
+        The patient co-signs with `patient_key`. Except on a test network, `self.actor` must name
+        the person who proposes the keys, and a privacy `officer` must co-sign. The category key is
+        sealed to the patient and to `author`, the sender's organization.
         """
         key = new_category_key(self._new_category(patient.id), self.random)
         seals = self._seal(key, (Recipient(patient.id, patient.encryption_key), author))
@@ -256,8 +257,8 @@ class TransactionBuilder:
         self, key: CategoryKey, patient: Recipient, changed_ms: int, predecessor: str | None = None
     ) -> None:
         """Seals a category key to a patient's new encryption key, which dates from `changed_ms`.
-        The key's author must be the sender, or a former member (`predecessor`) that the sender
-        succeeded."""
+        The category key's author must be the sender's organization, or a former member
+        (`predecessor`) that it succeeded."""
         name, sealed = key.name, self._seal(key, (patient,))
         self._add_key_action(
             KeyReseal(patient.id, changed_ms, name.category, name.epoch, sealed), predecessor
@@ -285,7 +286,8 @@ class TransactionBuilder:
         return self.open_next_epoch(key.name, recipients)
 
     def open_next_epoch(self, name: CategoryName, recipients: tuple[Recipient, ...]) -> CategoryKey:
-        """Creates and returns the category key for the epoch after that of the key `name`."""
+        """Starts a new epoch of the category key `name`, seals the new key to `recipients` and
+        returns it. Unlike `rotate_category`, this does not need the old key itself."""
         following = CategoryName(name.owner, name.category, name.author, name.epoch + 1)
         fresh = new_category_key(following, self.random)
         seals = self._seal(fresh, recipients)
@@ -359,8 +361,11 @@ class TransactionBuilder:
         return consent
 
     def log_access(self, claim: AccessClaim, deferred: Deferred | None = None) -> bytes:
-        """Adds an access log entry, which must be committed before the read. Returns a provisional
-        ID, which `ledger.ids.access_id` combines with the block's timestamp to get the final one.
+        """Adds the read that `claim` describes to the patient's access log. The transaction must be
+        committed before the records are read.
+
+        Returns a provisional access ID. After the commit, `ledger.ids.access_id` combines it with
+        the block's timestamp to give the final ID.
         """
         access = self.new_case(claim.patient)
         self._actions.append(
@@ -467,9 +472,11 @@ class TransactionBuilder:
         )
 
     def reference(self, record: bytes, version: int = 1) -> bytes:
-        """Returns a keyed hash by which a care plan or goal report can cite a record that was added
-        to this builder. Cite it in a later transaction; citing it in the same one would reveal the
-        record's type."""
+        """Returns the keyed hash by which a care plan or goal report can refer to `record` without
+        revealing its ID. The record must have been added to this builder.
+
+        Use the hash in a later transaction. In the same one, it would reveal the record's type.
+        """
         return self._references[record, version]
 
     def amend(self, record: bytes, version: int, content: bytes, key: CategoryKey) -> None:
@@ -493,7 +500,9 @@ class TransactionBuilder:
         )
 
     def reseal(self, record: bytes, entry: RecordEntry, content: bytes, key: CategoryKey) -> None:
-        """Re-encrypts the `content` of `entry`, an earlier version of a restricted `record`."""
+        """Moves an earlier version of `record` to the category of `key` by encrypting it again,
+        after the record has become restricted. `entry` is that version's ledger entry, and
+        `content` is its plaintext."""
         assert entry.content is not None, "a retraction has nothing to reseal"
         content_id = content_id_of(key, self.network.chain_id, record, entry.version)
         sealed = seal_content(content, content_id, key, self.random, label_of(content))

@@ -55,7 +55,8 @@ def _entry(
 
 def is_privacy_consent(resource: dict[str, Value]) -> bool:
     """Returns whether `resource` is a Consent about who may read records, which only the ledger
-    keeps. Searches ignore the case and may ignore the system of a code, so this does too."""
+    keeps. The check ignores the letter case and the system of the Consent's codes, because FHIR
+    searches can ignore them too."""
     scopes = (
         str(each.get("code")).casefold() for _, each in objects_at(resource, ("scope.coding",))
     )
@@ -65,7 +66,8 @@ def is_privacy_consent(resource: dict[str, Value]) -> bool:
 def objects_at(
     value: dict[str, Value], paths: Iterable[str]
 ) -> Iterator[tuple[str, dict[str, Value]]]:
-    """Yields each object at `paths` (`entry.item`) with its position (`entry[2].item`)."""
+    """Yields each JSON object in `value` at one of the dotted `paths`, such as `entry.item`,
+    together with its exact position, such as `entry[2].item`."""
     for path in paths:
         name, _, rest = path.partition(".")
         member = value.get(name)

@@ -41,8 +41,9 @@ async def find_event(
 async def find_corrected(
     api: Client, event: Event, keys: Iterable[CategoryKey], author: bytes, *, binding: bool
 ) -> bytes | None:
-    """If `event` is an error declaration, returns the ledger key of the event that it corrects,
-    among those captured under one of `keys`."""
+    """Returns the ledger key of the earlier event that the error declaration `event` corrects.
+    Returns None if `event` is not an error declaration, or if `author` captured no such event under
+    any of the category `keys`."""
     if event.error_declaration is None:
         return None
     event_id, _ = standalone(event)
@@ -53,8 +54,11 @@ async def find_corrected(
 
 
 def comparable(*, binding: bool) -> tuple[bool, ...]:
-    """Returns which earlier events a new one can duplicate, as values of `binding` (whether an
-    event changes custody or status). A binding event can duplicate only another binding event."""
+    """Returns the values of `binding` to look for when searching for an earlier copy of an event.
+
+    A binding event, which changes custody or status, counts as a duplicate only of another binding
+    event. A recording counts as a duplicate of either kind.
+    """
     return (True,) if binding else (False, True)
 
 

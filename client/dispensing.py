@@ -1,9 +1,9 @@
 """Keyed tags that link a dispensing to a patient, and that only the dispensing site can resolve.
 
-A tag is a MAC over the event's ID and the site's own ID for the patient. No mapping is stored:
-after a recall, the site computes its patients' tags and looks for them on the recalled packs
-(invariant 14 of docs/ledger.md). Without the site's key, a tag reveals nothing, not even whether
-two tags belong to the same patient.
+A tag is a message authentication code (MAC) over the event's ID and the site's own ID for the
+patient. No mapping is stored: after a recall, the site computes its patients' tags and looks for
+them on the recalled packs (invariant 14 of docs/ledger.md). Without the site's key, a tag reveals
+nothing, not even whether two tags belong to the same patient.
 """
 
 from collections.abc import Iterable, Sequence
@@ -18,13 +18,14 @@ _PURPOSE: Final = b"medlock dispense tags"
 
 
 def tag_keys(wallet: Wallet) -> tuple[bytes, ...]:
-    """Derives the MAC keys for patient tags, one from each organization key in the wallet."""
+    """Derives the secret keys that patient tags are computed with, one from each organization key
+    in the wallet."""
     return tuple(keyed(key.secret, _PURPOSE, "sha256").digest() for key in wallet.organization_keys)
 
 
 def tag_of(key: bytes, patient: str, event_id: str) -> bytes:
-    """Returns the patient tag (a MAC) that links an event to `patient`, the pharmacy's own ID for
-    the person. The same person must always be given the same ID."""
+    """Returns the patient tag that links an event to `patient`, the pharmacy's own ID for the
+    person. The same person must always be given the same ID."""
     named = len(patient.encode()).to_bytes(4, "big") + patient.encode() + event_id.encode()
     return keyed(key, named, "sha256").digest()[:TAG_BYTES]
 

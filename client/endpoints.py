@@ -24,8 +24,9 @@ T = TypeVar("T")
 
 
 class Endpoint(Generic[T]):
-    """A path, with placeholders in braces, and the type that `GET` returns for it. `has_proof`
-    marks responses that can contain a lineage, which may be very large."""
+    """A path, with placeholders in braces, and the type that `GET` returns for it. `has_proof` is
+    true if the response can contain a proof, which may be very large because it lists every change
+    of the validator set."""
 
     def __init__(self, path: str, response: type[T], *, has_proof: bool = False) -> None:
         self.has_proof = has_proof

@@ -1,8 +1,8 @@
 """Decrypts the documents of EPCIS events and compares them with the chain.
 
 The node is not trusted: a document must match the hash on the chain and be sealed as this event's
-content. Its facts are then recomputed and any differences reported, because the ledger's rules
-checked only the facts on the chain.
+content. The ledger's rules saw only the event's plaintext fields on the chain (its facts), so this
+module recomputes the facts from the document and reports any differences.
 """
 
 from collections.abc import Mapping

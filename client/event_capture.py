@@ -43,8 +43,9 @@ document."""
 class EventToCapture:
     """An event ready for capture. `document` is its canonical JSON, and `id` its eventID.
 
-    For an error declaration, `corrects` is the ledger key of the erroneous event. It is needed
-    because the key derived from `id` changes with each epoch.
+    For an error declaration, `corrects` is the ledger key of the erroneous event. That key cannot
+    be derived from `id` alone, because it also depends on the category key that was in use at the
+    time.
     """
 
     id: str

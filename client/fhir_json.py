@@ -67,7 +67,8 @@ class _ConstantFound(Exception):  # noqa: N818 - internal control flow
 
 
 class _Fault(Exception):  # noqa: N818 - internal control flow
-    """An error code and cause. The path is built as it propagates, so valid JSON needs no paths."""
+    """A JSON validation error with a code and a cause. Its path in the document is built while the
+    exception propagates, so no paths are built for valid JSON."""
 
     def __init__(self, code: str, cause: str) -> None:
         super().__init__(code, cause)
@@ -125,7 +126,8 @@ def canonical(value: Value) -> bytes:
 
 
 def compact(value: object, order: Literal["sorted"] | None = None) -> bytes:
-    """Returns JSON several times faster than `canonical`, but not necessarily the same bytes."""
+    """Serializes `value` as compact JSON. This is several times faster than `canonical`, but may
+    give different bytes."""
     return msgspec.json.encode(value, enc_hook=lambda it: msgspec.Raw(it.text), order=order)
 
 

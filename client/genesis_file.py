@@ -22,8 +22,9 @@ T = TypeVar("T")
 
 
 class MemberList(Record, frozen=True):
-    """The members and their nodes at `checkpoint` or later, as reported by a node. In a recovery
-    statement, `adopted` is the encoded block that a survivor had prepared, if any."""
+    """The members and their nodes at `checkpoint` or later, as reported by a node. A recovery
+    statement has the same format. There, `adopted` is an encoded block that a surviving validator
+    had prepared but not committed, and that the recovered chain keeps."""
 
     checkpoint: Checkpoint
     members: tuple[OrganizationEntry, ...]

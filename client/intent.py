@@ -32,11 +32,12 @@ _KIND: Final = "medlock-intent"
 
 
 class Intent(Redacted, frozen=True):
-    """A pending transaction with everything needed to finish it.
+    """A pending transaction that captures EPCIS events, saved with all that is needed to finish it
+    after a crash.
 
-    `attempts` are encoded `SignedTransaction`s that differ only in expiry, newest last. At most one
-    can take effect, because they all capture the same events. `digest` identifies the EPCIS
-    document that becomes `events`. `keys` go into the author's wallet.
+    `attempts` are signed copies of the transaction that differ only in expiry, newest last. At most
+    one can take effect, because they all capture the same `events`. `digest` is the hash of the
+    submitted document. `keys` are the category keys to add to the sender's wallet after the commit.
     """
 
     digest: Hash
@@ -124,8 +125,10 @@ class IntentFile:
         is_in_time: Callable[[Intent], bool],
         change: Callable[[Intent], Intent],
     ) -> Intent:
-        """Returns the stored transaction, after signing it again with `change` if `is_in_time`
-        finds that it expires too soon. Takes the wallet's lock, so that only one process does this.
+        """Returns the saved pending transaction, renewing it first if it expires too soon.
+
+        If `is_in_time(intent)` is false, `change(intent)` signs it with a later expiry, and the
+        result is saved. The wallet is locked meanwhile, so that only one process renews it.
         """
         with locked(self._wallet):
             kept = self.load()

@@ -95,9 +95,9 @@ Body: TypeAlias = bytes | Callable[[], AsyncIterator[bytes]]
 @dataclass(frozen=True, slots=True)
 class Request:
     """A request to a node. `path` is percent-encoded and relative to the base URL. Statuses in
-    `expected` are returned like 2xx, without retrying or raising. If the response `has_proof`, it
-    may be as large as the longest lineage requires.
-    A request that is sent `once` is not retried."""
+    `expected` are returned like 2xx, without retrying or raising. If the response `has_proof`, a
+    larger body is accepted, because a proof lists every change of the validator set. A request that
+    is sent `once` is not retried."""
 
     method: str
     path: str
@@ -294,7 +294,8 @@ class Transport:
     async def _sign_in(
         self, principal: bytes, key: SigningKey, deadline_s: float, scope: str | None = None
     ) -> Token:
-        """Exchanges a newly signed JWT for an access token (SMART Backend Services; RFC 7523)."""
+        """Signs in by exchanging a newly signed JWT for an access token (SMART Backend Services;
+        RFC 7523)."""
         # Not cached, because another node may have taken over the address.
         audience = await self._token_endpoint(deadline_s)
         now_s = self._now_s()
@@ -331,7 +332,7 @@ class Transport:
         """Discovers the node's token endpoint, to which sign-in JWTs are addressed.
 
         The endpoint's URL must start with the address that the user gave. Otherwise a malicious
-        node could name another node's endpoint and replay the assertion there.
+        node could name another node's endpoint, and use the resulting JWT to sign in there.
         """
         response = await self._send(Request("GET", DISCOVERY_PATH), deadline_s)
         if response.status in _RETRY_STATUSES:
@@ -358,7 +359,8 @@ class Transport:
         return URL(self._base + path, encoded=True).with_query(query or None)
 
     def _backoff_s(self, attempts: int) -> float:
-        """Returns an exponential backoff, half of it fixed and half random."""
+        """Returns the seconds to wait before the next retry. The delay grows exponentially with
+        `attempts`, and half of it is random."""
         retry_policy = self.retry_policy
         full_s = min(
             retry_policy.backoff_base_s * 2.0 ** min(attempts, 32), retry_policy.backoff_s_max

@@ -98,7 +98,7 @@ def _checked(what: str, check: Callable[[], T]) -> T:
 
 
 def statement(verified: Verified) -> str:
-    """Returns the text that `medlock receipt verify` prints."""
+    """Returns the summary of a verified receipt that `medlock receipt verify` prints."""
     result = "ok" if verified.result.ok else f"rejected {verified.result.code}"
     return (
         f"VALID height {verified.height}, "

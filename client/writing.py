@@ -41,9 +41,9 @@ def organization_recipient(member: Organization) -> Recipient:
 
 @dataclass(frozen=True, slots=True)
 class CategoryTarget:
-    """The category in which new records are written. `current` names the author's latest key for
-    it, if any. `key` is that key, or None if it was retired or the wallet lacks it. `category` is
-    None if a new category must be created."""
+    """The category in which new records are written. `current` is the name of the author's latest
+    key for the category, if there is one. `key` is the key itself, or None if it was retired or is
+    not in the wallet. `category` is None if a new category must be created."""
 
     owner: bytes
     category: bytes | None
@@ -116,7 +116,8 @@ async def event_target(
 async def _is_ours(
     api: Client, wallet: Wallet, name: CategoryName, recipients: Sequence[Recipient]
 ) -> bool:
-    """Returns whether `wallet` opened an epoch, and sealed its key to all `recipients`."""
+    """Returns whether the category key `name` was created by the wallet's principal and sealed to
+    all `recipients`."""
     epoch = await api.get(
         endpoints.CATEGORY, name.owner, name.category, name.author, epoch=name.epoch
     )
@@ -159,7 +160,8 @@ async def _known_key(reader: RecordReader, name: CategoryName) -> CategoryKey | 
 
 
 async def _standing_readers(api: Client, name: CategoryName) -> list[bytes]:
-    """Returns the organizations that were given this category key with a still active consent."""
+    """Returns the organizations that received the category key `name` as part of a consent that is
+    still active."""
     at_ms = await api.time_ms()
     active = {
         each.id

@@ -117,7 +117,8 @@ def restore(invocation: Invocation, name: str, path: Path, expected: str | None)
     """Propose to give the suspended member ORG the new keys in CARD.
 
     Requires an administrator of another member. ORG creates the card with `medlock init --restore`.
-    All of its current staff and services are blocked, and its suspension ends.
+    If the proposal passes, ORG's suspension ends, and all of its current staff and services are
+    blocked.
     """
     card = _confirmed_card(path, expected)
     invocation.run(lambda session: propose(session, OrganizationRestore(name, card)))
@@ -254,7 +255,9 @@ async def hand_over(session: Session, proposal: bytes, successor: str) -> None:
 async def _check_has_keys(
     session: Session, subject: OrganizationRelease, current: EncryptionKey
 ) -> None:
-    """Raises `InvalidArgument` unless the wallet has every key that is not declared lost."""
+    """Checks before a handover that the wallet has every encryption key that the departing
+    organization has had, except those that the proposal declares lost. Raises `InvalidArgument` if
+    not."""
 
     async def number_of(key: EncryptionKey) -> int:
         state_key = ORGANIZATION_KEY.key(subject.organization, key.hash)
@@ -292,8 +295,8 @@ async def _check_has_keys(
 def rotate_key(invocation: Invocation, service_wallet: str | None, overlap_s: int) -> None:
     """Replace your organization's encryption key. Requires an administrator.
 
-    The old key cannot decrypt anything written after the overlap. The new key is saved before it is
-    submitted to the ledger. Back up the service wallet afterward.
+    The old key cannot decrypt anything written after the period given by --overlap. The new key is
+    saved before it is submitted to the ledger. Back up the service wallet afterward.
     """
     made = invocation.run(
         lambda session: replace_organization_key(

@@ -154,8 +154,8 @@ async def vote(
     """Vote for or against a proposal. Requires an administrator.
 
     Votes are final. If the proposal changes the validator set or the rules, the deciding vote must
-    include readiness statements: from the candidate (admission), from a quorum of the remaining
-    validators (removal), or from all validators (new rules).
+    include readiness statements: from the new validator for an admission, from a quorum of the
+    remaining validators for a removal, or from all validators for new rules.
     """
     statements = await _readiness_for(session, proposal, given, nodes)
     builder = session.builder()
@@ -178,9 +178,9 @@ async def recount(
 ) -> None:
     """Count the votes again, and apply the proposal if it passes. Requires an administrator.
 
-    Use this within 14 days after a proposal to suspend a member has expired, to count only the
-    members that voted. It also passes an open proposal that needs fewer votes than before, because
-    members have been suspended or removed.
+    A recount helps in two cases. An open proposal may need fewer votes than before, because members
+    have been suspended or removed. And for 14 days after a proposal to suspend a member has
+    expired, a recount ignores the members that did not vote.
     """
     statements = await _readiness_for(session, proposal, given, nodes)
     made = await session.submit(ProposalRecount(proposal, statements), proposal=proposal)

@@ -50,7 +50,8 @@ async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, b
 async def _register(
     users: Users, people: Sequence[Person], *, with_keys: bool = False
 ) -> list[dict[str, Any]]:
-    """Stores the records of people of one hospital. Returns each one's ID, patient and type."""
+    """Registers sample patients of one hospital by storing their records. Returns each record's ID,
+    patient and resource type."""
     if not people:
         return []
     now, hospital = dt.datetime.now(dt.UTC), people[0].hospital

@@ -1,7 +1,8 @@
 """The sample shortage: hospital A runs out of a medicine of which hospital B has too much.
 
-The ledger dates use by block time, so all sample use falls on the day that the samples are loaded.
-Each further day lowers the daily use, so hospital A starts low enough to stay short for six days.
+The ledger dates the use of stock by block time, so all sample use falls on the day that the samples
+are loaded. The average daily use then drops with each day that passes, and the stock seems to last
+longer. Hospital A starts with so little that it stays short for six days.
 """
 
 import datetime as dt
@@ -38,7 +39,8 @@ _LOTS: Final = (
 
 
 def stock_events(member: str, now_ms: int) -> list[events.Event]:
-    """Returns the events of the manufacturer or of a hospital."""
+    """Returns the EPCIS events that `member`, the manufacturer or a hospital, captures to set up
+    the sample shortage."""
     made, sent, received = (now_ms - days * DAY_MS for days in (9, 7, 4))
     found = []
     for hospital, lot, days, packs, used in _LOTS:

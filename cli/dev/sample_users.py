@@ -61,7 +61,8 @@ class Users:
         return wallet
 
     def enroll_staff(self, builder: TransactionBuilder, member: str) -> None:
-        """Adds the enrollment of a hospital's `STAFF`, and gives their names to its gateway."""
+        """Adds actions to `builder` that enroll a hospital's sample `STAFF`, and gives their names
+        to its gateway."""
         lines = []
         for file, (kind, name) in STAFF[member].items():
             wallet = self.new_wallet(file, kind, member)
@@ -70,7 +71,8 @@ class Users:
         Directory(self.network.path / member).staff_path.write_text("".join(lines), "utf-8")
 
     def enroll_app(self, builder: TransactionBuilder) -> None:
-        """Adds the enrollment of a patients' app at hospital A, and lists it for the gateway."""
+        """Adds an action to `builder` that enrolls the sample patient app at hospital A, and adds
+        the app to that gateway's list of apps."""
         wallet = self.new_wallet(_APP, "app", HOSPITAL)
         builder.enroll(card(wallet))
         uris = f'["{self.network.node(HOSPITAL).api}/app/", "{_DEVELOPER_URI}"]'
@@ -79,8 +81,12 @@ class Users:
 
 
 def app_request(network: Testnet) -> str:
-    """Returns a request of the sample app, as the approval page receives it. Nobody can redeem its
-    code, because the challenge has no known verifier."""
+    """Returns a SMART authorization request from the sample app, encoded for the web page on which
+    a patient approves it.
+
+    Approving it gives nobody a token, because nobody knows the secret behind its PKCE code
+    challenge.
+    """
     api = network.node(HOSPITAL).api
     types = ("Condition", "MedicationRequest", "Observation", "Patient")
     query = {

@@ -157,8 +157,8 @@ async def load_samples(network: Testnet) -> None:
 
 
 async def _enroll(users: Users, member: str) -> None:
-    """Registers a member's GLN, and enrolls its staff, app or temperature logger. Hospital B also
-    opens a proposal, and votes for it."""
+    """Registers a sample member's GLN, and enrolls its staff, patient app or temperature logger.
+    Hospital B also opens a sample governance proposal and votes for it."""
     administrator = await users.session(member + ADMINISTRATOR)
     builder = administrator.builder()
     builder.add(PartyRegister(names.gln(member)))
@@ -178,7 +178,8 @@ async def _enroll(users: Users, member: str) -> None:
 
 
 async def _load_goods(users: Users, enrolled: Awaitable[object]) -> bytes:
-    """Makes, ships and recalls the sample packs after `enrolled`. Returns the recall's ID."""
+    """Commissions, ships and recalls the sample packs, once the task `enrolled` has finished.
+    Returns the recall's ID."""
     made, sent, arrived, forwarded, received, given = (
         now_ms() - days * DAY_MS for days in (9, 7, 6, 5, 4, 1)
     )
@@ -248,7 +249,8 @@ async def _load_goods(users: Users, enrolled: Awaitable[object]) -> bytes:
 
 
 def _readings(start_ms: int) -> events.Event:
-    """Returns one event with all readings of the logger, because every node indexes each event."""
+    """Returns the hourly readings of the sample temperature logger as one EPCIS event. Separate
+    events would load more slowly, because every node indexes each one."""
     hourly = [
         events.measuring(WHOLESALER, _CASE, _LOGGER, (str(value), str(value)), (ms, ms + HOUR_MS))
         for value, ms in zip(_CELSIUS, count(start_ms, HOUR_MS))

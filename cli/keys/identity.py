@@ -103,9 +103,11 @@ async def cancel(session: Session, change: bytes) -> None:
 @_change_argument
 @member_command
 async def complete(session: Session, change: bytes) -> None:
-    """Agree to a change as the patient, so that it need not wait for you.
+    """Agree to an identity change as the patient, instead of waiting for it to take effect.
 
-    A hospital without a gateway runs this after the waiting period.
+    The change applies once it is approved and all patients concerned have agreed, but first keys
+    always wait. At a hospital without a gateway, staff run this to apply a change after its waiting
+    period.
     """
     await _decide(session, change, IdentityComplete(change))
 
@@ -145,6 +147,7 @@ async def propose_keys(
 
 
 def print_proposal(made: dict[str, Any], details: str = "") -> None:
-    """Prints a new proposal, whose ID is `made["change"]`, and the step that it needs next."""
+    """Prints the ID of a newly proposed identity change, `made["change"]`, in the command that a
+    privacy officer must run to approve it."""
     step = "a privacy officer must now run: medlock identity approve"
     print_document(made, f"{details}{step} {made['change']}")

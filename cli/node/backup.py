@@ -142,8 +142,8 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
 
 
 class _Keys:
-    """The decrypted key files of a backup or a directory. `held` has the old, current and pending
-    values of each key, by its description."""
+    """The decrypted key files of a backup or a node directory. `held` maps each key's description
+    to all versions of that key in the files: old, current and pending."""
 
     def __init__(self, files: Mapping[str, bytes], passphrase: bytes) -> None:
         self.held: dict[str, set[object]] = {}
@@ -167,7 +167,8 @@ class _Keys:
 
 
 async def _replaced(keys: _Keys, address: Address) -> list[str]:
-    """Returns the keys of a backup that the ledger has replaced, according to a member's node."""
+    """Asks the node at `address` which of a backup's `keys` have since been replaced on the ledger,
+    and returns their descriptions."""
     if not keys.wallets:
         raise InvalidArgument("the backup has no wallet to sign in with", fix="omit --api")
     current: dict[str, set[object]] = {}

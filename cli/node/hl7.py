@@ -1,4 +1,4 @@
-"""`medlock hl7`: tries HL7 v2 messages against a sender's settings."""
+"""`medlock hl7`: shows how an HL7 v2 message would be converted with a sender's settings."""
 
 import os
 from pathlib import Path
@@ -25,7 +25,8 @@ hl7 = click.Group("hl7")
 @node_directory
 @json_option
 def convert(file: Path, name: str, path: Path) -> None:
-    """Print the FHIR resources that a message yields, and its warnings. Nothing is stored."""
+    """Convert an HL7 v2 message to FHIR resources, and print them with any warnings. Nothing is
+    stored."""
     config = load(path, {}, os.environ).config
     sender = config.hl7v2_senders.get(name)
     if sender is None:

@@ -325,9 +325,9 @@ class _Announcer:
     ) -> SignedReadiness:
         """Returns the readiness statement for the node's newest consensus key.
 
-        If a validator `rotates` its key, the statement comes from its running node, which proves
-        that it has loaded the key and caught up. Other nodes may not be connected yet, so this
-        method signs for them.
+        If the node is a validator that `rotates` its key, the running node supplies the statement,
+        which proves that it has loaded the key and caught up. Otherwise the node may not be
+        connected yet, so this method signs the statement itself.
         """
         key = keys.consensus[-1]
         if not rotates:

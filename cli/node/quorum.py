@@ -110,8 +110,9 @@ def _directory(options: ConnectionOptions) -> Directory:
 
 
 def _seen_by_node(options: ConnectionOptions, directory: Directory) -> dict[str, Any] | None:
-    """Returns the node's view of the validators, or None if it is stopped or has not yet reached
-    the block that admits its administrator."""
+    """Returns the consensus status that the node in `directory` reports, including which validators
+    it reaches. Returns None if the node is stopped, or is too far behind to recognize its
+    administrator's wallet."""
     if directory.running() is None:
         return None
     try:
@@ -153,7 +154,8 @@ def _opened(directory: Directory, genesis: Genesis) -> Iterator[Survivor]:
 def _confirm(
     statement: MemberList, genesis: Genesis, question: str, *, confirmed: bool
 ) -> dict[str, Any]:
-    """Explains the file's latest statement and asks for confirmation. Returns its facts as JSON."""
+    """Describes the latest recovery statement in `statement`, and asks the operator to confirm
+    unless `confirmed` is true. Returns the statement's details for the JSON output."""
     checkpoint, adopted = statement.checkpoint, adopted_by(statement)
     header, survivors = checkpoint.recoveries[-1].header, checkpoint.recoveries[-1].survivors
     steps = [each for each in checkpoint.lineage if each.header.height < header.height]

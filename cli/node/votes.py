@@ -27,8 +27,8 @@ votes = click.Group("votes")
 def forget(path: Path) -> None:
     """Mark the vote record of a stopped node as lost, after its directory was restored or copied.
 
-    The node then abstains until voting is safe. The local access log is as old as the vote record,
-    so the gateway starts a new one and logs the old one's lines again.
+    The node then abstains until voting is safe. The gateway's local log of reads is out of date
+    too, so the gateway starts a new log and submits the old log's lines again.
     """
     directory = _node_directory(path)
     with directory.lock(""):

@@ -1,4 +1,4 @@
-"""Submits bundles: health records through the gateway, and EPCIS events as a signed transaction.
+"""Submits files: FHIR records through the gateway, and EPCIS events as a signed transaction.
 
 A transaction is saved to disk before it is sent (`client.intent`), so a crash cannot lose keys or
 duplicate events. Each submission first finishes the wallet's unfinished ones: it looks up their
@@ -87,8 +87,11 @@ class Destination:
 
 @contextmanager
 def idempotency_key(unlocked: UnlockedWallet, raw: bytes, patient: bytes | None) -> Iterator[str]:
-    """Yields a random key for storing `raw`, and keeps it next to the wallet until the outcome is
-    known. A command that is repeated after a timeout or a crash therefore gets the same key."""
+    """Yields a random idempotency key, which ensures that the file `raw` is stored only once.
+
+    The key is saved next to the wallet until the outcome is known, so a command that is repeated
+    after a timeout or a crash gets the same key.
+    """
     name = hmac.digest(unlocked.wallet.signing_seed, (patient or bytes(16)) + raw, "sha256")
     path = unlocked.path.with_name(f".{unlocked.path.name}.put-{name.hex()[:32]}")
     with locked(unlocked.path):
@@ -160,8 +163,12 @@ async def transaction_of(api: Client, record: bytes) -> dict[str, Any]:
 
 
 def _address(resource: dict[str, Value], destination: Destination) -> None:
-    """Tags `resource` with the chosen category. If it names its patient by a number, adds the
-    chosen pseudonym. The gateway rejects the resource if the two belong to different people."""
+    """Adds the category and patient from `destination` to a FHIR `resource`.
+
+    The category becomes a tag. If the resource refers to its patient by patient number, the
+    reference also gets the pseudonym. The gateway rejects the resource if the number and the
+    pseudonym belong to different people.
+    """
     if destination.category is not None:
         tags: list[Value] = [tag for _, tag in objects_at(resource, ("meta.tag",))]
         meta = next((each for _, each in objects_at(resource, ("meta",))), {})
@@ -283,10 +290,11 @@ class BundleSubmitter:
     async def _after_timeout(
         self, intent: Intent, newest: bytes, *, sent_before: bool
     ) -> Submitted:
-        """After a timeout, returns an earlier copy of the transaction that has been committed.
+        """Handles a timeout of the `newest` signed copy of a transaction. Returns the result of an
+        earlier copy if one was committed, and otherwise raises `CommitTimeout`.
 
-        Such a copy explains the timeout: the newest one cannot commit the same attachments again.
-        If there is none, raises `CommitTimeout`.
+        A committed copy explains the timeout, because the newest one cannot commit the same
+        attachments again.
         """
         taken = (await self._outcomes(intent)).taken if sent_before else None
         if taken is None:

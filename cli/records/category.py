@@ -1,7 +1,8 @@
 """Resolves category names to IDs.
 
-Category IDs are random, except for those in `derived_categories`. The general category can
-therefore be identified only with its key, or if the patient has no other category.
+A few categories have IDs that can be computed (`derived_categories`). All other IDs are random,
+including that of a patient's general category. That category can therefore be identified only if
+the wallet has its key, or if the patient has no other category.
 """
 
 from typing import Final
@@ -22,8 +23,9 @@ GENERAL: Final = "general"
 async def find_category(api: Client, wallet: Wallet, patient: bytes, name: str) -> bytes:
     """Returns the ID of a patient's category, given its name or hex ID.
 
-    `general` is the category that the patient's hospital created, other than the derived ones.
-    If it created several, the one whose key was added to the wallet first is used.
+    `general` is the category that the patient's hospital created, other than those in
+    `derived_categories`. If the hospital created several, the one whose key was added to the wallet
+    first is used.
     """
     named = derived_categories(patient)
     if name in named:

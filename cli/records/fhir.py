@@ -74,8 +74,12 @@ async def _send(session: Session, spool: Spool, path: Path) -> None:
 
 @contextmanager
 def _journal(session: Session, secret: bytes, path: Path) -> Iterator[BinaryIO]:
-    """Yields the file of committed transactions, which is kept next to the wallet until the import
-    ends. It starts with a hash of the files' sizes and times, and is emptied if those change."""
+    """Yields the progress file of an import, which lists the transactions that are committed so
+    far. The file is kept next to the wallet until the import ends.
+
+    It starts with a hash of the sizes and modification times of the input files at `path`, and is
+    emptied if they change.
+    """
     files = [
         (it, it.stat().st_size, it.stat().st_mtime_ns) for it in data_files(path) if it.exists()
     ]

@@ -24,7 +24,8 @@ async def activate(session: Session, patient: bytes, expected: str | None) -> No
     """Propose the first keys of one of your hospital's patients.
 
     Check the patient's identity first. Their own device generates the keys. Once a privacy officer
-    approves, the keys open your hospital's records, and after a waiting period all others.
+    approves, the keys decrypt the records that your hospital wrote. After a waiting period, they
+    decrypt the patient's other records too.
     """
     await propose_keys(session, PatientActivate, patient, expected)
 
@@ -40,7 +41,8 @@ async def duplicates(session: Session, patient: bytes | None) -> None:
     """List your hospital's patients who may be the same person.
 
     They share a record number, or a family name, birth date and sex. Corrections that changed
-    several details of a patient are listed too. Check that each left the same person.
+    several details of a patient are listed too. Check that each corrected record still describes
+    the same person.
     """
     query = {} if patient is None else {"patient": patient.hex()}
     found = await session.api.get_json(f"{_ROUTES}/duplicates", query)
@@ -70,7 +72,8 @@ def _advice(duplicate: dict[str, Any]) -> str:
 async def merge(session: Session, patient: bytes, into: bytes) -> None:
     """Propose to merge two patients who are the same person.
 
-    Each pseudonym keeps its records and consents. The keys of either then open both.
+    Each pseudonym keeps its records and consents. The keys of either pseudonym can then decrypt the
+    records of both.
     """
     pair = {"patient": patient.hex(), "into": into.hex()}
     print_proposal(await session.api.post_json(f"{_ROUTES}/merge", pair))

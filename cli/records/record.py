@@ -76,8 +76,11 @@ async def put(
 async def _report(
     session: Session, raw: bytes, patient: bytes, category: str, key: str
 ) -> dict[str, Any]:
-    """Stores a file as a patient's self-report, under the patient's own category key. The record
-    IDs follow from the idempotency `key`, so the ledger accepts them only once."""
+    """Stores the FHIR file `raw` as records that the patient wrote, under the patient's own
+    category key.
+
+    The record IDs derive from the idempotency `key`, so the ledger accepts the records only once.
+    """
     random = seeded(key.encode() + category.encode())
     resources = {new_record_id(patient, random(16)): each for _, each in read_entries(raw)}
     first = next(iter(resources))

@@ -224,8 +224,8 @@ async def _commit(submitter: BundleSubmitter, events: Sequence[PlannedEvent]) ->
 
 
 async def _record(submitter: BundleSubmitter, events: Sequence[PlannedEvent], code: str) -> bool:
-    """Records those of the refused `events` that a recall must find. Returns whether there were
-    any."""
+    """After the ledger has rejected `events` with `code`, captures substitutes for those that must
+    not be lost, such as dispensings that a recall has to find. Returns whether there were any."""
     recorded = False
     context = await load_context(submitter.api, [each.parsed() for each in events])
     for event in events:
@@ -503,8 +503,8 @@ class EventKeys:
         return self._keys[category]
 
     async def known_for(self, event: Event) -> tuple[CategoryKey, ...]:
-        """Returns the keys that may have encrypted `event`, if only the members involved can read
-        it."""
+        """Returns the category keys, of all epochs, under which this organization may have captured
+        `event` earlier for only the members involved in it."""
         readers = self._readers(event, "parties")
         category = readers_category("parties", [each.id for each in readers])
         if category not in self._looked:

@@ -129,7 +129,8 @@ class _Search:
     known: dict[int, tuple[str | None, str | None]] = field(default_factory=dict)
 
     async def result(self, given: dict[str, Any]) -> dict[str, Any]:
-        """Returns a dispensing with its patient, or with the reason why the patient is unknown."""
+        """Returns the output row for `given`, one dispensing of recalled goods. The row names the
+        patient who received them, or says why the patient is unknown."""
         number, event = int(given["number"]), given["event"]
         if number not in self.known:
             self.known[number] = await self._patient(event)
@@ -147,7 +148,8 @@ class _Search:
         }
 
     async def _patient(self, result: dict[str, Any]) -> tuple[str | None, str | None]:
-        """Returns a dispensing event's patient, and an error code if the event is unreadable."""
+        """Returns the patient who received the goods in a dispensing event, and an error code if
+        the event cannot be read."""
         entry: EventEntry = from_document(EventEntry, result, "event")
         assert entry.tag is not None, "a dispensing event must have a patient tag"
         try:

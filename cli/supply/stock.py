@@ -49,7 +49,8 @@ def _figures(row: StockRow) -> tuple[str, ...]:
 
 
 def _csv(rows: Sequence[Sequence[str]]) -> str:
-    """Formats CSV. A spreadsheet runs a cell that starts like a formula, so those get a quote."""
+    """Formats `rows` as CSV. A cell that starts like a formula gets a leading quote, so that
+    spreadsheets do not run it."""
     text = io.StringIO()
     csv.writer(text, lineterminator="\n", quoting=csv.QUOTE_ALL).writerows(
         [
@@ -112,8 +113,9 @@ def _quantity(text: str) -> tuple[int, str]:
 def count(invocation: Invocation, lot: str, quantity: tuple[int, str]) -> None:
     """Correct your stock of a lot to the QUANTITY that you counted, such as 93 or '12.5 KGM'.
 
-    Count all that you have of the lot, including packed and blocked goods. A loss is written off,
-    and a surplus is taken back from what you wrote off, dispensed or exported.
+    Count all that you have of the lot, including packed and blocked goods. If you count less than
+    the ledger shows, the difference is written off. If you count more, the difference returns to
+    your stock from what you wrote off, dispensed or exported earlier.
     """
 
     async def read(session: Session) -> tuple[Any, LotHolders, str | None]:
@@ -134,7 +136,8 @@ def count(invocation: Invocation, lot: str, quantity: tuple[int, str]) -> None:
 def _correction(
     found: LotHolders, member: str | None, counted: int, unit: str
 ) -> tuple[dict[str, Any] | None, float]:
-    """Returns the EPCIS event that corrects the stock, or None, and the difference."""
+    """Returns an EPCIS event that corrects the member's stock of a lot to the `counted` quantity,
+    and the difference from the ledger's quantity. The event is None if the two agree."""
     lot = found.id
     if found.lot is None or found.lot.amount is None:
         raise InvalidArgument(

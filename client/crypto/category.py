@@ -113,7 +113,7 @@ def seal_to_each(
 def seal_category_key(
     key: CategoryKey, chain_id: str, recipients: Sequence[Recipient]
 ) -> SealedAttachment:
-    """Returns the attachment that seals `key` to `recipients`.
+    """Seals the category `key` to each of `recipients`, and returns the results as one attachment.
 
     Raises `InvalidMessage` if a recipient is repeated or none has a usable key.
     """
@@ -170,7 +170,8 @@ def check_seals(seals: Seals) -> Seals:
 def matching_seals(
     seals: Sequence[SealedKey], keyring: Sequence[tuple[bytes, PrivateKey]]
 ) -> list[tuple[SealedKey, PrivateKey]]:
-    """Returns each (sealed key, private key) pair that has the same recipient and cipher suite."""
+    """Finds the `seals` that `keyring` may be able to decrypt. Returns each pair of a sealed key
+    and a private key that have the same recipient and cipher suite."""
     return [
         (sealed, key)
         for recipient, key in keyring

@@ -58,7 +58,8 @@ class ContentId(Record, frozen=True):
 
 
 class ContentHeader(Record, frozen=True):
-    """The attachment header. `wrapped_key` is nonce ‖ AES-256-GCM(category key, DEK ‖ label)."""
+    """The header of an encrypted record's attachment. `wrapped_key` is a nonce followed by the data
+    key and the record label, encrypted with the category key using AES-256-GCM."""
 
     suite: Literal[1]
     wrapped_key: Annotated[bytes, Meta(min_length=_WRAPPED_BYTES, max_length=_WRAPPED_BYTES)]
@@ -82,8 +83,8 @@ class DataKey(Redacted, frozen=True):
 
     @property
     def commitment(self) -> bytes:
-        """The key commitment stored on the chain: BLAKE2b-256 of record ‖ version, keyed with the
-        key."""
+        """The key commitment to store on the chain: a BLAKE2b-256 hash of the record's ID and
+        version, keyed with this data key."""
         named = self.content_id.record + self.content_id.version.to_bytes(8, "big")
         return blake2b(named, key=self.secret, digest_size=32).digest()
 
@@ -107,7 +108,8 @@ def content_id_of(key: CategoryKey, chain_id: str, record: bytes, version: int) 
 
 
 def padded_size(size: int) -> int:
-    """Rounds `size` up with Padmé, which leaks O(log log size) bits and adds at most 12%."""
+    """Returns the size to which content of `size` bytes is padded to hide its exact length. The
+    padding scheme, Padmé, leaks O(log log size) bits and adds at most 12%."""
     size = max(size, PADDED_BYTES_MIN)
     exponent = size.bit_length() - 1
     mask = (1 << (exponent - exponent.bit_length())) - 1

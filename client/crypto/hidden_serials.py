@@ -47,12 +47,14 @@ class ProductKeys:
         return open_product_key(attachment, gtin, self._chain_id, self._wallet.keyring())
 
     async def of(self, event: Event) -> dict[str, bytes]:
-        """Returns the product keys needed to capture `event`, by GTIN. Raises `NotARecipient`."""
+        """Returns the keys, by GTIN, that are needed to hide the serial numbers in `event`. Raises
+        `NotARecipient` if one of them has not been shared with this wallet."""
         found = {gtin: await self.key(gtin) for gtin in serials_named(event)}
         return {gtin: secret for gtin, secret in found.items() if secret is not None}
 
     async def readable(self, event: Event) -> dict[str, bytes | None]:
-        """Maps each product in `event` that hides its serial numbers to its key, or to None."""
+        """Returns the product key, by GTIN, of each product in `event` whose serial numbers are
+        hidden. The value is None if this wallet cannot decrypt the key."""
         found: dict[str, bytes | None] = {}
         for gtin in serials_named(event):
             try:

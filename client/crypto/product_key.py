@@ -1,7 +1,7 @@
 """Product keys, which hide serial numbers from organizations that need not identify the packs.
 
-The manufacturer creates the key once and seals it to its partners, who all derive the same tags
-from the printed serial numbers (`client.epcis.facts.hidden_serial`). Only the hash of each
+The manufacturer creates the key once and seals it to its partners, who all derive the same keyed
+hashes from the printed serial numbers (`client.epcis.facts.hidden_serial`). Only the hash of each
 attachment is on the chain.
 """
 

@@ -1,9 +1,9 @@
 """Parses GS1 element strings from scanners and printed labels.
 
-Accepts the raw form (`]d2010952114101234521 2017␝10LOT`, with FNC1 as ASCII 29 and an optional
-symbology identifier) and the human-readable form (`(01)09521141012345(21)2017`). See GS1 General
-Specifications 3 (application identifiers), 5 (symbology identifiers), 7.8 (element strings) and
-7.12 (the century of a date).
+Accepts the raw form (`]d2010952114101234521 2017␝10LOT`, with the field separator FNC1 as ASCII 29
+and an optional prefix that names the barcode type) and the human-readable form
+(`(01)09521141012345(21)2017`). See GS1 General Specifications 3 (application identifiers), 5
+(symbology identifiers), 7.8 (element strings) and 7.12 (the century of a date).
 
 Only the elements that identify the item and its expiry are validated. Barcodes have two-digit
 years, so callers must pass the current year.
@@ -73,8 +73,9 @@ class ElementString:
 
 @dataclass(frozen=True, slots=True)
 class ValueSplit:
-    """A possible reading of a barcode that lacks a separator: the intended `value`, and the lot and
-    expiry date that were run together with it."""
+    """One way to split a barcode field that ran into the following fields because the scanner
+    dropped a separator. `value` is the field's intended value, and `lot` and `expiry` are the
+    fields that followed it."""
 
     value: str
     lot: str
@@ -122,8 +123,8 @@ def _check(ai: str, value: str, first: str, where: str) -> None:
 
 
 def possible_splits(value: str, this_year: int) -> Iterator[ValueSplit]:
-    """Yields each way in which `value` could be a lot or serial number run together with a later
-    lot or expiry date, as happens if a scanner omits the separator."""
+    """Yields each way to split `value` into a lot or serial number and the lot or expiry date that
+    followed it. Barcode fields run together like this if a scanner omits their separator."""
     for end in range(1, len(value)):
         try:
             found = _raw(value[end:])

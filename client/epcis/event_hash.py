@@ -193,7 +193,7 @@ class _PreHash:
         return vocabulary.web_uri(word) if word in vocabulary.words else self._expand(word)
 
     def _expand(self, text: str) -> str:
-        """Expands a compact IRI (JSON-LD 1.1 section 4.1.5)."""
+        """Expands a name of the form `prefix:suffix` to a full URI (JSON-LD 1.1 section 4.1.5)."""
         prefix, colon, rest = text.partition(":")
         if colon and prefix in self._prefixes and not rest.startswith("//"):
             return self._prefixes[prefix] + rest

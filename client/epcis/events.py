@@ -49,7 +49,8 @@ class Typed:
 
 @dataclass(frozen=True, slots=True)
 class SensorReport:
-    """A sensor report, with the device and time inherited from its element's metadata.
+    """A sensor measurement in an EPCIS event. The device and time default to those of the enclosing
+    sensor element.
 
     `from_ms` and `until_ms` are Unix milliseconds, equal for an instant and None if no time was
     given. Values are exact and in the unit `uom` (UN/CEFACT Recommendation 20).

@@ -96,9 +96,10 @@ def capture_of(
     `content` refers to the encrypted document, `parties` maps GLNs to members, `hidden` maps GTINs
     to the keys that hide their serial numbers, and `tag` is the opaque patient tag of a dispensing.
 
-    The ledger cannot represent oversized names or amounts, a class without a quantity, an expiry
-    without a lot, two receivers, or a temperature without a unit. If the event changes ledger state
-    (`binding`), these raise `InvalidMessage` (`facts.*`). Otherwise they are omitted.
+    The ledger cannot represent some data: oversized names or amounts, a class without a quantity,
+    an expiry without a lot, two receivers, or a temperature without a unit. If the event changes
+    ledger state (`binding`), such data raises `InvalidMessage` (`facts.*`). Otherwise it is
+    omitted.
     """
     names, quantities = _items(event)
     devices = tuple(each for each in names if _is_device(event, each))
@@ -189,7 +190,8 @@ def is_adverse(event: Event) -> bool:
 
 
 def hidden_serial(key: bytes, gtin: str, serial: str) -> str:
-    """Returns the tag that replaces `serial` on the chain: `~` and 22 characters of an HMAC."""
+    """Returns the keyed hash that replaces a hidden serial number on the chain: `~` followed by 22
+    characters of an HMAC under the product key `key`."""
     tag = digest(key, f"{gtin}/{serial}".encode(), "sha256")[:_TAG_BYTES]
     return "~" + urlsafe_b64encode(tag).decode().rstrip("=")
 
@@ -243,7 +245,8 @@ def _device(identifier: Identifier, field: str) -> bytes:
 
 def declaration_key(event: Event, named: bytes) -> bytes | None:
     """Returns the ledger key of an error declaration, or None for a normal event. A declaration has
-    the eventID of the event it corrects, so its key hashes that event's key and its own content."""
+    the same eventID as the event that it corrects, whose ledger key is `named`. To get a different
+    key, it hashes `named` together with its `errorDeclaration` field."""
     if event.error_declaration is None:
         return None
     return sha256(named + canonical(event.raw["errorDeclaration"])).digest()
@@ -256,8 +259,8 @@ def _known_term(text: str, words: Collection[str], own: Collection[str]) -> str:
 
 
 def _conditions(event: Event) -> tuple[str, ...]:
-    """Returns the lasting conditions of goods that `event` sets or clears, and its sensor
-    alerts."""
+    """Returns the persistent dispositions (lasting conditions of goods) that `event` sets or
+    clears, and its sensor alerts, as one sorted list. Cleared ones have the prefix `ENDS`."""
     found = {each for each in event.persistent_set if each in DISPOSITIONS.words}
     found |= {f"{ENDS}{each}" for each in event.persistent_unset if each in DISPOSITIONS.words}
     found |= {each.exception for each in event.sensor_reports} & SENSOR_ALERTS.words
@@ -383,7 +386,8 @@ def _lot(event: Event) -> LotFacts | None:
 
 def receiver_of(event: Event, parties: Mapping[str, str]) -> str | None:
     """Returns the member that receives a shipment, or None if all destinations are outside the
-    consortium. Raises `InvalidMessage` if there is no destination, or several of one type."""
+    consortium. Raises `InvalidMessage` if there is no destination, or if several destinations have
+    the same EPCIS destination type."""
     if event.biz_step != "shipping":
         return None
     if not event.destinations and event.action is not Action.DELETE:

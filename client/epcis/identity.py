@@ -22,8 +22,8 @@ class EventIdentity(NamedTuple):
 
 
 def event_identity(document: bytes) -> EventIdentity:
-    """Returns the values that identify an event. For an invalid document, its bytes are used
-    instead."""
+    """Returns the values by which to compare the EPCIS event in `document` with another event. If
+    the document is invalid, the result holds its raw bytes instead."""
     try:
         (event,) = parse_document(document).events
     except (InvalidMessage, ValueError):

@@ -1,7 +1,7 @@
 """Checks and marks the events of trade with companies outside the consortium.
 
-There is no register of such partners: a GLN that no member has is outside. Only the sealed
-documents name them, so the ledger cannot make the checks in this module.
+These companies are not registered anywhere: any GLN that no member owns counts as outside. Only the
+encrypted event documents name the companies, so the ledger cannot make the checks in this module.
 """
 
 import dataclasses
@@ -39,7 +39,8 @@ def glns_of(parties: Sequence[Typed]) -> list[str]:
 
 
 def _outline(event: Event) -> SupplyCapture:
-    """Returns the fields of `event` that select its rule and lot. Never raises."""
+    """Returns a partial `supply.capture` action for `event`, which is enough to tell which ledger
+    rule applies and which lot the event concerns. Never raises."""
     timeless = dataclasses.replace(event, event_time_ms=0)
     return capture_of(timeless, bytes(32), NO_CONTENT, {}, binding=False)
 
@@ -50,8 +51,12 @@ def as_intake(
     products: Mapping[str, ProductData],
     wallet: Wallet,
 ) -> tuple[PlannedEvent, ...]:
-    """Turns the plan for a supplier's `file` into an intake. Events that would dispose of goods are
-    only recorded. Raises `InvalidDocument` if the file has two expiry dates for one lot."""
+    """Marks the `planned` events, which come from the `file` of a supplier outside the consortium,
+    as an intake that the wallet's organization vouches for.
+
+    Events that would dispose of goods become recordings, so they do not change the goods' status.
+    Raises `InvalidDocument` if the file has two expiry dates for one lot.
+    """
     found, expiry = [], dict[tuple[str, str], int]()
     for each in planned:
         event = each.parsed()
@@ -82,17 +87,22 @@ def as_intake(
 
 
 def with_file(plan: Sequence[PlannedEvent], step: Sequence[PlannedEvent]) -> list[PlannedEvent]:
-    """Attaches the supplier's file to `step`, one transaction of `plan`. The first transaction that
-    is committed stores the file, so that no goods come in without it."""
+    """Returns the events in `step`, one transaction of an intake's `plan`, with the outside
+    supplier's original file attached.
+
+    Whichever transaction is committed first stores the file, so that no goods are taken in without
+    it.
+    """
     return [replace(each, file=plan[0].file, record=plan[0].record) for each in step]
 
 
 def addressed(
     planned: Sequence[PlannedEvent], member: str, parties: Callable[[Event], Mapping[str, str]]
 ) -> tuple[PlannedEvent, ...]:
-    """Marks the exports in a plan and the receipts from outside, and hides them from members that
-    they do not concern. `parties` returns the owners of an event's GLNs.
+    """Marks the `planned` events that ship goods out of the consortium or receive goods from
+    outside, so that only the members involved can decrypt them.
 
+    `member` is the capturing organization, and `parties` returns the owners of an event's GLNs.
     Raises `InvalidDocument` if an intake ships goods to anyone but `member`.
     """
     found = list(planned)
@@ -139,8 +149,11 @@ def is_return(planned: PlannedEvent) -> bool:
 
 
 async def check_return(event: Event, action: SupplyCapture, exports: Exports) -> None:
-    """Raises `InvalidMessage` if a return takes back exported goods from a company that did not buy
-    them, or more of a lot than that company still has."""
+    """Checks an event in which a company outside the consortium returns goods.
+
+    `exports` looks up the earlier shipments of an item or lot to such companies. Raises
+    `InvalidMessage` if the company did not buy the goods, or returns more of a lot than it has.
+    """
     sources = set(glns_of(event.sources))
     for item in names_in(action.items) if action.parent is None else (action.parent,):
         async for export, _ in exports(item):
@@ -158,7 +171,9 @@ async def check_return(event: Event, action: SupplyCapture, exports: Exports) ->
 async def _traded(
     customer: set[str], found: AsyncIterator[tuple[Event | None, Amount | None]]
 ) -> tuple[int, int]:
-    """Returns the millionths of a lot that the GLNs in `customer` have bought and returned."""
+    """Returns how much of a lot an outside customer has bought and how much it has returned, in
+    millionths of a unit. `customer` has the customer's GLNs, and `found` yields the lot's exports
+    and returns."""
     bought = returned = 0
     async for event, amount in found:
         if event is None or amount is None:

@@ -1,4 +1,4 @@
-"""Plans the capture of a document, for both the gateway and the command line.
+"""Plans the capture of an EPCIS document, for both the gateway and the command line.
 
 The plan says which events are captured, in which order and in which transactions, and what is
 recorded instead if the ledger refuses them. The module does no I/O.
@@ -87,10 +87,11 @@ class PlanTooLarge(Exception):  # noqa: N818 - named after the condition, like `
 class PlannedEvent(Redacted, frozen=True):
     """An event that is ready for capture. It does not name the patient, so it can be stored.
 
-    `index` is its position in the document, and `document` its self-contained JSON.
-    `fallback_tags` replace `tags` if the event has to be recorded under another ID. If any event of
-    a plan is `stepwise`, each one gets its own transaction. The events of an intake are `vouched`,
-    and the first one carries the supplier's `file` and the ID of the `record` that keeps it.
+    `index` is its position in the submitted document, and `document` is its self-contained JSON.
+    `tags` are its patient tags, which depend on its ID, so `fallback_tags` replace them if the
+    event has to be recorded under another ID. If any event of a plan is `stepwise`, each one gets
+    its own transaction. The events of an intake are `vouched`, and the first one carries the
+    supplier's original `file` and the ID of the `record` that will store the file.
     """
 
     index: Unsigned
@@ -132,8 +133,8 @@ class PlannedEvent(Redacted, frozen=True):
         parties: Mapping[str, str],
         hidden: Mapping[str, bytes],
     ) -> SupplyCapture:
-        """Returns the action that captures this event. `event` is the result of `parsed`; see
-        `capture_of` for the other arguments and the errors."""
+        """Returns the `supply.capture` action for this event. `event` is the result of
+        `self.parsed()`; see `capture_of` for the other arguments and the errors."""
         tag = self.tags[0] if self.tags else None
         action = capture_of(
             event, named, content, parties, binding=self.binding, tag=tag, hidden=hidden
@@ -144,8 +145,8 @@ class PlannedEvent(Redacted, frozen=True):
 def plan(
     events: Sequence[Event], options: CaptureOptions, wallet: Wallet
 ) -> tuple[PlannedEvent, ...]:
-    """Returns the distinct events of a document in the order in which they take effect, with
-    oversized events divided into parts.
+    """Prepares the `events` of an EPCIS document for capture. Drops duplicates, sorts the events
+    into the order in which they take effect, and splits those with too many items.
 
     Raises `InvalidDocument` if different events have the same ID, or `PlanTooLarge`.
     """
@@ -181,8 +182,11 @@ def plan(
 
 
 def transactions(events: Sequence[PlannedEvent]) -> list[Sequence[PlannedEvent]]:
-    """Groups a plan into transactions. A capture stops at the first one that is refused, and
-    continues from there when the document is sent again."""
+    """Splits planned `events` into groups, each of which is captured in one transaction.
+
+    A capture stops at the first transaction that the ledger rejects, and continues from there when
+    the document is sent again.
+    """
     if any(each.stepwise for each in events):
         return [[each] for each in events]
     return [events]
@@ -191,13 +195,16 @@ def transactions(events: Sequence[PlannedEvent]) -> list[Sequence[PlannedEvent]]
 def recordings(
     event: PlannedEvent, code: str, parties: Mapping[str, str], now_ms: int
 ) -> tuple[PlannedEvent, ...]:
-    """Returns the recordings that can stand in for `event`, whose capture was refused with `code`.
-    `parties` maps the event's GLNs to members.
+    """Returns the events to capture instead of `event`, which the ledger rejected with `code`.
 
-    A rejection cannot take medicine back from a patient or an outside customer, so a recall must
-    still find them. Capture the first recording whose ID is free. The last one's ID derives from
-    the content, so if it is taken, the event is recorded already. A temperature report, or a report
-    that goods are unusable, becomes a binding observation. Other kinds of event have no recording.
+    Goods that went to a patient or an outside customer are gone even if the event is rejected, and
+    a recall must still find them. For such an event, the result is two alternative recordings,
+    which do not change custody. Capture the first one whose ID is not taken. The second one's ID
+    derives from its content, so if that ID is taken, the event is already recorded.
+
+    For a temperature report, or a report that goods are unusable, the result is one binding
+    observation of the goods. For other events, it is empty. `parties` maps the event's GLNs to
+    members.
     """
     parsed = event.parsed()
     is_given = step_of(parsed.biz_step) in DISPENSING_STEPS
@@ -228,8 +235,13 @@ def recordings(
 
 
 def _observation(event: PlannedEvent, parsed: Event, now_ms: int) -> PlannedEvent:
-    """Returns an observation that puts the member's share of an event's goods on quality hold. For
-    a temperature report, it repeats the readings instead, and the ledger checks the limits."""
+    """Returns an OBSERVE event to capture instead of a rejected report about the condition of
+    goods.
+
+    If the report says that the goods are unusable, the new event puts those that the member has on
+    quality hold. If it reports temperatures, the new event repeats the readings, so that the ledger
+    checks them against the product's limits.
+    """
     raw, event_id = parsed.raw, _derived_id(_fallback_id(event), "holding")
 
     def listed(*names: str) -> list[Value]:
@@ -276,8 +288,11 @@ def _by_product(event: Event) -> dict[str, Value]:
 
 
 def _fallback_id(event: PlannedEvent) -> str:
-    """Returns an ID that is unique to an event's content and patient. It depends on the oldest
-    tag, which stays the same when the organization gets a new key."""
+    """Returns a substitute ID under which to record `event` if its own ID is taken.
+
+    The ID derives from the event's content and its oldest patient tag, which stays the same when
+    the organization gets a new key.
+    """
     patient = b"".join(event.tags[-1:]).hex()
     return _derived_id(event.id, f"{event_identity(event.document).event} {patient}")
 
@@ -287,16 +302,22 @@ def _derived_id(event_id: str, label: str) -> str:
 
 
 def _in_order(events: Sequence[Event]) -> Iterator[tuple[int, Event]]:
-    """Yields (position, event) by `eventTime`, with ties as listed. An error declaration repeats
-    the time of the event that it corrects, so it keeps its place and no event passes it."""
+    """Yields each event with its original position, sorted by `eventTime`. Ties keep their order.
+
+    An error declaration repeats the time of the event that it corrects, so it is not sorted: it
+    stays in place, and the events before and after it are sorted separately.
+    """
     runs = groupby(enumerate(events), lambda each: each[1].error_declaration is None)
     for is_sortable, run in runs:
         yield from sorted(run, key=lambda each: each[1].event_time_ms) if is_sortable else run
 
 
 def _is_oversized(event: Event) -> bool:
-    """Returns whether an event has too many items and can be divided. An event that moves a parent
-    cannot, because each part would move it again."""
+    """Returns whether an event has too many items for one action and can be split into parts.
+
+    An event that ships or observes a container cannot be split, because each part would apply to
+    the whole container again.
+    """
     packs = event.type is not EventType.TRANSACTION and event.action is not Action.OBSERVE
     count = sum(map(len, (event.epcs, event.children, event.inputs, event.outputs)))
     return count > NAMES_MAX and (event.parent is None or packs)

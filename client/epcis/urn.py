@@ -31,9 +31,9 @@ class _Layout:
     """How the fields of an EPC URN scheme map to a GS1 key.
 
     `digits` is the length of the company prefix plus the reference number, or 0 if the reference is
-    free text. If `moved`, the key starts with the reference's first digit. `lead` is prepended to
-    the key. `tail` is the last field's application identifier, `+` to append that field to the key,
-    or empty if there is no such field.
+    free text. If `moved` is true, the reference's first digit moves to the start of the key. `lead`
+    is prepended to the key. `tail` is the last field's application identifier, `+` to append that
+    field to the key, or empty if there is no such field.
     """
 
     ai: str

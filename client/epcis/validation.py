@@ -154,8 +154,8 @@ class _Fields:
         return tuple(quantity for quantity in read if quantity)
 
     def typed(self, name: str, key: str, vocabulary: Vocabulary) -> tuple[Typed, ...]:
-        """Reads an event's list of sources, destinations or business transactions. Only the last
-        may omit `type`."""
+        """Reads an event's list of sources, destinations or business transactions. Only business
+        transactions may omit `type`."""
         read = list[Typed]()
         for value, here in self.reader.items(
             self.found.get(name, []), self.pointer(name), ENTRIES_MAX

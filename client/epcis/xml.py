@@ -104,7 +104,7 @@ class _Node:
         return self._by_name.get(name, [])
 
     def below(self, *path: str) -> list["_Node"]:
-        """Returns the descendants that the names in `path` lead to."""
+        """Returns the XML elements found by following the child names in `path` from this one."""
         found = [self]
         for name in path:
             found = [child for each in found for child in each.children if child.term == name]
@@ -303,7 +303,8 @@ class XmlDocument:
         }
 
     def _prefix(self, wanted: str, namespace: str, prefixes: dict[str, Value]) -> str:
-        """Declares `namespace` in an event's `prefixes`, under the sender's prefix if possible."""
+        """Declares an XML `namespace` in an event's JSON-LD `prefixes`. Uses the prefix `wanted`,
+        which the XML document used, if possible."""
         if namespace.removesuffix(":") == MASTER_DATA:
             return "cbvmda"
         prefix = wanted or "ns"

@@ -41,8 +41,8 @@ class Listed(Record, Generic[T], frozen=True):
 
 
 def listed(name: str, entry: type[T], id_type: Any = CaseId) -> type[Listed[T]]:
-    """Creates the response type for a ledger entry with its ID. Its JSON has the field `id`, and
-    the entry under the field name given in `name`."""
+    """Creates an API response type that pairs a ledger entry of the type `entry` with its ID. In
+    JSON, the ID is in the field `id`, and the entry is in the field called `name`."""
     fields = [("id", id_type), ("entry", entry)]
     title = f"Listed{entry.__name__.removesuffix('Entry')}"
     created = defstruct(title, fields, bases=(Listed,), rename={"entry": name}, frozen=True)

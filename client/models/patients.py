@@ -42,8 +42,8 @@ class RecordPreview(ListedRecord, frozen=True):
     """The current version of a record in a list. An `erased` record has no content left.
 
     The request's `content` parameter selects either `attachment` (the whole ciphertext) or `header`
-    (only the encrypted key, type, date and title). Both are null if the node has no copy.
-    `writer` describes the version's actor.
+    (only the encrypted key, type, date and title). Both are null if the node has no copy. `writer`
+    is the person or service that wrote the version.
     """
 
     erased: bool
@@ -73,8 +73,9 @@ class KeyGrant(Record, frozen=True, rename={"entry": "release"}):
 
 
 class ExplainedExemption(Record, frozen=True):
-    """A kind of access that remains possible despite a consent that denies access. If the code
-    is `permission`, `consent` is the permission that wins."""
+    """A kind of access that remains possible despite a consent that denies access. If `code` is
+    `permission`, `consent` is the ID of another consent that permits the access and takes
+    precedence."""
 
     code: Exemption
     explanation: str

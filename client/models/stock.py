@@ -12,8 +12,8 @@ LOW_DAYS: Final = 7
 
 
 class StockLot(Record, frozen=True):
-    """A lot in hand. `holds` are the quality holds on the whole lot, and `will_expire` is the
-    usable part that expires before it is used."""
+    """A lot in an organization's stock. `holds` are the quality holds on the whole lot.
+    `will_expire` is the usable quantity that is expected to expire before it can be used."""
 
     id: ItemClass
     expires_ms: Milliseconds | None
@@ -24,15 +24,18 @@ class StockLot(Record, frozen=True):
 
 
 class StockRow(Record, frozen=True):
-    """An organization's stock of a product (`id` is `01/GTIN`) or of a whole group (`id` equals
-    `group`, and `name` is that of its first product).
+    """An organization's stock of one product, or of a group of interchangeable products.
 
-    Quantities are in `unit`. If that is empty, they are packs of `doses` doses; a group counts
-    single doses. `held` is in hand, but on hold, recalled or expired. `use_per_day` is the use in
-    the last 28 days, divided by the days on which there was stock. `days_of_supply` assumes that
-    lots are used in order of expiry, and `will_expire` is what is then left over. Without use,
-    `days_of_supply` is null. `projection` lists (days from now, usable quantity) points, to be
-    joined by straight lines. Only the details of a product or group have it.
+    For a product, `id` is `01/GTIN`. For a group, `id` equals `group`, and `name` is that of its
+    first product. Quantities are in `unit`. If `unit` is empty, a product is counted in packs of
+    `doses` doses each, and a group in single doses. `held` is the stock that is unusable because it
+    is on hold, recalled or expired.
+
+    `use_per_day` is the use in the last 28 days, divided by the days on which there was stock.
+    `days_of_supply` is how long the stock lasts if lots are used in order of expiry, or null if
+    there was no use. `will_expire` is the quantity that would expire unused. `projection` forecasts
+    the stock as (days from now, usable quantity) points for a line chart. It is filled in only when
+    a single product or group is requested.
     """
 
     organization: MemberId
@@ -53,7 +56,7 @@ class StockRow(Record, frozen=True):
 
     @property
     def is_total(self) -> bool:
-        """True for a group, and for a product that is in no group."""
+        """True unless this row is a product that is also counted in the row of its group."""
         return self.group in {"", self.id}
 
     @property

@@ -79,8 +79,11 @@ class NumberedEvent(Record, frozen=True):
 
 
 class Export(Record, frozen=True):
-    """An event that shipped goods out of the consortium, or took some of a lot back, with the
-    unserialized `amount` of the lot. Only its sealed document names the customer."""
+    """An event that shipped goods to a customer outside the consortium, or took some back.
+
+    `amount` is the quantity of the lot that moved without serial numbers. Only the event's
+    encrypted document names the customer.
+    """
 
     number: EventNumber
     event: EventEntry
@@ -193,7 +196,8 @@ class Verdict(AboutGoods, frozen=True):
 
 
 class ItemTrace(AboutGoods, frozen=True):
-    """The history of an item or lot. Each step's receipt is at /v1/receipts/{id}.
+    """The history of an item or lot. Each step in `trace` names a transaction, whose receipt is at
+    /v1/receipts/{id}.
 
     `range_mc` is the permitted temperature range in millidegrees Celsius, or null if there is none.
     For a container, it is the strictest range of its current contents.
@@ -206,12 +210,13 @@ class ItemTrace(AboutGoods, frozen=True):
 
 
 class Holder(Record, frozen=True):
-    """The amount of a lot or product that one organization has with one expiry date and set of
-    quality `holds`.
+    """A quantity of a lot or product at one organization, with the same expiry date and quality
+    `holds`.
 
-    The goods are at `organization`, in transit from there to `receiver`, or were used up there
-    (`fate` is `dispensed`, `destroyed` and so on). `held` is the part of `amount` that the
-    custodian has flagged, for example as damaged, and `packed` the part that is in containers.
+    The goods are in stock at `organization`, are in transit from there to `receiver`, or were used
+    up there (`fate` is `dispensed`, `destroyed` and so on). `pieces` counts serialized packs, and
+    `amount` measures the other goods. `held` is the part of `amount` that the organization has
+    flagged, for example as damaged, and `packed` is the part that is in containers.
     """
 
     organization: MemberId
@@ -272,8 +277,8 @@ class RecallProgress(Record, frozen=True):
 
     `held` totals the goods in its custody or in transit to it, and `dispensed` those that it fully
     dispensed. Totals are per unit, and the unit `""` counts pieces. `dispensings` counts the times
-    that a patient received any of the goods. `acknowledgement` is null until it confirms the
-    recall.
+    that a patient received any of the goods. `acknowledgement` is null until the organization
+    confirms the recall.
     """
 
     organization: MemberId
@@ -307,10 +312,11 @@ class RecallDetails(AboutGoods, frozen=True):
     """A recall and its progress. `outcomes` lists lots that are recalled because they were made
     from recalled goods, up to a limit. `cut` is true if lots or units were omitted.
 
-    `distribution` counts all goods only once. Goods in stock are `returned` if their manufacturer
-    has them, even if they never left it. Otherwise they are `held` if their custodian has
-    acknowledged the recall, and `unanswered` if not. `removed` goods were destroyed or
-    decommissioned, and `exported` ones were sold outside the consortium.
+    `distribution` divides the recalled goods by where they are now, counting each only once. Goods
+    in stock count as `returned` if their manufacturer has them, even if they never left it.
+    Otherwise they are `held` if their custodian has acknowledged the recall, and `unanswered` if
+    not. `removed` goods were destroyed or decommissioned, and `exported` ones were sold outside the
+    consortium.
     """
 
     id: SupplyId
@@ -326,8 +332,8 @@ class Dispensing(Record, frozen=True):
 
     `pieces` counts the serialized goods, which are `items` or their contents. `amount` measures
     unserialized goods. Only the dispensing organization can identify the patient from the event.
-    `cautions` has `refused` if the event was only recorded, `lot_unknown` if the patient is only
-    possibly affected, and `no_patient` if the goods went to a ward.
+    `cautions` has `refused` if the ledger kept the event only as a recording, `lot_unknown` if the
+    goods may have come from another lot, and `no_patient` if the goods went to a ward.
     """
 
     lot: ItemClass

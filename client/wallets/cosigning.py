@@ -60,9 +60,10 @@ class Cosignature(Record, frozen=True):
 class Cosigning(Record, frozen=True):
     """The state of a co-signing session. Anyone with `code` can join, and `link` opens the web app.
 
-    `organization` names the patient's hospital. `enrolled` is true if the ledger already knew the
-    card. `opened_ms` is the time of the last block before the session opened, and `effective_ms` is
-    when the card's keys take effect, once the transaction is committed.
+    `organization` names the patient's hospital. `card` has the co-signer's ID and public keys, and
+    `enrolled` is true if the ledger already knew them. `opened_ms` is the time of the last block
+    before the session opened, and `effective_ms` is when the card's keys take effect, once the
+    transaction is committed.
     """
 
     code: PrincipalId
@@ -91,8 +92,8 @@ def fingerprint(card: GenesisPrincipal) -> str:
 
 
 def fits(cosigning: Cosigning, card: GenesisPrincipal, action: CosignedAction) -> bool:
-    """Returns whether an action to co-sign is of the type that the co-signing session was opened
-    for, and has the co-signer's public keys from `card`."""
+    """Returns whether `action` is what the co-signer expects: its type matches the purpose of the
+    co-signing session, and it has the co-signer's public keys from `card`."""
     if action.__struct_config__.tag != cosigning.purpose:
         return False
     keys = (card.signing_key, card.encryption_key)

@@ -68,8 +68,8 @@ class Wallet(Redacted, frozen=True):
 
     @property
     def author(self) -> bytes:
-        """The ID under which this wallet writes records: its organization's or the patient's
-        own."""
+        """The ID that appears as the author of this wallet's records: the organization's owner ID,
+        or the principal's own ID if the wallet has no organization."""
         if self.organization is None:
             return self.principal
         return organization_owner(self.organization)
@@ -88,8 +88,8 @@ class Wallet(Redacted, frozen=True):
     def current_key(self, owner: bytes, category: bytes | None = None) -> CategoryKey | None:
         """Returns the wallet's newest key for writing `owner`'s records in `category`, or None.
 
-        `category` defaults to the general category, the first one added that is not for supply
-        chain events.
+        `category` defaults to the general category. That is taken to be the owner's first category
+        in the wallet that is not for supply chain events.
         """
         ours = [
             key
@@ -150,7 +150,8 @@ def card(wallet: Wallet) -> GenesisPrincipal:
 
 
 def card_code(patient: bytes, key: EncryptionKey) -> str:
-    """Returns `MEDLOCK:PSEUDONYM:FINGERPRINT`, in 73 uppercase characters to fit a small QR code.
+    """Returns the text of the QR code that identifies a patient: `MEDLOCK:PSEUDONYM:FINGERPRINT`,
+    in 73 uppercase characters to keep the code small.
 
     A scanner checks the key on the ledger against the fingerprint. The code grants no access.
     """
@@ -220,7 +221,7 @@ def update_wallet(
 ) -> Wallet:
     """Replaces the wallet file with `change(wallet)` under a file lock, and returns the result.
 
-    The file keeps its key derivation limits but gets a new salt and nonce.
+    The file keeps its Argon2id cost settings but gets a new salt and nonce.
     """
     with locked(path):
         raw = _read(path)
