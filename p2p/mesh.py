@@ -19,8 +19,9 @@ class Channel(StrEnum):
 class PeerAddress:
     """A member's node as recorded on the chain.
 
-    `addresses` are "host:port" strings (IPv6 hosts in brackets) and are tried in order.
-    `consensus_key` tells a node with a new certificate from a replacement of the whole node.
+    `addresses` are "host:port" strings (IPv6 hosts in brackets) and are tried in order. When the
+    transport certificate changes, an unchanged `consensus_key` shows that it is still the same
+    node, and not a replacement.
     """
 
     member: str

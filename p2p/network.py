@@ -249,7 +249,8 @@ class Network:
         return peer
 
     def _update(self, peer: _Peer, address: PeerAddress) -> bool:
-        """Applies a peer's new entry. Returns False if its connections must end instead."""
+        """Applies a change to a peer's addresses, transport certificate or consensus key. Returns
+        False, without applying it, if the peer's open connections can no longer be trusted."""
         old = peer.address
         if address.certificate_der != old.certificate_der:
             # A node that is replaced as a whole may have been stolen, so it gets no overlap.

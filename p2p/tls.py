@@ -49,8 +49,9 @@ class TrustedPeers:
         certificates: Mapping[str, bytes],
         former: Iterable[tuple[str, bytes]] = (),
     ) -> None:
-        """`certificates` maps the other members' IDs to their DER certificates. `former` has the
-        members and replaced certificates that are still accepted."""
+        """`certificates` maps the other members' IDs to their TLS certificates in DER format.
+        `former` has (member, certificate) pairs for certificates that were recently replaced and
+        are still accepted."""
         self.server = _context(ssl.PROTOCOL_TLS_SERVER, identity)
         self.client = _context(ssl.PROTOCOL_TLS_CLIENT, identity)
         self.unusable: dict[str, str] = {}

@@ -182,7 +182,8 @@ class AttachmentStore:
         return [each for each in hashes if self.is_awaited(each)] if self._missing else []
 
     def absent_among(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """Returns the given attachment hashes that are awaited, or were left to other nodes."""
+        """Returns the given attachment hashes that are committed but not stored here, including
+        those that this node fetches only on demand."""
         if not self.has_remote:
             return self.awaited_among(hashes)
         return [it for it in hashes if self.is_awaited(it) or self._remote_size(it) is not None]
@@ -199,8 +200,8 @@ class AttachmentStore:
         return self._missing
 
     def size(self, digest: bytes) -> int:
-        """Returns the size in bytes, also of an attachment that was left to other nodes. Raises
-        `AttachmentMissing` or `AttachmentErased`."""
+        """Returns an attachment's size in bytes, which is known even if this node fetches the
+        attachment only on demand. Raises `AttachmentMissing` or `AttachmentErased`."""
         return self._remote_size(digest) or self._location(digest).size
 
     def read(self, digest: bytes) -> bytes:
@@ -315,7 +316,8 @@ class AttachmentStore:
         return not self._unsynced.keys().isdisjoint(hashes)
 
     def may_sync(self, size: int) -> bool:
-        """Returns whether storing `size` more bytes can cause a sync."""
+        """Returns whether storing `size` more bytes may make the store sync to disk, which is
+        slow."""
         return self._unsynced_bytes + size > UNSYNCED_BYTES_MAX or self._files.end >= PACK_BYTES_MAX
 
     def mark_committed(
@@ -324,11 +326,12 @@ class AttachmentStore:
         block: Position | None = None,
         remote: Mapping[bytes, int] | None = None,
     ) -> list[bytes]:
-        """Marks attachments as committed, so that they never expire. If they belong to `block`,
-        this is not synced: after a crash, the caller continues from `position`.
+        """Marks attachments as committed, so that they never expire or use quota. Returns the
+        hashes of those that are now awaited.
 
-        Returns the hashes of those not stored here. They can be stored later without using quota.
-        Those in `remote`, which gives their sizes, are left to other nodes instead of awaited.
+        `remote` has the sizes, by hash, of attachments that this node fetches only on demand, and
+        so does not await. If `block` is given, it becomes the store's `position` and the write is
+        not synced: after a crash, the caller repeats the blocks after `position`.
         """
         with self.lock:
             named = dict.fromkeys(hashes)
@@ -451,7 +454,8 @@ class AttachmentStore:
         return (digest for digest, _ in self._scan(keyspace.OBJECT))
 
     def movable(self) -> list[bytes]:
-        """Lists the committed attachments that have a file. Unlike `is_movable`, takes no lock."""
+        """Returns the hashes of the large committed attachments on the local disk, which can be
+        moved to the object store. Unlike `is_movable`, this takes no lock."""
         return self._pending.others(map(bytes.fromhex, self._disk.names(self._files.large)))
 
     def is_movable(self, digest: bytes) -> bool:
@@ -554,7 +558,8 @@ class AttachmentStore:
         return changes
 
     def _subject_to_quota(self, hashes: Collection[bytes]) -> list[bytes]:
-        """Returns the `hashes` that use quota: those not in a proposed or committed block."""
+        """Returns the attachment `hashes` that count toward the storage quota: those that no
+        proposed or committed block refers to."""
         claimed, absent = self._claimed, set(self.absent_among(hashes))
         return [each for each in hashes if each not in claimed and each not in absent]
 
@@ -636,9 +641,12 @@ class AttachmentStore:
     def _unlist(
         self, hashes: Sequence[bytes], marker: bytes | None, *, is_lost: bool = False
     ) -> list[Location]:
-        """Removes attachments from the index and returns the locations to pass to `_overwrite`.
-        These are durably marked for wiping, so that a crash cannot leave ciphertext behind. With
-        `is_lost`, the attachments become awaited in the same write."""
+        """Replaces the attachments' index entries with `marker`, and returns the locations of their
+        content, which the caller must pass to `_overwrite`.
+
+        The locations are durably recorded, so that the content is overwritten even after a crash.
+        With `is_lost`, the attachments become awaited in the same write.
+        """
         if not hashes:
             return []
         self.sync()

@@ -140,7 +140,8 @@ class BucketFolder:
     deleted together with their database."""
 
     def __init__(self, disk: Disk, directory: Path, *, cycle_changes: int = CYCLE_CHANGES) -> None:
-        """`cycle_changes` is the fewest state changes over which a bucket file is written."""
+        """A new bucket file is written a little with each block. `cycle_changes` is the minimum
+        number of state changes over which that work is spread."""
         self.cycle_changes = cycle_changes
         self._disk = disk
         self._directory = directory

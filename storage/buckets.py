@@ -105,8 +105,9 @@ class Buckets:
         return self._journal_changes if self._file is None else self._file.size // PAIR_BYTES
 
     def fingerprint(self, height: int) -> bytes:
-        """Identifies the bucket file and the journal up to `height`. It differs once the next file
-        has replaced them, or if part of the journal was lost."""
+        """Returns a short value that identifies the stored buckets as of `height`: the bucket
+        file's number and a checksum of the journal. The value changes if a newer bucket file takes
+        over, or if part of the journal is lost."""
         checks = sum(check for at, check in self._journal_checks.items() if at <= height)
         return _FINGERPRINT.pack(height, 0 if self._file is None else self._file.number, checks)
 
@@ -191,8 +192,8 @@ class Buckets:
                 file.close()
 
     def _write_due(self, tip: int, more: int) -> None:
-        """Writes part of the next bucket file, in proportion to `more`, a block's number of
-        changes."""
+        """Appends some buckets to the next bucket file. The work is spread over many blocks, in
+        proportion to `more`, the number of state changes in the current block."""
         if self.folder is None:
             return
         cycle_changes = max(

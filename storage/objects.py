@@ -42,7 +42,8 @@ class ObjectStore:
     """The objects below `url`, which has the form https://HOST/BUCKET/PREFIX. It is thread-safe."""
 
     def __init__(self, url: str, access_key: str, secret_key: str, owner: str) -> None:
-        """`owner` identifies this node in the marker object. Makes no request."""
+        """`owner` is this node's name in the marker object, which records the one node that may use
+        the S3 prefix. The object store is not contacted yet."""
         self.url, parts = url, urlsplit(url)
         self._bucket, _, self._prefix = f"{parts.path[1:]}/".partition("/")
         self._owner = owner.encode()
@@ -56,8 +57,9 @@ class ObjectStore:
         """Whether the latest `check` passed, and no read has failed since."""
 
     def check(self, *, may_claim: bool = False) -> None:
-        """Checks that the bucket keeps no deleted objects and that the prefix belongs to this node.
-        With `may_claim`, a prefix without an owner becomes this node's."""
+        """Checks that the S3 bucket retains no copies of deleted objects, and that the prefix in
+        `url` belongs to this node. With `may_claim`, a prefix without an owner becomes this
+        node's."""
         try:
             self._check_bucket()
             owner = self._get(MARKER, 0, 1_024)
@@ -87,8 +89,11 @@ class ObjectStore:
             raise
 
     def write(self, digest: bytes, size: int, chunks: Iterable[bytes]) -> None:
-        """Uploads `size` bytes as one object. The upload is conditional on a placeholder object, so
-        that an abandoned upload cannot complete after `delete`."""
+        """Uploads an attachment of `size` bytes as one object.
+
+        A placeholder object is written first, and the upload succeeds only if that still exists. An
+        upload that timed out therefore cannot bring the content back after `delete`.
+        """
         if not self._is_conditional:
             # No object has this name, so the condition must fail.
             if self._put(_PROBE, 0, (), {"If-Match": '"0"'}, 200, 404, 412) == 200:

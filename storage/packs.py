@@ -163,7 +163,8 @@ class PackFiles:
             self._disk.sync_directory(self.large)
 
     def set_aside(self, location: Location, path: Path) -> Path:
-        """Durably moves an attachment's own file to `path`, in `incoming`, and returns `path`."""
+        """Durably moves a large attachment's file to `path`, a temporary name in the `incoming`
+        directory, so that it can be overwritten later. Returns `path`."""
         with suppress(FileNotFoundError):
             self._disk.replace(self.path(location), path)
         self._disk.sync_directory(self.incoming)

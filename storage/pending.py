@@ -32,8 +32,9 @@ T = TypeVar("T")
 
 
 class PendingAttachment(Value, frozen=True, order=True):
-    """An attachment that is not committed yet. `arrived_ms` is from the store's clock. `owner` is
-    its quota account: 16 bytes for the party, then 16 for the user within it."""
+    """An attachment that is not committed yet. `arrived_ms` is when it was stored, by the store's
+    clock. `owner` is the quota account that it is charged to: 16 bytes that identify a member, then
+    16 for one of its principals."""
 
     hash: bytes
     size: int

@@ -22,7 +22,8 @@ class StoredTip(NamedTuple):
 
 
 class Position(NamedTuple):
-    """The last block that derived data has followed. The default is before the first block."""
+    """The last block that data derived from the chain, such as the attachment store, has processed.
+    The default value means that it has processed none."""
 
     height: int = 0
     block_hash: bytes = b""

@@ -40,7 +40,8 @@ class BucketReader(Protocol):
 
 
 class StagedTree:
-    """A computed but unapplied update to the state tree, valid only while its root is `base`.
+    """An update to the state tree that is computed but not applied yet. It can be applied only
+    while the tree's root is still `base`.
 
     `changes` are the changed entries by bucket, and `levels` the changed nodes from the bottom up.
     """
@@ -91,8 +92,9 @@ class StateTree:
         return list(self._levels[0].values()) if self._levels else []
 
     def load_nodes(self, raw: bytes) -> None:
-        """Fills a new, empty tree from concatenated `lowest_nodes`. Ignores `raw` if it has the
-        wrong size. The caller must verify the root."""
+        """Fills an empty state tree from `raw`, a saved concatenation of `lowest_nodes`, so that no
+        bucket has to be hashed. Ignores `raw` if it has the wrong size. The caller must verify the
+        resulting root."""
         size = _CHILDREN[-1].stop
         if not self._levels or len(raw) != size * len(self._levels[0]):
             return
@@ -144,7 +146,8 @@ class StateTree:
         return bytes(self._levels[0][index // ARITY][_CHILDREN[index % ARITY]])
 
     def _propagate(self, digests: Digests, levels: list[Nodes]) -> tuple[list[Nodes], bytes]:
-        """Returns the changed nodes of `levels` and the new root, given the digests below them."""
+        """Recomputes the state tree from the bottom up, given the (index, hash) `digests` that
+        changed just below `levels`. Returns the changed nodes of each level, and the new root."""
         changed = []
         for level in levels:
             nodes = _parents(level, digests)

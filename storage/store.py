@@ -389,8 +389,9 @@ class LedgerStore(BlockReader):
 def _saved_tree(
     stored: Buckets, count: int, digests: bytes, tip: StoredTip | None
 ) -> StateTree | None:
-    """Returns the state tree that follows from saved digests and the buckets changed since, or None
-    if the digests are missing, stale or damaged."""
+    """Rebuilds the state tree from the saved hashes of its buckets (`digests`), hashing only the
+    buckets that have changed since. Returns None if the saved hashes are missing, stale or
+    damaged."""
     changed = stored.changed_since(digests[:FINGERPRINT_BYTES])
     if changed is None or tip is None:
         return None

@@ -88,8 +88,9 @@ class UnfinishedStore(BlockReader):
         return ((key.removeprefix(keyspace.STATE), value) for key, value in pairs)
 
     def finish(self, progress: Callable[[int], None]) -> bool:
-        """Renames the store durably if its state matches the last block's root, and returns whether
-        it does. `progress` gets the number of `PARTS` that have been hashed."""
+        """Checks the copied state against the last block's state root. If they match, durably moves
+        the store to its final directory and returns True. The state is hashed in `PARTS` steps, and
+        `progress` is called with the number completed."""
         sizes, tip, disk = [each.tell() for each in self._parts], self.tip(), RealDisk()
         if max(sizes) > 2 * sum(sizes) // len(sizes) + SKEW_BYTES_MAX:
             return False

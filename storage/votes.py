@@ -164,7 +164,8 @@ class VoteStore:
         return StoredVotes(entry.record, blocks, "ok")
 
     def _replay(self, frame: bytes, log: bytes) -> tuple[_Entry, dict[bytes, bytes]]:
-        """Returns the last entry that follows the snapshot `frame`, and the blocks it keeps."""
+        """Applies the vote store's `log` to the snapshot `frame`. Returns the last intact entry,
+        and the blocks that are stored as of that entry, by hash."""
         blocks: dict[bytes, bytes] = {}
         end = 0
         while True:
@@ -330,7 +331,8 @@ def _frame(body: bytes, previous: bytes = b"") -> bytes:
 
 
 def _intact(raw: bytes, start: int, previous: bytes = b"") -> bytes:
-    """Returns the frame at `start` if it is intact and follows `previous`, or else no bytes."""
+    """Returns the log entry at offset `start` of `raw`, with its checksum and length. Returns empty
+    bytes if it is damaged, or does not follow the entry whose checksum is `previous`."""
     body = start + _HEAD_BYTES
     frame = raw[start : body + int.from_bytes(raw[start + _HASH_BYTES : body], "big")]
     return frame if frame == _frame(frame[_HEAD_BYTES:], previous) else b""
