@@ -1,4 +1,5 @@
-"""Keeps the last minutes of three metrics in memory, for the charts in the web app."""
+"""Keeps the last minutes of the node's throughput, commit latency and mempool size in memory, for
+the charts in the web app."""
 
 from collections import deque
 from collections.abc import Iterable
@@ -24,7 +25,8 @@ class _Reading(NamedTuple):
 
 
 class ActivityLog:
-    """A ring buffer of samples, each computed from two readings of the metrics."""
+    """The node's recent throughput, commit latency and mempool size, as a ring buffer of samples.
+    Each sample covers the time between two readings of the node's metrics."""
 
     def __init__(self, metrics: Metrics, clock: Clock) -> None:
         self._metrics = metrics

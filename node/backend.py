@@ -33,8 +33,8 @@ class Busy(Exception):  # noqa: N818 - a state, not an error
 
 
 class CopiesRemainError(Exception):
-    """Postpones the attestation of an erasure until the operator has deleted the copies that it
-    does not reach. Unlike `Busy`, it does not hold up the following erasures."""
+    """Raised when a member cannot attest an erasure, because it has copies of content that only its
+    operator can delete. Unlike `Busy`, this error does not hold up later erasures."""
 
     code = "erasure.withheld"
 
@@ -119,26 +119,30 @@ class Backend(Protocol):
         """Offers a client's completed upload to peers for replication."""
 
     async def obtain(self, hashes: Sequence[bytes], *, required: bool = True) -> None:
-        """Fetches, verifies and keeps those of the committed attachments that this node lacks.
-        Every reader of a record's ciphertext calls this first. Unknown hashes are ignored.
+        """Fetches, verifies and stores those of the committed attachments `hashes` that this node
+        lacks. Call it before reading a record's ciphertext. Unknown hashes are ignored.
 
-        Raises `Busy` within five seconds if they do not arrive. Unless they are `required`, only
-        those that the node had left to others cause `Busy`: an awaited one may be lost everywhere,
-        and must not hide the rest.
+        Raises `Busy` within five seconds if they do not arrive. If `required` is False, only
+        attachments that this node fetches on demand cause `Busy`. Awaited ones do not, because they
+        may be lost at every node, and the other records must stay readable.
         """
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Runs blocking storage or cryptographic work in a worker thread."""
 
     def reading(self, hashes: Iterable[bytes]) -> AbstractContextManager[None]:
-        """Returns a context in which `in_thread` may read these attachments. If they are in the
-        object store, it uses threads that no other work waits for."""
+        """Returns a context manager to wrap around `in_thread` calls that read these attachments.
+        If any is in the object store, the calls use separate threads, so that a slow object store
+        delays no other work."""
 
     async def finish_erasures(self, erasure: bytes | None = None) -> None:
         """Returns once this node has no copy of an erased attachment, on disk or in its object
-        store. Raises `Busy` if the object store cannot confirm that. With `erasure`, the object
-        store is listed and asked for each attachment of that erasure, and content that no erasure
-        reaches causes `CopiesRemainError`."""
+        store. Raises `Busy` if the object store cannot confirm that.
+
+        Pass the ID of an `erasure` before attesting it. The whole object store is then checked for
+        restored copies, and `CopiesRemainError` is raised if the node has content that only its
+        operator can delete.
+        """
 
     def status(self) -> NodeStatus:
         """Returns the response body of `GET /v1/status`."""

@@ -99,8 +99,8 @@ FOREIGN_KEY: Final = Reason(
 
 
 class Refused(NamedTuple):
-    """A block that a quorum decided `ago_s` seconds ago, although this node rejected it
-    (`code`)."""
+    """A block that a quorum decided `ago_s` seconds ago, although this node had found it invalid
+    with the error `code`."""
 
     height: int
     code: str
@@ -108,7 +108,8 @@ class Refused(NamedTuple):
 
 
 class Unaccepted(NamedTuple):
-    """The number of this node's proposals that failed in a row, and the seconds since the last."""
+    """The number of consecutive blocks that this node proposed and the validators did not decide,
+    and the seconds since the last of them."""
 
     blocks: int
     ago_s: float

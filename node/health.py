@@ -57,7 +57,8 @@ class GatewayReport(Protocol):
         """Returns the `gateway` section of the node's status."""
 
     def has_organization_key(self) -> bool:
-        """Returns False if the gateway needs the key that the ledger names, and lacks it."""
+        """Returns False if the gateway needs its member's current organization key, and its wallet
+        lacks that key."""
 
     def heights(self) -> dict[str, int]:
         """Returns the last block height that each block consumer has processed, by name."""

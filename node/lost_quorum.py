@@ -32,7 +32,8 @@ from storage.votes import StoredVotes
 
 
 class Adopted(Record, frozen=True):
-    """A block that a survivor had prepared, and that the lost validators may have committed."""
+    """A block that a survivor had prepared when the quorum was lost. The lost validators may have
+    committed it, so the recovery statement adopts it: the chain continues after this block."""
 
     block: Block
     prepared: PreparedCertificate
@@ -43,7 +44,8 @@ _ADOPTED: Final = Codec[Adopted](Adopted, name="adopted", bytes_max=BLOCK_BYTES_
 
 
 class _Parent(NamedTuple):
-    """The block before a statement's own, the validators after it, and any uncommitted writes."""
+    """The parent of the block that a recovery statement adds: its header, the validators after it,
+    and its state writes if it is not committed yet."""
 
     header: Header
     validators: ValidatorSet
@@ -51,7 +53,8 @@ class _Parent(NamedTuple):
 
 
 def adopted_by(statement: MemberList) -> Adopted | None:
-    """Returns the block that a statement adopts, if any. Raises `InvalidStatement`."""
+    """Returns the prepared but uncommitted block that a recovery statement keeps on the chain, if
+    any. Raises `InvalidStatement`."""
     try:
         return None if statement.adopted is None else _ADOPTED.decode(statement.adopted)
     except InvalidMessage as error:
@@ -59,7 +62,8 @@ def adopted_by(statement: MemberList) -> Adopted | None:
 
 
 def last_committed(statement: MemberList) -> tuple[int, bytes]:
-    """Returns the height and hash of the last block that the statement's signers had committed."""
+    """Returns the height and hash of the last block that the signers of a recovery statement had
+    committed."""
     adopted = adopted_by(statement)
     first = statement.checkpoint.header if adopted is None else adopted.block.header
     return first.height - 1, first.parent_hash
@@ -141,8 +145,12 @@ class Survivor:
         return statement
 
     def blocks_of(self, statement: MemberList) -> list[tuple[Block, Certificate]]:
-        """Returns the blocks of a verified statement that this node must commit next. There are
-        none for an ordinary checkpoint, or for a node that is behind and will fetch them."""
+        """Returns the blocks that this node must commit to install a verified recovery statement,
+        with their certificates.
+
+        There are none if `statement` is an ordinary checkpoint, if the node already has them, or if
+        it is further behind and will fetch them from peers.
+        """
         checkpoint, adopted = statement.checkpoint, adopted_by(statement)
         own = [each for each in checkpoint.recoveries if each.header == checkpoint.header]
         if not own or not last_committed(statement)[0] <= self._height < checkpoint.header.height:
@@ -163,7 +171,8 @@ class Survivor:
         return [(adopted.block, certificate), *blocks]
 
     def check_history(self, checkpoint: Checkpoint) -> None:
-        """Checks that this node has committed no block that a statement leaves out."""
+        """Raises `RecoveryRefused` if this node has committed a block that contradicts the
+        `checkpoint` of a recovery statement."""
         try:
             check_store(self._store, checkpoint)
         except InvalidCheckpoint:
@@ -180,7 +189,8 @@ class Survivor:
         return self._tip.header.height
 
     def _check(self, statement: MemberList, recovery: Recovery) -> _Parent:
-        """Checks that a statement follows from this node's chain and loses none of its blocks."""
+        """Checks that a recovery statement continues from this node's tip, and discards no block
+        that this node has prepared. Returns the parent of the block that the statement adds."""
         if statement.checkpoint.genesis_hash != self._genesis.hash:
             raise InvalidStatement("the statement is for another network")
         height, block_hash = last_committed(statement)
@@ -246,7 +256,8 @@ class Survivor:
     def _seal(
         self, header: Header, so_far: Certificate, parent: _Parent, keys: Sequence[SigningKey]
     ) -> Certificate:
-        """Returns a certificate for `header` with the signatures in `so_far` and this node's."""
+        """Signs `header` with this node's consensus key for a recovery statement. Returns a
+        certificate with that signature and those already in `so_far`."""
         key = next((each for each in keys if each.public == parent.validators.key(self._me)), None)
         if key is None:
             fix = "restore keys/node.keys from the latest backup"
@@ -259,7 +270,8 @@ class Survivor:
     def _statement(
         self, checkpoint: Checkpoint, adopted: Adopted | None, parent: _Parent
     ) -> MemberList:
-        """Completes a statement with the lineage and the members from this node's own store."""
+        """Builds a recovery statement from `checkpoint`, adding the lineage and the member list
+        from this node's store."""
         lineage = self._store.lineage_steps(self._height + 1)
         if adopted is not None and parent.validators != self._tip.validators:
             lineage += (
@@ -282,8 +294,12 @@ def check_peers(
     *,
     installing: bool = False,
 ) -> None:
-    """Raises `RecoveryRefused` if what a running node sees (`GET /v1/consensus`) rules out a
-    recovery. Without a `statement`, checks one that the node itself would draft for `gone`."""
+    """Raises `RecoveryRefused` if a running node's view of its peers rules out a recovery
+    statement, for example because a quorum is reachable or a peer has a later block.
+
+    `seen` is the response of `GET /v1/consensus`. If `statement` is None, checks the statement that
+    the node `me` would draft to declare the members in `gone` lost.
+    """
     reached = {each["member"]: each for each in seen["validators"] if each["connected"]}
     if installing and any(each["code"] == "quorum.recovered" for each in seen["reasons"]):
         # Validators that have installed the statement are no longer at this node's height.

@@ -68,8 +68,8 @@ class ObjectMover:
     """Keeps a node's object store in step with its attachment store."""
 
     def __init__(self, attachments: AttachmentStore, objects: "ObjectStore", claimed: Path) -> None:
-        """The file `claimed` records that this node may have objects, in case `attachments` is
-        lost."""
+        """The file `claimed` records that this node has begun to use the object store, so that the
+        node still knows this if its attachment store is lost."""
         self._attachments = attachments
         self._objects = objects
         self._claimed = claimed
@@ -89,12 +89,14 @@ class ObjectMover:
         self._retried_up_to = b""
 
     def readers_for(self, hashes: Iterable[bytes]) -> Workers | None:
-        """Returns the threads that must read these attachments, if any is in the object store."""
+        """Returns the worker threads reserved for the object store if any of these attachments is
+        stored there, and otherwise None."""
         return self._readers if any(map(self._attachments.is_moved, hashes)) else None
 
     def _read(self, digest: bytes, start: int, size: int) -> bytes:
-        """Reads a range of an object. Notes and sealed keys are read in other pools' threads, of
-        which only one at a time may wait for the object store."""
+        """Reads a byte range of an attachment from the object store. Apart from this class's own
+        threads, only one thread at a time may wait for it, so that a slow object store cannot tie
+        up the node's other workers."""
         if threading.current_thread().name.startswith(_THREADS):
             return self._objects.read(digest, start, size)
         if not self._guest.acquire(timeout=GUEST_S):
@@ -105,8 +107,8 @@ class ObjectMover:
             self._guest.release()
 
     def check(self) -> None:
-        """Checks the object store, and claims the prefix if the node has none. Blocks, and raises
-        `ObjectStoreProblem`."""
+        """Checks that the object store is usable. On first use, marks the configured S3 prefix as
+        this node's. Blocking. Raises `ObjectStoreProblem`."""
         is_first = not self._claimed.exists()
         self._objects.check(may_claim=is_first)
         url = f"{self._objects.url}\n".encode()
@@ -114,13 +116,15 @@ class ObjectMover:
             write_atomically(self._claimed, url)
 
     async def run(self, is_declared: Callable[[], bool]) -> None:
-        """Runs until canceled. `is_declared` returns whether the chain names this object store."""
+        """Moves and deletes objects until canceled. Attachments are moved only while `is_declared`
+        returns True, meaning that the member has declared this object store on the chain."""
         while True:
             await self._thread.run(lambda: self.work(may_move=is_declared()))
             await asyncio.sleep(ROUND_S + self.backlog / LISTED_PER_S)
 
     def work(self, *, may_move: bool = True) -> None:
-        """Does one round of deletions and moves. Blocks. A failure becomes a warning."""
+        """Deletes the objects of erased attachments and, if `may_move`, moves large attachments to
+        the object store. Blocking. A failure is reported by `warnings`, not raised."""
         waiting = self._attachments.movable()
         self.backlog, self._may_move = len(waiting), may_move
         self._rounds += 1
@@ -151,19 +155,25 @@ class ObjectMover:
             self._problem = None
 
     def request_comparison(self, erased_ms: int, tip_ms: int) -> None:
-        """Makes `finish_erasures` wait for a recent comparison of all objects that began after an
-        erasure ended, in case the bucket was restored. Both times are block times. Listing a
-        large bucket takes minutes, so the erasures up to `tip_ms` share that comparison."""
+        """Requests a comparison of all objects with the attachment index, because restoring the
+        object store from a backup can bring erased objects back.
+
+        `finish_erasures` then waits for a recent comparison that began after `erased_ms`, the block
+        time at which an erasure ended. Listing all objects can take minutes, so all erasures up to
+        the block time `tip_ms` share one comparison.
+        """
         if self._rounds > self._fresh_until:
             self._is_reconciled = False
         if erased_ms > self._requested_ms:
             self._requested_ms = max(erased_ms, tip_ms)
 
     async def finish_erasures(self, erased: Collection[bytes], erased_ms: int = 0) -> None:
-        """Returns once the object store has no erased attachment and keeps no deleted objects.
-        It is asked again for those in `erased`, in case it was restored since their deletion.
-        The comparison that was requested for `erased_ms` must be complete, but not later ones.
-        Raises `Busy` if that cannot be confirmed now."""
+        """Returns once the object store has no copy of any erased attachment. Raises `Busy` if that
+        cannot be confirmed now.
+
+        The hashes in `erased` are looked up again, in case the object store was restored from a
+        backup. `erased_ms` selects the comparison to wait for (see `request_comparison`).
+        """
         try:
             for _ in range(ERASURE_ROUNDS):
                 if await self._readers.run(lambda: self._is_clean(erased, erased_ms)):
@@ -188,7 +198,8 @@ class ObjectMover:
         return not is_restored
 
     def warnings(self) -> Iterator[NodeWarning]:
-        """Yields a warning if the latest round failed, or was not allowed to move documents."""
+        """Yields a warning if the latest attempt to use the object store failed, or if attachments
+        cannot be moved because the member has not declared the object store on the chain."""
         if (problem := self._problem) is not None:
             cause = f"{problem.what}, so documents stay on the local disk and erasures wait"
             yield NodeWarning("objects.failing", cause, fix_for(problem))
@@ -211,7 +222,8 @@ class ObjectMover:
             self._attachments.mark_objects_deleted(hashes)
 
     def _check_unnamed(self) -> None:
-        """Starts a new comparison once the object in `unnamed` is committed or deleted."""
+        """Rechecks `unnamed`, an object that no block referred to. If it has since been committed
+        or deleted, schedules a new comparison of all objects, to look for other such objects."""
         if (digest := self.unnamed) is not None and (
             self._attachments.committed([digest]) or not any(self._objects.listing(digest))
         ):
@@ -228,7 +240,9 @@ class ObjectMover:
         attachments.mark_moved(digest, size)
 
     def _reconcile(self) -> None:
-        """Compares the objects with the index, because either may come from an older copy."""
+        """Compares the object store with the attachment index, because either may have been
+        restored from a backup. Deletes erased objects, corrects the index, and notes an object that
+        no block refers to."""
         attachments, unnamed, requested_ms = self._attachments, None, self._requested_ms
         indexed = ((digest, -1) for digest in attachments.moved())
         merged = self._until_closed(heapq.merge(indexed, self._objects.listing()))
@@ -247,8 +261,9 @@ class ObjectMover:
         self.unnamed, self._compared_ms, self._is_reconciled = unnamed, requested_ms, True
 
     def _retry_awaited(self) -> None:
-        """Recovers awaited attachments whose objects were only temporarily wrong or missing. Peers
-        that use the same provider may have dropped their copies for the same reason."""
+        """Looks for awaited attachments in the object store, in case their objects were only
+        temporarily corrupt or missing. Fetching them from peers may not work, because peers with
+        the same storage provider may have dropped their copies too."""
         hashes = self._attachments.awaited(self._retried_up_to, RETRIED_MAX)
         self._retried_up_to = hashes[-1] if len(hashes) == RETRIED_MAX else b""
         for digest in self._until_closed(hashes):
@@ -286,8 +301,12 @@ def declared_store(store: Store, member: str) -> bytes | None:
 def unreached_content(
     store: Store, member: str, attachments: AttachmentStore, mover: ObjectMover | None
 ) -> Iterator[NodeWarning]:
-    """Yields a warning for each place with content that no erasure reaches. On a node that is
-    behind, a warning can be spurious, because later blocks may refer to the content."""
+    """Yields a warning for each place where this member may have content that erasures cannot
+    delete, such as objects that no block refers to.
+
+    On a node that is behind, a warning can be spurious, because later blocks may refer to the
+    content.
+    """
 
     def warning(cause: str, fix: str) -> NodeWarning:
         return NodeWarning("erasure.withheld", f"{cause}, so this member attests no erasures", fix)

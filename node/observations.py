@@ -93,8 +93,8 @@ class Observations:
         return Unaccepted(self._unaccepted_count, now_s - self._unaccepted_s)
 
     def late(self, missing: int, is_awaited: Callable[[bytes], bool], now_s: float) -> int:
-        """Returns how many of the `missing` attachments have been missing long enough to be
-        reported."""
+        """Returns how many committed attachments are overdue: the count `missing`, minus those that
+        were committed so recently that they may still be on their way."""
         since_s = now_s - ATTACHMENT_GRACE_S
         in_transit = [it for it in self._recent if it[0] >= since_s and is_awaited(it[1])]
         self._recent = deque(in_transit, maxlen=RECENT_ATTACHMENTS_MAX)

@@ -35,10 +35,11 @@ def using(workers: Workers) -> Iterator[None]:
 async def run_sized(
     workers: Workers, work: Callable[[], T], *, is_small: bool, lock: "RLock | None" = None
 ) -> T:
-    """Runs `work` in the event loop if it `is_small`, because a thread would cost more.
+    """Runs `work` in one of the `workers` or, if it `is_small`, directly in the event loop, where
+    it costs less than a switch to a thread.
 
     Small work takes about a millisecond and never syncs a file. If it needs a `lock` that another
-    thread has, it goes to a thread after all, so that the event loop never waits.
+    thread has, it runs in a worker too, so that the event loop never waits.
     """
     if not (is_small and isinstance(workers, ThreadWorkers)):
         return await workers.run(work)

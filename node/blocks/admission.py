@@ -44,7 +44,8 @@ QUOTA_EXCEEDED: Final = "the quota for attachments that are not yet committed is
 
 
 def is_light(transactions: Sequence[Prepared]) -> bool:
-    """Returns whether executing or proving these transactions takes about a millisecond."""
+    """Returns whether these transactions are so few and small that executing them, or building
+    their receipts, takes about a millisecond and needs no worker thread."""
     return (
         len(transactions) <= SMALL_COUNT
         and sum([each.weight for each in transactions]) <= SMALL_WEIGHT
@@ -77,8 +78,8 @@ class Admitted(Value, frozen=True):
 
 
 class _Decoded(Value, frozen=True):
-    """An admissible transaction whose signature is not verified yet. It has one claim for each of
-    its sender's valid keys."""
+    """An admissible transaction whose signature is not verified yet. `claims` pairs the signature
+    with each valid key of the sender, since any of them may have signed."""
 
     prepared: Prepared
     claims: list[Claim]
@@ -132,7 +133,8 @@ class Admission:
         strict: bool,
         block_ms: int | None = None,
     ) -> list[Outcome]:
-        """Does the same as `admit`, in one of the `workers` unless that takes little time."""
+        """Checks the `offered` transactions with `admit` and returns an outcome for each. The
+        checks run in one of the `workers`, or in the event loop if they are quick."""
         size = sum([len(each.raw) + sum(map(len, each.attachments)) for each in offered[:3]])
         if len(offered) > 2 or size > SMALL_BYTES or self._attachments.may_sync(size):
             return await workers.run(
@@ -279,8 +281,8 @@ class Admission:
         )
 
     def _authenticate(self, found: _Decoded, *, has_first_key: bool) -> bytes:
-        """Verifies the co-signatures and returns the key that the sender used. `has_first_key` is
-        the verdict on the first claim."""
+        """Verifies a transaction's signature and co-signatures, and returns the key with which the
+        sender signed. The sender's first key was already tried, with the result `has_first_key`."""
         valid = [True] if has_first_key else [False, *verdicts(found.claims[1:])]
         if any(valid):
             check_embedded_signatures(found.prepared, self._genesis.hash)

@@ -80,10 +80,11 @@ def _verify(validators: ValidatorSet, member: str, signature: bytes, covered: by
 
 
 def proof_of(message: Message, height: int) -> Certificate | None:
-    """Returns the certificate for `height` that a peer's heartbeat carries, if any.
+    """Returns the certificate of a peer's tip, if `message` is a heartbeat and that tip is at
+    `height`.
 
-    Only the message's author is penalized for a bad certificate: a relaying peer may be at another
-    height, where it cannot verify the certificate.
+    If the certificate is invalid, only the message's author is penalized: a relaying peer may be at
+    another height, where it cannot verify the certificate.
     """
     tip = message.tip if isinstance(message, Status) else None
     return tip if tip is not None and tip.height == height else None

@@ -173,7 +173,8 @@ class EngineHost(Protocol):
         """Stores and shares evidence that a validator equivocated."""
 
     async def compare_history(self, member: str, certificate: Certificate) -> None:
-        """Checks an unverified certificate from `member` against the block at its height."""
+        """Checks whether an unverified certificate from `member` proves that a quorum decided a
+        different block than the one that this node has at that height."""
 
     async def validate(self, block: Block, *, fresh: bool, certified: bool) -> Executed:
         """Checks and executes `block`, or raises `InvalidBlock`. A `fresh` (newly proposed) block
@@ -184,7 +185,8 @@ class EngineHost(Protocol):
         """Builds a proposal on the tip. Returns None if there is nothing to propose."""
 
     def sync_attachments(self, executed: Executed | None) -> None:
-        """Makes a block's attachments durable, or all if it is None. Called in a thread."""
+        """Makes the attachments of the block `executed` durable, or all attachments if `executed`
+        is None. Called in a thread."""
 
     async def commit(self, executed: Executed, certificate: Certificate) -> Tip:
         """Makes the block durable, notifies waiting clients and returns the new tip."""
@@ -433,7 +435,8 @@ class Engine:
         return self._deliver(item, is_known=is_known)
 
     async def _is_valid_certificate(self, proof: Certificate, author: str, *, inline: bool) -> bool:
-        """Returns whether `proof` is valid for the current height. If not, penalizes `author`."""
+        """Returns whether the certificate `proof` is valid for the current height. If not, its
+        `author` may be penalized. With `inline`, the check runs in the event loop."""
         check = partial(check_certificate, proof, self.tip.validators, self._genesis_hash)
         try:
             if inline:
@@ -446,7 +449,8 @@ class Engine:
         return True
 
     def _refuse(self, source: str, error: InvalidMessage) -> None:
-        """Handles an invalid certificate. Peers that have recovered a quorum are not at fault."""
+        """Penalizes the peer `source` for a certificate that failed verification, unless the cause
+        is a recovery statement that this node has not installed yet."""
         if error.code == NEEDS_STATEMENT:
             self.needs_statement = error.cause
         else:
@@ -465,7 +469,9 @@ class Engine:
         return self.replica.receive(packet, now, direct=sender == item.member)
 
     def _receive_unverified(self, item: PacketReceived) -> list[Effect]:
-        """Gives the replica a packet that it cannot verify, if it came directly from its author."""
+        """Passes the replica a packet whose signatures could not be verified, for example because
+        it is for a height with other validators. Relayed packets are dropped, because only a direct
+        connection proves who the author is."""
         signed = item.packet.signed
         if signed.sender != item.member:
             return []
@@ -643,7 +649,8 @@ class Engine:
 
 
 def _cost_bytes(item: PacketReceived) -> int:
-    """Returns the bytes charged to the sender's queue limit: packet size plus verification cost."""
+    """Returns how many bytes a received packet counts for in its sender's queue limit: its size,
+    plus a surcharge for each check needed to authenticate it."""
     return len(item.raw) + CHECK_BYTES * min(checks(item.packet), CHECKS_COUNTED_MAX)
 
 

@@ -72,7 +72,8 @@ class Executor:
         metrics: Metrics | None = None,
         checkpoint: Checkpoint | None = None,
     ) -> None:
-        """`checkpoint` supplies the recovery statements, without which their blocks are invalid."""
+        """`checkpoint` supplies the recovery statements that this node has installed. A block that
+        recovers from a lost quorum is valid only if one of them names it."""
         self._genesis = genesis
         self._store = store
         self._metrics = metrics or Metrics()
@@ -108,8 +109,10 @@ class Executor:
     def failures(
         self, tip: Header, validators: ValidatorSet, entries: Sequence[Entry], timestamp_ms: int
     ) -> dict[bytes, InvalidMessage]:
-        """Executes each entry alone on `tip`, and returns the errors of those that hit a defect, by
-        ID. Every node finds the same ones, and no transaction is blamed for another in its block.
+        """Finds the mempool `entries` that hit a defect in Medlock, and returns their errors by ID.
+
+        Each entry is executed alone on `tip`, so that every node finds the same ones and no
+        transaction is blamed for another's failure.
         """
         context = BlockContext(tip.height + 1, timestamp_ms)
         state = decoded(self._store.state)
@@ -176,8 +179,12 @@ class Executor:
         recovery: Recovery,
         earlier: Mapping[bytes, bytes | None],
     ) -> Executed:
-        """Builds the block of a recovery statement, taking only the time from its header. `earlier`
-        has the writes of `parent` if that block is not committed yet. Raises `InvalidMessage`."""
+        """Builds the block with which the survivors of a lost quorum continue the chain after
+        `parent`. Raises `InvalidMessage`.
+
+        The block is computed from the statement `recovery`, whose own header supplies only the
+        timestamp. `earlier` has the state writes of `parent` if it is not committed yet.
+        """
         survivors, at_ms = recovery.survivors, recovery.header.timestamp_ms
         known = tuple(each for each in validators.members if each in survivors)
         if known != survivors or len(known) < validators.half:

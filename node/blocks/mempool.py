@@ -242,8 +242,11 @@ class _AttachmentIndex:
 
 
 class _Settled:
-    """The hashes of recently committed attachments, at least `SETTLED_MAX` of them. They are
-    evicted a block at a time, which is much cheaper than one by one."""
+    """The hashes of recently committed attachments, which no new transaction may refer to.
+
+    The latest `SETTLED_MAX` are always kept. Older ones are evicted a block at a time, which is
+    much cheaper than one by one.
+    """
 
     __slots__ = ("_blocks", "hashes")
 
@@ -429,7 +432,9 @@ class Mempool:
 
     def revalidate(self, fit: Callable[[Prepared], Prepared]) -> dict[bytes, InvalidMessage | Busy]:
         """Rechecks all transactions with the function `fit` after the consortium's parameters
-        change, including those added later. Removes those that fail and returns their errors by ID.
+        change. Removes those that fail and returns their errors by ID.
+
+        Transactions that are added later are also checked with `fit`.
         """
         self._revalidate = fit
         refused: dict[bytes, InvalidMessage | Busy] = {}
@@ -452,8 +457,8 @@ class Mempool:
             del self._members[entry.member]
 
     def attachments_replicated(self, attachments: Iterable[bytes]) -> bool:
-        """Notes that more nodes have these attachments. Returns whether a transaction awaits
-        one."""
+        """Notes that more nodes have these attachments. Returns whether a transaction that was
+        waiting for replication may now be ready for a block."""
         is_awaited = False
         if self._unready:
             for each in attachments:

@@ -147,8 +147,8 @@ class Proposals:
         return took_s < TIMEOUTS_MAX * parameters.timeout_base_ms / 1_000
 
     async def drop_failing(self, tip: Tip, parameters: Parameters, received_s: float) -> None:
-        """Drops the transactions that hit a defect, among those that this node would propose next
-        and has had since `received_s`."""
+        """Executes the transactions that this node would propose next, one by one, and drops those
+        that hit a defect. Transactions that arrived after `received_s` are skipped."""
         due = self._proposable(parameters, count_max=parameters.block_transactions_max)
         entries = [entry for entry in due if entry.received_s <= received_s]
         trial = (tip.header.height, [entry.id for entry in entries])
@@ -312,8 +312,8 @@ class Proposals:
             await self._fetch_attachments(entries, missing)
 
     def _restore_attachments(self, entries: Sequence[Entry]) -> None:
-        """Stores the entries' inline attachments again if they are gone. This happens when a
-        rejected transaction referred to the same attachments."""
+        """Stores the inline attachments of these mempool `entries` again if they were deleted,
+        which happens when a block rejects another transaction that refers to them."""
         for entry in entries:
             if entry.inline is None or not self._attachments.lacking(entry.attachments):
                 continue

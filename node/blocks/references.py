@@ -1,10 +1,9 @@
 """Keeps the attachment store in step with the chain.
 
-The store has a position of its own, so it may be older or newer than the chain. Up to that
-position, each attachment of a block is stored, awaited or left to other nodes, and each one with a
-tombstone is marked as erased.
-
-Readers therefore never have to look for a tombstone themselves.
+The attachment store records the last block that it has processed, its position, which may be behind
+or ahead of the tip. Up to that block, each attachment is stored, awaited or left to other nodes,
+and each one with a tombstone is marked as erased. Readers therefore never have to look for a
+tombstone themselves.
 """
 
 import logging
@@ -32,8 +31,11 @@ Skipped = Callable[[Transaction], Collection[bytes]]
 
 
 def foreign_content(store: Store, me: str, transaction: Transaction) -> set[bytes]:
-    """Returns the attachments that only hold patients' records, unless `transaction` is from the
-    member `me`. A node with `storage.keep = "own"` fetches these only on demand."""
+    """Returns the hashes of the patient records that `transaction` writes, unless its sender
+    belongs to this node's member, `me`.
+
+    A node with `storage.keep = "own"` fetches these attachments only when someone reads them.
+    """
     state = decoded(store.state)
     sender = principal(state, transaction.sender) if transaction.attachments else None
     if sender is None or sender.organization == me:
@@ -76,7 +78,8 @@ def follow_block(
     """Marks the attachments of a durable block as committed, and drops those that only rejected
     transactions use. Returns the block's attachments, and those that must still be fetched.
 
-    Raises `OperatorError` (E072) if the store has followed another block at this height.
+    `skipped` returns the attachments of a transaction that this node leaves to other nodes. Raises
+    `OperatorError` (E072) if the attachment store has processed another block at this height.
     """
     kept: list[AttachmentRef] = []
     rejected: list[AttachmentRef] = []
@@ -96,8 +99,8 @@ def follow_block(
 def catch_up_attachments(
     store: Store, attachments: AttachmentStore, tip: Header, skipped: Skipped | None
 ) -> None:
-    """Brings the attachment store from its position to `tip`, before the node serves anything.
-    Raises `OperatorError`."""
+    """Updates the attachment store with the blocks up to `tip` that it has not processed yet, and
+    with all erasures. Call it before the node serves anything. Raises `OperatorError`."""
     position = attachments.position
     if (reached := store.header(position.height)) is not None:
         _check_history(position, reached)

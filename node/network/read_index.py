@@ -30,7 +30,9 @@ class _Round:
 
 
 class ReadIndex:
-    """Runs this node's rounds and responds to those of peers. Use it only from the event loop."""
+    """Confirms that this node is up to date by asking the validators for their heights, and
+    responds when peers ask. Concurrent reads share one round of requests. Use it only from the
+    event loop."""
 
     def __init__(self, mesh: Mesh, replica: Callable[[], Replica], started_ms: int) -> None:
         self._mesh = mesh
@@ -52,18 +54,22 @@ class ReadIndex:
         return shared.is_confirmed
 
     def respond(self, member: str, request: ReadIndexRequest) -> None:
-        """Reports this validator's height, unless it may have forgotten a vote."""
+        """Tells the peer `member` the highest height that this validator has committed or sent a
+        Commit vote for. Sends nothing if this node's vote record may lack a vote."""
         if (height := self._replica().read_index) is not None:
             self._mesh.send(member, Channel.BULK, *encode(ReadIndexResponse(request.round, height)))
 
     def on_response(self, member: str, response: ReadIndexResponse) -> None:
-        """Counts a report, unless its round has ended or not yet begun."""
+        """Records the height that the validator `member` reported, unless the response belongs to a
+        round of requests that is not in progress."""
         if response.round <= self._begun and response.round in self._rounds:
             self._rounds[response.round].heights[member] = response.height
             self.advance()
 
     def advance(self) -> None:
-        """Begins the next round if it is due, and ends those that the tip satisfies."""
+        """Asks the validators for their heights if reads are waiting and a quorum has responded to
+        the previous round of requests. Also confirms each round in which a quorum reported no
+        height above this node's tip."""
         replica = self._replica()
         validators, tip = replica.tip.validators, replica.tip.header.height
         latest = self._rounds.get(self._begun)

@@ -88,8 +88,9 @@ class _Reason(NamedTuple):
 
 
 class _Received(NamedTuple):
-    """The result of one attachment request. `kept` lists those that were stored, `cut` is one that
-    arrived only in part, and `unanswered` the rest. `fault` is set if the peer misbehaved."""
+    """The result of requesting attachments from a peer. `kept` lists those that were stored, `cut`
+    is one that arrived only in part, and `unanswered` lists those that the response omitted.
+    `fault` is set if the peer misbehaved."""
 
     kept: Sequence[bytes] = ()
     cut: tuple[bytes, AttachmentPart] | None = None
@@ -287,7 +288,8 @@ class Replication:
             self._woken.set()
 
     def _within_rate(self, member: str, hints: int) -> bool:
-        """Returns whether `member` is within its announcement rate, and penalizes it if not."""
+        """Counts `hints` more attachments that `member` has announced or offered. Returns False,
+        and penalizes the member, if it has exceeded its rate limit."""
         peer, now_s = self._peer(member), self._now_s()
         if now_s < peer.ignored_until_s:
             self._mesh.penalize(member, FLOOD_POINTS, "attachment.flood")
@@ -616,7 +618,8 @@ class Replication:
         return False
 
     def _keep(self, kept: Sequence[bytes], asked: Mapping[bytes, _Reason]) -> None:
-        """Stops fetching newly stored attachments. A validator announces the uncommitted ones."""
+        """Stops fetching the attachments in `kept`, which were just stored. If this node is a
+        validator, it also tells the others that it has those that are not committed yet."""
         if not kept:
             return
         self._round_s, self._next_round_s = ROUND_S_MIN, 0.0

@@ -132,8 +132,9 @@ class Sync:
                 ahead = await self._fetch(self._height())
 
     def _not_polled(self) -> list[str]:
-        """Returns the observers to skip when there is no proof of a new block. Idle observers would
-        otherwise all poll each other. One is polled each time, in case it is now a validator."""
+        """Returns the observers that this node does not ask for blocks when it has no proof that a
+        new block exists. Idle observers would otherwise all poll each other. One observer is still
+        asked each time, in case it has become a validator."""
         connected = self._mesh.connected(Channel.BULK)
         observers = [each for each in connected if each not in self._validators()]
         if self._target >= self._height() or len(observers) in {0, len(connected)}:

@@ -79,8 +79,8 @@ class Wanted:
 
     @property
     def owners_count(self) -> int:
-        """The number of members, including placeholders, for which attachments are being
-        fetched."""
+        """The number of members for which attachments are being fetched. Attachments for votes, for
+        committed blocks and for readers each count as one more member."""
         return len(self._counts)
 
     def reason(self, digest: bytes) -> tuple[str, bytes]:
@@ -191,10 +191,13 @@ class Wanted:
         return chosen
 
     def progressed(self, digest: bytes, now_s: float, unverified_s: float | None = None) -> None:
-        """Records that part of the attachment has arrived. If all peers that are sending it may be
-        lying, `unverified_s` is the age of the download. Only the last part would reveal a lie, so
-        a reader then asks another peer at once, and a background download after
-        `UNVERIFIED_S_MAX`."""
+        """Records that part of an attachment has arrived, which postpones asking another peer.
+
+        Only the last part reveals whether a peer sends false data. If all current senders may be
+        lying, `unverified_s` is the download's age in seconds. Asking another peer is then not
+        postponed if a reader is waiting, or if a background download is older than
+        `UNVERIFIED_S_MAX`.
+        """
         want = self._wants.get(digest)
         is_read = want is not None and want.owner == READ
         keeps_waiting = unverified_s is None or (

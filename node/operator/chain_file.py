@@ -86,8 +86,10 @@ class StatePage(Record, frozen=True):
 @dataclass(frozen=True, slots=True)
 class VerifiedChain:
     """The tip and the transaction counts of a verified chain export. `signers` signed the tip.
-    `replaced` says whether their validator set changed before the checkpoint, or is None if that is
-    unknown."""
+
+    `replaced` says whether the checkpoint used for verification shows that their validator set has
+    since changed. It is None if that is unknown.
+    """
 
     height: int
     block_hash: bytes
@@ -179,7 +181,8 @@ class ChainReader:
             raise self.failure("the export continues after its end")
 
     def failure(self, what: str) -> OperatorError:
-        """Returns the error for the problem `what` at the current place."""
+        """Returns an error that reports the problem `what`, and the part of the export being
+        read."""
         return VerificationFailed(f"{self.place}: {what}")
 
     def _next(self, codec: Codec[T]) -> T:
@@ -242,7 +245,8 @@ def execute_export(
     checkpoint: Checkpoint | None,
     parent: Path | None = None,
 ) -> VerifiedChain:
-    """Does the work of `verify_chain`, in a temporary directory below `parent`."""
+    """Verifies a chain export by executing its blocks from `genesis` in a temporary store, which is
+    created in the directory `parent`. See `verify_chain` for the other arguments."""
     reader.check_network(genesis)
     with tempfile.TemporaryDirectory(prefix="medlock-verify-", dir=parent) as scratch:
         store = create_store(Path(scratch) / "state", genesis.parameters.state_buckets)

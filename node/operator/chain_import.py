@@ -66,10 +66,11 @@ class ChainImport:
         self._check_history()
 
     def add_state(self, reader: ChainReader, advance: Callable[[int], None]) -> None:
-        """Stores the state, which `finish` verifies. `advance` gets the size of each page.
+        """Stores the export's state entries, which `finish` verifies later. `advance` is called
+        with the number of entries in each page.
 
-        No header gives the state's size, so a source could send entries forever. Raises `DiskFull`
-        once less than `storage.reserve_bytes` is free.
+        The state's size is not known in advance, so a hostile source could send entries forever.
+        Raises `DiskFull` once less than `storage.reserve_bytes` is free.
         """
         for page in reader.state():
             _, free = disk_capacity(self._path, self._config.storage_quota_bytes)
@@ -83,13 +84,17 @@ class ChainImport:
             advance(len(page))
 
     def finish(self, progress: Callable[[int], None]) -> bool:
-        """Creates `data/` if the state matches the last block, and returns whether it does.
-        `progress` counts up to `unfinished.PARTS`."""
+        """Checks the imported state against the last block's state root. If they match, makes the
+        imported store the node's `data/` directory and returns True. `progress` is called with a
+        count that rises to `unfinished.PARTS`."""
         return self._store.finish(progress)
 
     def reject_state(self, progress: Callable[[int], None]) -> NoReturn:
-        """Raises `VerificationFailed` for the first incorrect entry of the state. A header has only
-        the root, so finding the entry takes executing the blocks. `progress` gets each height."""
+        """Explains why the imported state does not match the last block, by raising
+        `VerificationFailed` for its first incorrect entry.
+
+        Finding that entry requires executing all blocks. `progress` is called with each height.
+        """
         store, genesis, last = self._store, self._genesis, self.tip.height
 
         def frames() -> Iterator[bytes]:
@@ -138,7 +143,8 @@ class ChainImport:
         self.tip, self._validators = header, validators
 
     def _check_history(self) -> None:
-        """Checks the whole chain, because an earlier run may have had no checkpoint."""
+        """Checks all imported blocks against the trusted block and the checkpoint. This includes
+        those from an interrupted import, which may have run without a checkpoint."""
         if self._trusted is not None:
             height, block_hash = self._trusted
             if self._store.height_of(block_hash) != height:

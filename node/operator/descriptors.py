@@ -48,8 +48,8 @@ def raise_limit() -> int:
 
 
 def mllp_connections(limit: int) -> int:
-    """Returns how many connections the HL7 v2 port may have from recognized senders, and as many
-    from other clients, if the process may have `limit` file descriptors."""
+    """Returns the HL7 v2 port's connection limit for a process with `limit` file descriptors. The
+    result applies separately to configured senders and to all other clients."""
     return min(64, limit // 128)
 
 

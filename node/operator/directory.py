@@ -92,7 +92,8 @@ class Directory:
             raise file_error(self.path, error) from None
 
     def contents(self) -> list[Path]:
-        """Returns what the directory contains, except for the folder that a new disk has."""
+        """Returns the paths in the directory, except for `lost+found`, which even a new disk
+        has."""
         return [each for each in self.path.iterdir() if each.name != "lost+found"]
 
     def has_node(self) -> bool:

@@ -171,8 +171,8 @@ def _attachments(directory: Directory, progress: Callable[[int], None], *, deep:
 
 
 def _open_objects(directory: Directory, attachments: AttachmentStore) -> list[str]:
-    """Lets `attachments` read from the object store, if the node has one. Returns the objects that
-    no block has named, as far as `attachments` knows."""
+    """Lets the attachment store `attachments` read from the node's object store, if there is one.
+    Returns the hex hashes of the objects that it does not list as committed."""
     if not (directory.objects_path.exists() or any(attachments.moved())):
         return []
     config = directory.load_config({}, os.environ).config

@@ -125,10 +125,11 @@ def new_organization(
 def for_restore(
     organization: Organization, genesis_hash: bytes, previous: Wallet | None, random: Random
 ) -> Organization:
-    """Returns a new organization with the principal IDs that a restore card needs.
+    """Adapts the newly generated wallets in `organization` for a restore, the vote that gives a
+    suspended member new keys. Their principal IDs are derived from their signing keys.
 
-    Its service keeps the organization keys of the `previous` service wallet, which decrypt earlier
-    records. Raises `WalletError` if they leave no room for the new key.
+    The service wallet takes over the organization keys of the `previous` one, which decrypt earlier
+    records, and gets a new key. Raises `WalletError` if it would then have too many.
     """
     service, administrator = (
         structs.replace(it, principal=restored_principal(genesis_hash, it.signing_key.public))

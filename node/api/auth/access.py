@@ -46,8 +46,9 @@ AnyScope: TypeAlias = Scope | FhirScope
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """A route's access rule: public, any one of `scopes`, or FHIR scopes that satisfy `fhir`.
-    Patients' apps are admitted only if `apps` is set."""
+    """Who may call a route: anyone if it is `public`, or else a caller whose token has one of
+    `scopes`, or has the FHIR permissions that `fhir` requires. Patients' apps are admitted only if
+    `apps` is set."""
 
     scopes: frozenset[Scope] = field(default_factory=frozenset)
     public: bool = False
@@ -77,7 +78,8 @@ def scoped(*scopes: Scope) -> Access:
 
 def fhir(permissions: str, resource_type: str | None = None, *, apps: bool = False) -> Access:
     """Returns an access rule that requires FHIR `permissions`, such as `rs` for read and search,
-    for the resource type in the URL or else `resource_type`. With none, any FHIR scope will do."""
+    for the resource type in the URL or else `resource_type`. If `permissions` is empty, any FHIR
+    scope is sufficient."""
     return Access(fhir=FhirNeed(permissions, resource_type), apps=apps)
 
 
@@ -165,7 +167,8 @@ organization, or another member with all of its principals."""
 
 
 def party_of(known: KnownPrincipal, node_member: str) -> Party:
-    """Returns the account against which this node's resource limits charge a principal."""
+    """Returns the party whose share of this node's resource limits a principal uses. Each principal
+    of the node's own member is a party, while all principals of another member count as one."""
     return known.principal if known.member == node_member else known.member
 
 

@@ -35,7 +35,9 @@ class Approval(msgspec.Struct, frozen=True):
 
 
 class AppConnections(Protocol):
-    """See `gateway.apps.connections.Connections`."""
+    """The connections that patients have approved between their apps and their records, as the
+    token endpoint needs them. `gateway.apps.connections.Connections` implements and documents the
+    methods."""
 
     def redeem(self, form: Mapping[str, str]) -> tuple[bytes, Approval, str | None] | None: ...
     def approval(self, connection: bytes) -> Approval | None: ...

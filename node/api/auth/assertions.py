@@ -41,10 +41,11 @@ _PRINCIPAL_BYTES: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class Claims:
-    """The claims of a well-formed, timely assertion for this node, before its signature is checked.
+    """The claims of a well-formed, unexpired assertion for this node, before its signature is
+    checked.
 
     `kid` names the registered key that supposedly signed it, or is None for a ledger key.
-    `issued_s` is None if the assertion has no `iat`, which SMART does not require.
+    `issued_s` is the Unix time of issue (the claim `iat`), or None if the client omitted it.
     """
 
     principal: bytes
@@ -115,7 +116,8 @@ def registered_signer(
 class ReplayGuard:
     """A record of used JWT assertions, kept until they expire to prevent replay.
 
-    Only verified assertions are stored, and each party gets a fair share of the capacity.
+    Only verified assertions are stored, and no principal or member can fill more than a fair share
+    of the record.
     """
 
     def __init__(self) -> None:
@@ -150,10 +152,12 @@ class ReplayGuard:
 
 
 class LatestExpiry:
-    """The latest `exp` of the accepted assertions that had no `iat`, stored in the file `path`.
+    """Prevents the replay, after a restart, of sign-in assertions that have no time of issue
+    (`iat`).
 
-    After a restart, any such assertion that expires no later may already have been used. Without a
-    path, the node assumes the latest `exp` that was possible at its start, `started_s`.
+    A restarted node has forgotten which assertions were used. It therefore keeps the latest expiry
+    time of such assertions in the file `path`, and denies any that expire no later. Without a path,
+    it assumes the latest expiry that was possible at its start time, `started_s`.
     """
 
     def __init__(self, path: Path | None, started_s: float) -> None:
@@ -167,8 +171,12 @@ class LatestExpiry:
         self._stored_s = self._at_start_s
 
     def admit(self, expires_s: float) -> None:
-        """Stores `expires_s` durably if it is the latest. Raises `Problem` (503) if an earlier run
-        may have accepted the assertion, or `Busy` if the file cannot be written. Blocking."""
+        """Checks the expiry time of a sign-in assertion that has no time of issue, and stores it
+        durably if it is the latest so far. Blocking.
+
+        Raises `Problem` (503) if the node may have accepted the assertion before it restarted, or
+        `Busy` if the file cannot be written.
+        """
         if expires_s <= self._at_start_s:
             raise _maybe_used("has no iat and may be older than this node's start")
         with self._lock:
@@ -181,7 +189,8 @@ class LatestExpiry:
 
 
 def latest_expiry_s(now_s: float) -> int:
-    """Returns an upper bound for the `exp` of any assertion that a node accepts until `now_s`."""
+    """Returns the latest Unix time at which an assertion can expire if a node has accepted it by
+    `now_s`."""
     return math.ceil(now_s) + ASSERTION_LIFE_S_MAX + CLOCK_LEEWAY_S
 
 

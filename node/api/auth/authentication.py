@@ -137,8 +137,9 @@ async def caller_of(api: ApiState, request: web.Request, access: Access) -> Call
 
 
 async def renewed(api: ApiState, token_digest: bytes) -> Caller:
-    """Resolves a token against the current state. Raises a 401 `Problem` if the token, its key or
-    its principal is no longer valid."""
+    """Returns the caller who holds an access token, with the permissions that the current state
+    gives them. Raises a 401 `Problem` if the token, its principal or the key used to sign in is no
+    longer valid."""
     grant = api.tokens.find_digest(token_digest, api.clock())
     known = None if grant is None else _known_principal(api, grant.principal)
     if grant is None or known is None:
@@ -176,8 +177,8 @@ def _known_principal(api: ApiState, principal: bytes) -> KnownPrincipal | None:
 
 
 def _verifying_key(assertion: str, claims: Claims, known: KnownPrincipal | None) -> bytes | None:
-    """Returns the key that verifies a sign-in JWT: a ledger key or a registered one's
-    fingerprint."""
+    """Identifies the key of the principal `known` that signed a sign-in assertion. Returns the
+    ledger key itself, the fingerprint of a registered key, or None if no key matches."""
     if known is None:
         return None
     if claims.kid is None:

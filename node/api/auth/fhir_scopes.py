@@ -98,8 +98,8 @@ class FhirNeed:
         )
 
     def scope_names(self, resource_type: str | None) -> list[str]:
-        """Returns scopes that would each be sufficient: one for all types, and one for this
-        type."""
+        """Returns the names of FHIR scopes that would each let a caller use the route: one for all
+        resource types and, if the type is known, one for that type."""
         kind = resource_type or self.resource_type
         word = next(each for each, letters in _V1.items() if set(self.permissions) <= set(letters))
         names = [f"system/{ANY_TYPE}.{LETTERS if word == '*' else word}"]

@@ -18,8 +18,9 @@ _TOKEN_BYTES = 32
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """What an access token permits. `credential` identifies the key that was used to sign in, and
-    the token is valid only as long as that key is. For an app, it identifies the connection."""
+    """What an access token permits. `credential` identifies the key that was used to sign in or,
+    for an app, its connection to a patient's records. The token is valid only as long as that key
+    or connection is."""
 
     digest: bytes
     party: Party
@@ -48,7 +49,8 @@ class Tokens:
         scopes: frozenset[AnyScope],
         now_s: float,
     ) -> str:
-        """Issues a token that counts against `party` and is valid for `TOKEN_LIFE_S` seconds."""
+        """Issues an access token that is valid for `TOKEN_LIFE_S` seconds. `party` is the principal
+        or member whose share of the token table it uses."""
         self._drop_expired(now_s)
         token = secrets.token_urlsafe(_TOKEN_BYTES)
         digest = _digest(token)

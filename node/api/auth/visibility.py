@@ -46,9 +46,13 @@ async def may_see(
     category: bytes | None = None,
     author: bytes | None = None,
 ) -> bool:
-    """Returns whether the caller may see `owner`'s entries in `category`, or in all categories if
-    it is None. A proxy needs either the named permission or permission to read. `author`
-    limits the question to the entries that this author wrote."""
+    """Returns whether the caller may see `owner`'s ledger entries in `category`, or in all
+    categories if it is None.
+
+    If the caller is a proxy, the patient must have given them either the permission `power` or
+    permission to read. If `author` is given, only the entries that this author wrote are
+    considered.
+    """
     caller = call.authenticated.principal
     if call.may(Scope.LEDGER_READ) or owner == caller:
         return True
@@ -76,7 +80,7 @@ def acts_for(
     category: bytes | None = None,
 ) -> bool:
     """Returns whether `proxy` may act for `patient` in `category` (None for all) at `at_ms`. The
-    appointment must grant either the named permission or permission to read."""
+    patient must have given the proxy either the permission `power` or permission to read."""
     entry = APPOINTMENT.get(decoded(state), patient, proxy)
     categories = () if category is None else (category,)
     return (
@@ -101,8 +105,11 @@ async def is_or_acts_for(call: Call, patient: bytes) -> bool:
 
 
 async def confirm_appointment(call: Call, patient: bytes) -> None:
-    """Raises `Busy` if this node may have missed the end of the caller's appointment as a proxy.
-    Patients need no quorum to see their own records, including those under merged IDs."""
+    """Raises `Busy` if the caller acts as a proxy for `patient` and no quorum confirms that this
+    node is up to date, because the patient may have removed the proxy in a block that it lacks.
+
+    Patients need no quorum to see their own records, including those under merged pseudonyms.
+    """
     caller = call.authenticated.principal
     own = await read_state(call, lambda state: same_person(decoded(state), caller))
     if patient not in own and not await call.is_current():
@@ -121,8 +128,9 @@ async def check_owner(
 async def only_author(
     call: Call, owner: bytes, power: Permission = "read", category: bytes | None = None
 ) -> bytes | None:
-    """Returns the one author whose entries about `owner` the caller may list, or None for all
-    authors. Raises a 404 `Problem` if the caller may list none."""
+    """Returns None if the caller may list all ledger entries about `owner`, or the owner ID of the
+    caller's organization if they may list only those that it wrote. Raises a 404 `Problem` if they
+    may list none."""
     if await may_see(call, owner, power, category):
         return None
     own = organization_owner(call.authenticated.member)

@@ -98,8 +98,11 @@ _Subject: TypeAlias = tuple[bytes | None, tuple[str, ...]]
 
 @dataclass(frozen=True, slots=True)
 class PatientAlert:
-    """An alert for a patient. `kind` is the action's kind or `SURGE`, and `subject` is the ID of
-    the affected entry, which starts with `patient`."""
+    """An alert that tells a patient about an action on their data.
+
+    `kind` is the action's kind, or `SURGE` for a break-glass access by an organization that has
+    made unusually many. `subject` is the ID of the affected ledger entry, such as a consent.
+    """
 
     kind: str
     patient: bytes
@@ -198,8 +201,9 @@ def _attempted(actions: Mapping[int, Action], result: Result) -> Iterator[_Detai
 
 
 def subjects_of(action: Action, timestamp_ms: int, state: StateReader) -> tuple[bytes, ...]:
-    """Returns the ID of the consent, access or other entry that an action affects, or the IDs of
-    all patients concerned by an identity change. Each begins with a patient's ID."""
+    """Returns the IDs that patients' alerts about `action` refer to: that of the affected consent,
+    access or other entry or, for an identity change, those of the patients concerned. Each ID
+    begins with the pseudonym of the patient to alert."""
     if isinstance(action, AccessLog) and action.deferred and action.deferred.repeats:
         return ()  # The patient was told about the first access.
     if not isinstance(action, ChangeStep | RecordMove):

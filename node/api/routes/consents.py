@@ -54,7 +54,7 @@ async def list_consents(call: Call) -> Page[ListedConsent]:
 
 @ROUTES.get(endpoints.CONSENT, PATIENT_DATA, identifier("id", 48, "the consent's ID"))
 async def get_consent(call: Call) -> ListedConsent:
-    """Returns a consent and, if it denies access, the exemptions that still apply."""
+    """Returns a consent and, if it denies access, the kinds of access that remain possible."""
     consent, caller = call.arguments["id"], call.authenticated
 
     def read(state: StateSnapshot) -> ListedConsent | None:
@@ -148,8 +148,11 @@ def _consent(state: StateSnapshot, consent: bytes, entry: ConsentEntry) -> Liste
 
 
 async def _may_ask(call: Call, target: Target) -> bool:
-    """Returns whether the caller may see this decision. A mere author may ask only about
-    themselves, because a decision lists the reader's consents."""
+    """Returns whether the caller may learn whether a reader has access to the records in `target`.
+
+    Staff whose only tie to the patient is that their organization wrote the records may ask only
+    about their own access, because the response lists the patient's consents for the reader.
+    """
     is_own = call.arguments["actor"] in {b"", call.authenticated.principal}
     author = target.author if is_own else None
     return await may_see(call, target.patient, category=target.category, author=author)

@@ -108,9 +108,10 @@ async def open_cosigning(call: Call) -> web.Response:
 
 @ROUTES.route(f"GET {_PATH}", PUBLIC, _SESSION, _CODE)
 async def get_cosigning(call: Call) -> web.Response:
-    """Returns the state of a co-signing session. Each side polls it while waiting for the other.
+    """Returns the state of a co-signing session.
 
-    `effective_ms` comes from the ledger, so the sender cannot fake it.
+    Each device polls this route while it waits for the other. `effective_ms` is when the new keys
+    or the proxy appointment take effect. It comes from the ledger, so the sender cannot fake it.
     """
     found = _found(call)
     if found.signature is not None:
@@ -121,9 +122,10 @@ async def get_cosigning(call: Call) -> web.Response:
 
 @_step("card", PUBLIC, GenesisPrincipal)
 async def post_cosigning_card(call: Call) -> web.Response:
-    """Sends the co-signer's public keys (step 1).
+    """Sends the co-signer's card, which has their public keys (step 1 of co-signing).
 
-    Only the first card counts, so a bystander who scanned the code cannot replace it unnoticed.
+    Only the first card counts, so a bystander who scanned the session's code cannot replace it
+    unnoticed.
     """
     _found(call)
     card = from_document(GenesisPrincipal, await read_document(call.request))
@@ -138,7 +140,10 @@ async def post_cosigning_card(call: Call) -> web.Response:
 
 @_step("draft", SUBMITTERS, Draft)
 async def post_cosigning_draft(call: Call) -> web.Response:
-    """Sends the action to be signed, after the sender has compared the fingerprint (step 2)."""
+    """Sends the action that the co-signer is asked to sign (step 2 of co-signing).
+
+    The transaction's sender calls this after confirming the fingerprint of the co-signer's card.
+    """
     draft = from_document(Draft, await read_document(call.request))
     found = _found(call)
     if found.sender != call.authenticated.principal:
@@ -156,7 +161,7 @@ async def post_cosigning_draft(call: Call) -> web.Response:
 
 @_step("signature", PUBLIC, Cosignature)
 async def post_cosigning_signature(call: Call) -> web.Response:
-    """Sends the co-signature from the device that sent the card (step 3)."""
+    """Sends the co-signature, from the device that sent its public keys (step 3 of co-signing)."""
     found = _found(call)
     signature = from_document(Cosignature, await read_document(call.request)).signature
 

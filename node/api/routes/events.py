@@ -114,8 +114,11 @@ async def stream_events(call: Call) -> web.StreamResponse:
 
 @dataclass(frozen=True, slots=True)
 class _Subscription:
-    """Selects the alerts for one client: those about them and the patients they are a proxy for.
-    The flags `patients` and `goods` add the alerts about all patients and about goods."""
+    """Selects the alerts that one client of the event stream receives.
+
+    A client gets the alerts about `principal` and about the patients for whom `principal` is a
+    proxy. `patients` adds the alerts about all patients, and `goods` adds those about goods.
+    """
 
     principal: bytes
     patients: bool

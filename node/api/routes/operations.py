@@ -220,7 +220,11 @@ async def get_token(call: Call) -> web.Response:
     problems=(401, 503),
 )
 async def get_token_of_member(call: Call) -> web.Response:
-    """Issues an access token. A node without a public URL advertises this token endpoint."""
+    """Issues an access token, at a path that includes the chain and the member.
+
+    A node without a public URL advertises this path, so that an assertion meant for it cannot be
+    replayed at another node with the same local address.
+    """
     return await sign_in(call)
 
 

@@ -87,7 +87,7 @@ async def list_proxies(call: Call) -> Page[Any]:
     endpoints.APPOINTMENTS, PATIENT_DATA, identifier("id", 16, "the proxy's ID"), *paginated(16)
 )
 async def list_appointments(call: Call) -> Page[Appointment]:
-    """Lists the patients who have appointed a proxy, including ended appointments."""
+    """Lists the patients for whom a person is or was a proxy."""
     proxy = call.arguments["id"]
     # This list links patients to each other, so permission to see one of them is not enough.
     if proxy != call.authenticated.principal and not call.may(Scope.LEDGER_READ):
@@ -154,7 +154,7 @@ async def list_erasures(call: Call) -> Page[ListedErasure]:
 
 @ROUTES.get(endpoints.IDENTITY, PATIENT_DATA, PATIENT)
 async def get_identity(call: Call) -> IdentityStatus:
-    """Returns the IDs that belong to a patient, and the time when their keys last changed."""
+    """Returns a patient's pseudonyms, including merged ones, and when their keys last changed."""
     owner = call.arguments["owner"]
     await check_owner(call, owner, "consent")
 
@@ -170,8 +170,8 @@ async def get_identity(call: Call) -> IdentityStatus:
 async def list_identity_changes(call: Call) -> Page[ListedChange]:
     """Lists the first keys, key recoveries, merges and separations of a patient, oldest first.
 
-    Also available to guardians regardless of their permissions, and to privacy officers who may
-    overrule an objection.
+    Besides those who may see the patient's consents, the patient's guardians may call this. So may
+    the privacy officers of organizations that treat patients, if someone has objected to a change.
     """
     owner = call.arguments["owner"]
     if not await _may_see_changes(call, owner):
@@ -185,7 +185,11 @@ async def list_identity_changes(call: Call) -> Page[ListedChange]:
 
 @ROUTES.get(endpoints.IDENTITY_CHANGE, PATIENT_DATA, identifier("id", 32, "the change's ID"))
 async def get_identity_change(call: Call) -> ListedChange:
-    """Returns an identity change to its proposer, and to those who may list it for a patient."""
+    """Returns one identity change, such as a key recovery or a merge of two patients.
+
+    The caller must have proposed the change, or be allowed to list the identity changes of a
+    patient whom it concerns.
+    """
     change = call.arguments["id"]
     found = await read_state(call, lambda state: IDENTITY_CHANGE.get(decoded(state), change))
     entry = or_404(found, "change", "path.id")

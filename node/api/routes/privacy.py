@@ -72,7 +72,7 @@ async def list_staff_accesses(call: Call) -> Page[ListedAccess]:
 
 @ROUTES.get(endpoints.ACCESS_COUNTS, _AUDIT, MEMBER, *ACCESS_FILTERS)
 async def count_staff_accesses(call: Call) -> AccessCountPage:
-    """Counts the accesses by an organization's staff, by purpose and basis."""
+    """Counts the reads of patient records by an organization's staff, by purpose and grounds."""
     member = await _own_organization(call)
 
     def read(state: StateReader) -> AccessCountPage:
@@ -138,7 +138,8 @@ def _staff_accesses(
 
 
 async def _task_page(call: Call, query: Callable[..., Any], item: Callable[..., T]) -> Page[T]:
-    """Returns a page of `query` results for the organization in the URL, converted by `item`."""
+    """Returns a page of a privacy officer's open tasks for the organization in the URL. `query`
+    reads them from the state, and `item` converts each one for the response."""
     member = await _own_organization(call)
     return await read_page(
         call, lambda state, *page: query(state, member, *page), lambda _, *row: item(*row)

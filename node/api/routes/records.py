@@ -171,12 +171,14 @@ async def _may_see_versions(call: Call, record: bytes, *versions: RecordEntry) -
 
 
 def _category_of(*versions: RecordEntry) -> bytes | None:
-    """Returns a record's category, or None if none of these versions has content."""
+    """Returns the category of a record, given some of its versions, or None if none of them has
+    content."""
     return next((each.content.category for each in versions if each.content is not None), None)
 
 
 async def _with_content(call: Call, page: Page[RecordPreview]) -> Page[RecordPreview]:
-    """Adds to each record the encrypted header or the ciphertext that the request asks for."""
+    """Adds encrypted content to each record in `page`: the start of its ciphertext (the header) or,
+    if the request asks for it and the record is small, the whole ciphertext."""
     backend, content = call.backend, call.arguments["content"]
     hashes = {
         each.id: each.entry.content.ciphertext
@@ -198,8 +200,8 @@ async def _with_content(call: Call, page: Page[RecordPreview]) -> Page[RecordPre
 def _sealed_content(
     store: AttachmentStore, digest: bytes, content: str
 ) -> tuple[bytes | None, bytes | None]:
-    """Returns a record's encrypted header or its whole ciphertext, as (header, ciphertext). The
-    other one is None, and both are if this node has no copy."""
+    """Returns (None, whole ciphertext) for a small record if `content` is "inline", and otherwise
+    (start of the ciphertext, None). Returns (None, None) if this node has no copy."""
     try:
         size = store.size(digest)
         if content == "inline" and size <= INLINE_BYTES_MAX:

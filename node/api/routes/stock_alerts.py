@@ -12,7 +12,8 @@ from node.api.routes.stock_list import group_of, notices, stock_list
 
 
 def _totals(view: View, gtins: tuple[str, ...]) -> list[StockRow]:
-    """Returns the member's stock of one group of products, with a row for each unit."""
+    """Returns the member's total stock of the interchangeable products `gtins`, with a row for each
+    unit of measure."""
     return [row for row in stock_list(view.state, view.member, view.at_ms, gtins) if row.is_total]
 
 

@@ -43,9 +43,12 @@ def stock_list(
     *,
     details: bool = False,
 ) -> list[StockRow]:
-    """Returns a row for each product that `member` has, uses or expects, and for each of their
-    groups, the fewest days of supply first. `gtins` limits the list to those products. With
-    `details`, rows have their lots and projection."""
+    """Returns a row for each product that `member` has, uses or expects, and for each group of
+    interchangeable products among them. The rows with the fewest days of supply come first.
+
+    `gtins` limits the list to those products. With `details`, each row also has its lots and a
+    forecast of its stock.
+    """
     rows: list[StockRow] = []
     groups: dict[tuple[str, str], list[_Product]] = {}
     for gtin in gtins:
@@ -61,7 +64,8 @@ def stock_list(
 def _products(
     state: StateReader, member: str, gtin: str, now_ms: int
 ) -> Iterator[tuple[str, _Product]]:
-    """Yields (unit, stock) for the member's product `gtin`, or for all of its products."""
+    """Yields (unit of measure, stock) for the member's product `gtin`, or for all of the member's
+    products if `gtin` is empty."""
     reader, start = decoded(state), len(USAGE.prefix_for(member))
     products: dict[tuple[str, str], _Product] = {}
     for key, raw in state.scan(USAGE.prefix_for(member, gtin)):
@@ -157,12 +161,13 @@ def _row(
 
 
 def _exact(value: float) -> float:
-    """Removes the noise of floating-point arithmetic. The ledger counts in millionths."""
+    """Rounds a quantity to millionths, the ledger's precision, to remove floating-point errors."""
     return round(value, 6) or 0.0
 
 
 def expiring(rows: Iterable[StockRow], before_ms: int) -> Iterator[StockRow]:
-    """Yields the detailed `rows` that have lots that expire by `before_ms`, with only those."""
+    """Yields the stock `rows` that have lots that expire by `before_ms`, each reduced to those
+    lots."""
     for row in rows:
         lots = [it for it in row.lots if it.expires_ms is not None and it.expires_ms <= before_ms]
         if lots:
@@ -170,8 +175,12 @@ def expiring(rows: Iterable[StockRow], before_ms: int) -> Iterator[StockRow]:
 
 
 def group_of(state: StateReader, name: str) -> tuple[str, ...]:
-    """Returns the GTINs in the group `name`, or in the group of the lot or product `name`. A
-    product without a group is alone. The result is empty if `name` is unknown."""
+    """Returns the GTINs in a group of interchangeable products. `name` is the group, or a lot or
+    product in it.
+
+    For a product without a group, returns only its own GTIN. The result is empty if `name` is
+    unknown.
+    """
     if gtin := gtin_of(name):
         product = PRODUCT.get(decoded(state), gtin)
         if product is None or not product.group:
@@ -183,8 +192,11 @@ def group_of(state: StateReader, name: str) -> tuple[str, ...]:
 def notices(
     state: StateReader, now_ms: int, gtin: str = "", after: bytes = b""
 ) -> Iterator[tuple[bytes, Notice | None]]:
-    """Yields (state key, notice) for the product `gtin` and its lots, or for all products, after
-    the key `after`. The notice is None if it has run out."""
+    """Yields (state key, notice) for the needs, offers and shortages that members have posted for
+    the product `gtin` and its lots, or for all products if `gtin` is empty.
+
+    The list starts after the state key `after`. An expired notice is yielded as None.
+    """
     for key, raw in state.scan(NOTICE.prefix + product_name(gtin).encode(), after):
         entry = NOTICE.decode(raw)
         if entry.until_ms <= now_ms:

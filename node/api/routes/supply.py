@@ -309,7 +309,8 @@ async def list_outcomes(call: Call) -> DerivedLots:
 
 
 def _derived(state: StateReader, lots: Iterable[tuple[str, str]]) -> tuple[DerivedLot, ...]:
-    """Converts (lot, source lot) pairs to `DerivedLot` objects, omitting lots without goods."""
+    """Describes lots that were made from other lots, given as (lot, source lot) pairs. Lots with no
+    recorded quantity are omitted."""
     view = decoded(state)
     return tuple(
         DerivedLot(lot, source, manufacturer_of_class(view, lot), recalled.quantity_of(view, [lot]))
@@ -403,7 +404,8 @@ async def list_dispensings(call: Call) -> Page[Dispensing]:
 async def dispensings_of(
     call: Call, member: str, index: Table[DispensingEntry, str, str, int] = DISPENSING
 ) -> Page[Dispensing]:
-    """Returns a page of the events in which `member` dispensed goods of the requested recall."""
+    """Returns a page of the events in which `member` dispensed goods that are affected by the
+    recall in the request's URL."""
     recall, limit, start = call.arguments["id"], call.arguments["limit"], recalled.BEGINNING
     if after := call.arguments["after"]:
         position, lot, event = after.split(" ")
@@ -428,8 +430,8 @@ async def dispensings_of(
 def _dispensed_items(
     state: StateReader, action_at: ActionAt, dispensing: recalled.Dispensing
 ) -> tuple[str, ...]:
-    """Returns the dispensed items that belong to or contain the recalled lot. If there are none,
-    returns the event's container."""
+    """Returns the items in a dispensing event that belong to or contain a recalled lot. If no item
+    in the event matches, returns the container that the event names, if any."""
     if not dispensing.pieces:
         return ()
     action = action_at(dispensing.event.transaction, dispensing.event.action_index)
@@ -507,8 +509,12 @@ def _open_alerts(
 def _unannounced(
     state: StateReader, member: str, refused: list[RejectedAttempt]
 ) -> tuple[SupplyAlert, ...]:
-    """Returns an alert for each refused receipt that concerns `member`, as the receiver or as the
-    item's custodian. The alert ends when the item is shipped, or is with the receiver."""
+    """Returns alerts about items that an organization tried to receive although no one had shipped
+    them to it. `refused` describes the rejected transactions.
+
+    `member` is alerted if it is the receiver or the item's custodian, until the item is shipped or
+    the receiver has custody.
+    """
     found: dict[tuple[str, str], SupplyAlert] = {}
     for each in refused:
         for name in each.things if each.kind == UNANNOUNCED else ():
@@ -548,8 +554,9 @@ def _attempts_at(store: Store, state: StateReader, height: int) -> Iterator[Reje
 
 
 def actions_of(store: Store) -> ActionAt:
-    """Returns a function that looks up capture actions on the chain. It caches recent blocks,
-    because one response often needs many actions from the same block."""
+    """Returns a function that finds the action that captured a supply chain event, given a
+    transaction ID and the action's index. The function caches blocks, because one response often
+    needs many actions from the same block."""
 
     @lru_cache(maxsize=_BLOCKS_CACHED)
     def transactions_at(height: int) -> tuple[bytes, ...]:

@@ -105,7 +105,8 @@ async def submit_transaction(call: Call) -> web.Response:
 
 
 async def _exemptions(call: Call, raw: bytes) -> tuple[ExplainedExemption, ...]:
-    """Returns the kinds of access that remain possible after a transaction that denies access."""
+    """If the committed transaction `raw` has a consent that denies access, returns the kinds of
+    access that remain possible despite it."""
     if _GRANT not in raw:
         return ()  # The common case: avoid decoding the transaction again.
 
@@ -129,7 +130,7 @@ async def _explained(call: Call, error: Rejected, raw: bytes) -> Problem:
     rate = next((each for each in RATES if each.code == error.code), None)
 
     def member(state: StateSnapshot) -> str:
-        """Returns the sender's organization. The caller may have relayed its transaction."""
+        """Returns the organization of the transaction's sender, who need not be the API caller."""
         sender = principal(state, BODY.decode(SIGNED.decode(raw).body).sender)
         assert sender is not None, "a rule has rejected the transaction, so its sender exists"
         return sender.organization

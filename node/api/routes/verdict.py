@@ -66,8 +66,11 @@ _NO_SEPARATOR: Final = f"a separator is missing after the {{}}: {_SCANNER}"
 
 @dataclass(frozen=True, slots=True)
 class Examined:
-    """The problems found with a scanned label, and the goods' identifier, lot, expiry and quality
-    holds on the ledger. The latter are None or empty if the ledger does not know the goods."""
+    """The result of comparing a scanned label with the ledger. `findings` are the problems found.
+
+    The other fields are what the ledger knows about the goods, such as their identifier (`name`)
+    and quality holds (`reasons`). They are None or empty for unknown goods.
+    """
 
     findings: tuple[Finding, ...]
     name: str | None = None
@@ -192,8 +195,12 @@ class Examiner:
             yield Finding("not_custodian", "you have no stock of this lot")
 
     def _unknown(self, label: Scanned) -> Finding:
-        """Reports an unknown pack, checking whether the scanner dropped the separator after its
-        serial number."""
+        """Returns the finding for a pack that the ledger does not know.
+
+        A scanner that drops the barcode's field separator makes the serial number run into the next
+        field. If the ledger knows the pack under the shorter number, the finding blames the
+        scanner.
+        """
         message, year = "the ledger does not know this pack", year_of(self.now_ms)
         for each in possible_splits(label.identifier.serial, year) if label.shows_serial else ():
             meant = scan(f"01{label.identifier.gtin}21{each.value}", year)
@@ -251,7 +258,8 @@ class Examiner:
 
 
 def _fits(expires_ms: int | None, lot: LotEntry | None) -> bool:
-    """Returns True if a label has no expiry date, or one that its lot has or once had."""
+    """Returns whether the expiry date on a scanned label matches the current or an earlier expiry
+    date of its `lot`. A label without a date always matches."""
     return expires_ms is None or (lot is not None and lot.is_labeled(expires_ms))
 
 

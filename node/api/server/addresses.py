@@ -32,7 +32,8 @@ whether the connection uses IPv4 or IPv6."""
 
 
 def party_of(text: str) -> str:
-    """Returns an IPv6 address's /64 network, an IPv4 address itself, or other text unchanged."""
+    """Returns the address range that counts as one client for the IP address `text`: the /64
+    network for IPv6, or the address itself for IPv4. Other text is returned unchanged."""
     address = _address(text)
     if isinstance(address, IPv6Address):
         return str(ip_network((address, _PARTY_BITS), strict=False))
@@ -40,10 +41,11 @@ def party_of(text: str) -> str:
 
 
 def party(request: web.Request, trusted: Sequence[Network]) -> str:
-    """Returns the address range that `request` comes from.
+    """Returns the address range of the client that sent `request`, possibly through the `trusted`
+    reverse proxies.
 
-    Each proxy appends the address that it sees, so the list is read backward up to the first
-    address that is not a trusted proxy. The caller could have forged anything before that.
+    Each proxy appends the address that it sees to a forwarding header. That header is read backward
+    up to the first untrusted address, because the client could have forged any before it.
     """
     nearest = request.remote or ""
     if not is_trusted(nearest, trusted):

@@ -184,11 +184,12 @@ class ApiState:
 
     @property
     def base_urls(self) -> set[str]:
-        """Every value that `base_url` can have."""
+        """All base URLs that this node may use for links in its responses."""
         return self.origins if self.public_url is None else {self.public_url}
 
     def page_url(self, request: web.Request, page: str) -> str:
-        """Returns the URL of a web app `page` such as `/#/name?`, ready for another parameter."""
+        """Returns the URL of a web app `page` such as `/#/name?`. The URL ends with `?` or `&`, so
+        that the caller can append a query parameter."""
         node, app = self.base_url(request), self.web_app_url
         return f"{app}{page}node={quote(node, ':/')}&" if app else f"{node}/app{page}"
 

@@ -204,8 +204,9 @@ class ConnectionLimiter:
             slot.paced_s = self._now_s()
 
     def _schedule_turn(self) -> None:
-        """Schedules the release of one delayed response. Each has its own timer, so that a lagging
-        event loop does not release many at once and lag even more."""
+        """Sets a timer that sends the next of the responses that are being delayed for anonymous
+        clients. Each response has its own timer, so that a lagging event loop does not send many at
+        once and lag even more."""
         self._has_timer = True
         asyncio.get_running_loop().call_later(1 / ANONYMOUS_REQUESTS_S, self._next_turn)
 
@@ -236,8 +237,8 @@ class ConnectionLimiter:
                 self._queued.pop()[1].close()
 
     def _admit(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
-        """Starts serving a few queued connections. Returns the tasks of those closed to make
-        room."""
+        """Starts serving a few of the queued connections, those of infrequent clients first.
+        Returns the tasks of the anonymous connections that were evicted to make room."""
         self._queued.sort(key=lambda each: self._rank(each[0]))
         count = min(_ADMITTED_AT_ONCE, max(1, self._anonymous_max // 16))
         first, self._queued = self._queued[:count], self._queued[count:]
@@ -258,7 +259,8 @@ class ConnectionLimiter:
         return ending
 
     def _shorten_queue(self) -> None:
-        """Closes queued connections that exceed the limit, except for a few infrequent clients."""
+        """Closes the queued connections for which there is no free slot, except for a few from
+        clients that rarely connect."""
         free = self._anonymous_max - len(self._anonymous)
         beyond = self._queued[free:]
         del self._queued[free:]
@@ -324,9 +326,9 @@ class ConnectionLimiter:
         return max(oldest, key=lambda slot: self._recent.of(slot.party))
 
     def _is_busier(self, party: str, slot: Slot) -> bool:
-        """Returns whether the address range `party` connects more often than the client of `slot`.
-        A few recent connections never count as more, so that idle clients cannot lock out others.
-        """
+        """Returns whether the address range `party` has recently connected more often than the
+        client of `slot`. It is always False for a range with only a few connections, so that idle
+        clients cannot lock out others."""
         return self._recent.of(party) > max(ANONYMOUS_CONNECTIONS_FEW, self._recent.of(slot.party))
 
     def _evict(self, slot: Slot) -> asyncio.Task[None]:

@@ -41,7 +41,8 @@ def product_names(state: StateReader, response: object) -> dict[str, str]:
 
 
 async def with_product_names(call: Call, response: Any) -> Any:
-    """Fills in the `product_names` of a response about goods. A `Page` becomes a `GoodsPage`."""
+    """Returns a response about goods with the names of the products that it mentions, in
+    `product_names`. A `Page` lacks that field, so it is converted to a `GoodsPage`."""
     names = await read_state(call, lambda state: product_names(state, response))
     if isinstance(response, Page):
         return GoodsPage(response.items, response.next, names)

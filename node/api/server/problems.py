@@ -179,8 +179,11 @@ Respond = Callable[[Exception, Explain], web.StreamResponse]
 def _explain(
     reasons: Callable[[], Sequence[Reason]], status: int, code: str, detail: str, fix: str
 ) -> tuple[str, str]:
-    """Adds what the node knows about its own faults, so that callers do not look for a mistake in
-    their request. The reasons are not secret: /readyz shows them to everyone."""
+    """Returns an error response's `detail` and `fix` texts, amended if the node's own condition may
+    have caused the error, so that callers do not look for a mistake in their request.
+
+    `reasons` returns why the node is not ready. That is no secret, as /readyz shows it to everyone.
+    """
     is_unavailable = status in _UNAVAILABLE
     if is_unavailable and code.startswith(_OWN_FAULTS):
         return detail, _OWN_FAULT_FIX

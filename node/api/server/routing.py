@@ -57,10 +57,11 @@ def responds_as(media_type: str, schema: Any, description: str) -> tuple[Respons
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """One operation of the API. `problems` are its error statuses beyond those of every route.
+    """One operation of the API. `problems` lists the HTTP error statuses that it can return, in
+    addition to those that any route can.
 
-    A route that belongs to an `interface` exists only on nodes with a gateway, uses that standard's
-    error format, and parses its own query string.
+    `interface` is set if the route implements a standard such as FHIR. Such a route exists only on
+    nodes with a gateway, uses that standard's error format, and parses its own query string.
     """
 
     method: str
