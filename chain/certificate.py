@@ -46,7 +46,8 @@ class Certificate(Record, frozen=True):
 
     @property
     def is_recovery(self) -> bool:
-        """Whether the survivors of a lost quorum signed the block offline, instead of voting."""
+        """Whether this certificate belongs to a recovery statement: after a quorum was permanently
+        lost, the surviving validators signed the block offline instead of voting."""
         return self.view == RECOVERY_VIEW
 
 
@@ -82,8 +83,9 @@ def check_certificate(
 ) -> None:
     """Raises `InvalidMessage` unless a quorum of `validators` signed and all signatures verify.
 
-    A recovery certificate needs only half of them, so it is valid only for the block hashes in
-    `recovered`, which must come from a trusted checkpoint and never from the network.
+    A recovery certificate, signed offline after a quorum was lost, needs only half of the
+    validators, so it is valid only for the block hashes in `recovered`, which must come from a
+    trusted checkpoint and never from the network.
     """
     check_certificate_shape(certificate, validators)
     signed = payload(

@@ -189,8 +189,8 @@ MEMBER: Final = Codec[Member](Member, name="member", bytes_max=65_536)
 
 
 def buckets_for(entries: int) -> int:
-    """Returns a `state_buckets` value at which a state of this size has at most `BUCKET_ENTRIES`
-    entries in an average bucket, or the largest value if there is none."""
+    """Returns the `state_buckets` parameter for a state with `entries` entries: the smallest choice
+    that leaves at most `BUCKET_ENTRIES` in an average bucket, or else the largest."""
     return next((16**power for power in (4, 5) if entries <= BUCKET_ENTRIES * 16**power), 16**6)
 
 
@@ -220,7 +220,7 @@ def check_genesis(genesis: Genesis) -> None:
 
 
 def prefixes_overlap(prefixes: Iterable[str]) -> bool:
-    """Returns True if one GS1 key could be under two of the company prefixes."""
+    """Returns True if the GS1 company prefixes are ambiguous, because one begins with another."""
     return any(longer.startswith(shorter) for shorter, longer in pairwise(sorted(prefixes)))
 
 

@@ -55,7 +55,10 @@ class Recovery(Record, frozen=True):
     approvals: Annotated[tuple[Approval, ...], Meta(max_length=VALIDATORS_MAX)]
 
     def is_signed(self, genesis_hash: bytes) -> bool:
-        """Returns whether there are enough valid signatures. The ledger checks whose they are."""
+        """Returns whether the statement has as many signatures as survivors, and all are valid.
+
+        The ledger checks separately that the keys belong to the survivors' administrators.
+        """
         signed = payload(genesis_hash, Domain.RECOVERY, self.header.hash)
         return len(self.approvals) == len(self.survivors) and all(
             verify(each.public_key, each.signature, signed) for each in self.approvals
@@ -95,7 +98,8 @@ class Checkpoint(Record, frozen=True):
 
     def check_recoveries(self) -> None:
         """Raises `InvalidMessage` unless each recovery statement is in this checkpoint's history. A
-        foreign statement would let half of the validators sign blocks that nobody accepted."""
+        statement from another history would let half of the validators sign blocks that nobody
+        accepted."""
         steps: list[LineageStep | Checkpoint] = [*self.lineage, self]
         signed = [each.header for each in steps if each.certificate.is_recovery]
         # The lineage omits a statement whose adopted block has already removed the lost validators.
@@ -132,8 +136,8 @@ class Checkpoint(Record, frozen=True):
             raise self._contradicted(header)
 
     def has_replaced(self, height: int) -> bool | None:
-        """Returns whether the validator set of `height` had changed by the checkpoint's block, or
-        None if `height` is after that block."""
+        """Returns whether the validators of block `height` were replaced by another set between
+        that block and this checkpoint. Returns None if `height` is after the checkpoint."""
         if height > self.header.height:
             return None
         return any(each >= height for each in self._change_heights())
@@ -151,8 +155,11 @@ class Checkpoint(Record, frozen=True):
 
 
 def recovered(checkpoint: Checkpoint | None) -> frozenset[bytes]:
-    """Returns the hashes of the blocks that may have a recovery certificate: the block of each of
-    the checkpoint's statements, and its parent, which may have been adopted."""
+    """Returns the hashes of the blocks that the survivors of a lost quorum may have certified.
+
+    These are the block of each recovery statement in `checkpoint`, and that block's parent, which
+    the survivors may have adopted because it was prepared but not yet committed.
+    """
     headers = () if checkpoint is None else [each.header for each in checkpoint.recoveries]
     return frozenset(named for each in headers for named in (each.hash, each.parent_hash))
 

@@ -41,8 +41,8 @@ RECEIPT: Final = Codec[Receipt](Receipt, name="receipt", bytes_max=PROOF_BYTES_M
 class Verified(Record, frozen=True):
     """The facts that a valid receipt proves.
 
-    `replaced` says whether the validator set of the `signers` changed before the checkpoint. It is
-    None, for unknown, without a checkpoint at or after `height`.
+    `replaced` says whether the validator set that signed the block was changed between `height` and
+    the verifier's checkpoint. It is None (unknown) without a checkpoint at or after `height`.
     """
 
     transaction_id: Hash

@@ -32,7 +32,10 @@ BatchVerifier = Callable[[Sequence[Claim]], bool]
 
 
 def verdicts(claims: Sequence[Claim], all_valid: BatchVerifier | None = None) -> list[bool]:
-    """Returns whether each signature is valid. The batch check `all_valid` only saves time."""
+    """Returns whether each signature in `claims` is valid.
+
+    `all_valid` is a function that verifies many signatures at once. It affects only the speed.
+    """
     if all_valid is not None and claims and all_valid(claims):
         return [True] * len(claims)
     # libsodium is faster but stricter, so only the signatures that it rejects need our own check.
@@ -40,7 +43,10 @@ def verdicts(claims: Sequence[Claim], all_valid: BatchVerifier | None = None) ->
 
 
 def challenge(point: bytes, key: bytes, message: bytes) -> bytes:
-    """Returns the scalar k for a signature whose R is `point` (RFC 8032 §5.1.7)."""
+    """Returns the hash value k of the Ed25519 verification equation (RFC 8032 §5.1.7).
+
+    `point` is R, the first half of the signature, and `key` is the signer's public key.
+    """
     return bindings.crypto_core_ed25519_scalar_reduce(sha512(point + key + message).digest())
 
 

@@ -75,7 +75,8 @@ class ValidatorSet:
 
     @property
     def half(self) -> int:
-        """The number of signers that a recovery statement requires. They overlap every quorum."""
+        """Half of the validators, rounded up: the number that must sign a recovery statement. A
+        group of that size shares a validator with every quorum."""
         return (self.n + 1) // 2
 
     @cached_property

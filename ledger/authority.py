@@ -66,8 +66,10 @@ def reviewer_of(state: EntryReader, home: str | None, accused: str | None) -> st
 
 
 def reviewer_owner(reviewer: str | None) -> bytes:
-    """Returns the id under which a reviewer's emergencies and disputes are listed. Pass None for
-    those that any uninvolved member may review."""
+    """Returns the owner id under which the emergencies and disputes for `reviewer` are indexed.
+
+    A `reviewer` of None selects the shared list of cases that any uninvolved member may review.
+    """
     return OUTSIDERS if reviewer is None else organization_owner(reviewer)
 
 

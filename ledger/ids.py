@@ -29,7 +29,8 @@ def organization_owner(member: str) -> bytes:
 
 
 def restored_principal(genesis_hash: bytes, signing_key: bytes) -> bytes:
-    """Returns the id of a principal on a restore card, which binds the card to one network.
+    """Derives the id of a principal on a restore card from its signing key and the genesis hash, so
+    that the card is valid on one network only.
 
     No one can enroll or register such an id, so a thief cannot stop a restore by taking it first.
     """
@@ -48,7 +49,8 @@ def new_record_id(owner: bytes, random: bytes) -> bytes:
 
 
 def owner_of(record: bytes) -> bytes:
-    """Returns the id of the patient or organization that a record, consent or case belongs to."""
+    """Returns the id of the patient or organization that owns `record`. It also works for the ids
+    of consents, accesses, emergencies and erasures, which begin with their owner's id too."""
     return record[:OWNER_BYTES]
 
 
@@ -64,7 +66,8 @@ def restricted_category(patient: bytes) -> bytes:
 
 
 def derived_categories(patient: bytes) -> dict[str, bytes]:
-    """Returns the patient's categories with derived ids, by their names in tags and commands."""
+    """Returns the ids of a patient's built-in categories, such as the emergency summary, keyed by
+    the names that tags and commands use for them."""
     return {
         "emergency-summary": emergency_summary(patient),
         "restricted": restricted_category(patient),
@@ -72,7 +75,8 @@ def derived_categories(patient: bytes) -> dict[str, bytes]:
 
 
 def counterpart(category: bytes, patient: bytes, other: bytes) -> bytes:
-    """Returns the category of the patient id `other` that corresponds to one of `patient`."""
+    """Translates a `category` of `patient` to the matching category of the patient id `other`. This
+    is needed because the ids of built-in categories are derived from the patient's id."""
     pairs = ((each(patient), each(other)) for each in (emergency_summary, restricted_category))
     return dict(pairs).get(category, category)
 

@@ -25,7 +25,8 @@ class FairBudget:
 
     @classmethod
     def among(cls, total: int, owners: Iterable[Hashable]) -> "FairBudget":
-        """Returns a budget of `total` units, with one unit charged for each item in `owners`."""
+        """Returns a budget of `total` units in which each party has already used one unit for every
+        time that it appears in `owners`."""
         budget = cls(total)
         for owner in owners:
             budget.take((owner,), 1)

@@ -123,7 +123,8 @@ def decide_request(request: Request, action: AccessDecide) -> None:
 def _check_cited_consent(
     request: Request, consent: bytes, patient: bytes, entry: RequestEntry
 ) -> None:
-    """Checks that the consent cited in an approval is active and permits the requester."""
+    """Checks that the consent with which a patient approves an access request is active, and
+    permits the requesting organization or one of its clinicians to read."""
     granted = CONSENT.get(request.state, consent)
     if granted is None:
         raise Rejected("consent.unknown", "consent")
@@ -162,7 +163,8 @@ class Claim(Protocol):
 
 
 def log(request: Request, action: AccessLog) -> None:
-    """Adds a read to the access log in advance. Rejects it unless its claimed basis permits it."""
+    """Logs a read that is about to happen. Rejects it unless the grounds that the reader claims
+    (the `basis`, such as a consent) permit it."""
     patient = owner_of(action.access)
     actor = _actor(request, action)
     check_registered(request.state, patient, "access")
@@ -253,10 +255,8 @@ def _check_reader(request: Request, actor: Actor, target: Target) -> None:
 def basis_permits(  # noqa: PLR0911 - one visible match
     state: EntryReader, actor: Actor, target: Target, claim: Claim, at_ms: int
 ) -> bool:
-    """Returns True if the basis in `claim` lets `actor` read `target` at block time `at_ms`.
-
-    Other bases are ignored, even if they would permit the access.
-    """
+    """Returns True if the grounds given in `claim`, such as a consent or an emergency, let `actor`
+    read `target` at block time `at_ms`. Other grounds are ignored, even if they would permit it."""
     if blocking_reason(state, actor, target) is not None:
         return False
     match claim.basis:
@@ -328,8 +328,11 @@ def _check_deferred(
 def repeatable(
     state: EntryReader, first: bytes, actor: Actor, claim: Claim, at_ms: int
 ) -> tuple[AccessedContent, ...]:
-    """Returns the categories and authors that `actor` may read again at `at_ms`, for the purpose
-    and on the basis in `claim`, by relying on the logged access `first`."""
+    """Returns the categories and authors that `actor` may read again at `at_ms` without waiting for
+    a new access log entry, because the logged access `first` covers them.
+
+    That access must be recent, and have the same reader, purpose and grounds as `claim`.
+    """
     entry = ACCESS.get(state, first)
     if (
         entry is None
@@ -359,7 +362,8 @@ def _was_open(
 
 
 def _follow_local_log(request: Request, action: AccessLog, deferred: Deferred) -> None:
-    """Checks that a deferred access continues the hash chain of its local log."""
+    """Checks that a read that is committed late, from a node's local log, continues the hash chain
+    of that log."""
     key = LOCAL_LOG.key(request.author)
     known = request.state.read(key, LOCAL_LOG) or local_log.EMPTY
     if deferred.previous != known.head:

@@ -1,9 +1,9 @@
 """Decides which staff may know that the ledger has any data about a patient.
 
-This follows from `ledger.access.decision`: anyone who could read something for some purpose may
-know of the patient. Authorship counts only for the patient's own hospital, because any hospital can
-make itself an author. Privacy officers read no records, but may know of their own hospital's
-patients and of patients whose cases they have to review.
+Anyone whom `ledger.access.decision` would let read something, for some purpose, may know of the
+patient. Having written records counts only for the patient's own hospital, because any hospital can
+write one. Privacy officers read no records, but may know of their own hospital's patients and of
+patients whose emergencies they have to review.
 """
 
 from collections.abc import Iterator
@@ -97,8 +97,11 @@ def named_categories(state: EntryReader, actor: Actor, patient: bytes) -> set[by
 
 
 def _record_times(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[int | None]:
-    """Yields the record timestamps at which to test whether `actor` may read anything: None (any
-    record), then the start of each consent's data period."""
+    """Yields sample record times for testing whether `actor` may read any of a patient's records.
+
+    A consent can be limited to records written in a data period, so this yields None (any time) and
+    then the start of each such period.
+    """
     yield None
     for consent in _consents(state, actor, patient):
         if consent.data_period is not None:

@@ -87,7 +87,8 @@ def denials(state: EntryReader, patient: bytes, grantee: bytes, at_ms: int) -> l
 def copy_denials(request: Request, patient: bytes, other: bytes) -> None:
     """Copies the denials that protect `patient` to `other`, who receives some of their records.
 
-    A moved record gets a new category and time, so the copies apply to all categories and times.
+    Records move when mixed-up patients are separated or two ids are joined. A moved record gets a
+    new category and time, so the copies apply to all categories and times.
     """
     listed = (
         consent
@@ -129,13 +130,15 @@ def _listed(state: EntryReader, patient: bytes, grantee: bytes) -> dict[bytes, C
 
 
 def _periods(a: ConsentEntry, b: ConsentEntry, at_ms: int) -> tuple[tuple[Period, Period], ...]:
-    """Pairs the remaining validity of two consents, and their data periods."""
+    """Returns two pairs of periods for comparing the consents `a` and `b`: the times from `at_ms`
+    on at which each is valid, and their data periods."""
     recorded = a.data_period or ALWAYS, b.data_period or ALWAYS
     return (a.remaining(at_ms), b.remaining(at_ms)), recorded
 
 
 def _covers(denial: ConsentEntry, other: ConsentEntry, at_ms: int) -> bool:
-    """Returns True if `other` is an unexpired permission for nothing but what `denial` denies."""
+    """Returns True if the consent `other` is an unexpired permission, and `denial` denies
+    everything that it permits."""
     parts = set(other.categories)
     return (
         other.effect == "permit"
@@ -168,8 +171,12 @@ def _overlap(patient: bytes, a: ConsentEntry, b: ConsentEntry, at_ms: int) -> bo
 def overriding(
     state: DecodedState, consent: bytes, denial: ConsentEntry, at_ms: int
 ) -> Iterator[bytes]:
-    """Yields the ids of the permissions that win against a denial for some read from `at_ms` on,
-    including those for a denied organization's clinicians and those under merged patient ids."""
+    """Yields the ids of the permissions that would still allow some read, from `at_ms` on, despite
+    `denial`, because they are more specific.
+
+    This includes permissions for a denied organization's clinicians, and those that the patient
+    gave under a merged id.
+    """
     if denial.effect != "deny" or denial.revoked_ms is not None:
         return
     denied = grantee_of(consent)
@@ -200,7 +207,8 @@ def _list(request: Request, consent: bytes) -> None:
 def _release(
     request: Request, action: ConsentGrant, key: StandingKey, organization: bytes, field: str
 ) -> None:
-    """Stores a category key that the patient included in a consent, if the consent covers it."""
+    """Stores the key grant for a standing key, which a patient sends along with a consent, if the
+    consent covers that key."""
     patient = owner_of(action.consent)
     is_covered = covers_category(action.effect, action.categories, patient, key.category)
     if action.effect == "deny" or not is_covered:

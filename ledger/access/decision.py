@@ -1,10 +1,10 @@
 """Decides whether a reader may see data for a purpose, and why (invariant 3 of docs/ledger.md).
 
-The decision is a pure function of the state. Bases are tried in this order: author, patient or
-proxy, consent, emergency. Among the active consents that apply, the most specific wins, compared by
-grantee, category, purpose and data period; a denial wins a tie. A denial also stops the author,
-unless the author has a duty to treat. Access is denied by default. Only this reader's consents are
-loaded, however many the patient has given to others.
+The decision is a pure function of the state. The grounds for access (*bases*) are tried in this
+order: author, patient or proxy, consent, emergency. Among the active consents that apply, the most
+specific wins, compared by grantee, category, purpose and data period; a denial wins a tie. A denial
+also stops the author, unless the author has a duty to treat. Access is denied by default. Only this
+reader's consents are loaded, however many the patient has given to others.
 
 A patients' app has only one basis: a consent that names the app itself.
 """
@@ -235,8 +235,12 @@ def blocking_reason(state: EntryReader, actor: Actor, target: Target) -> Why | N
 
 
 def keys_cover(state: EntryReader, target: Target) -> bool:
-    """Returns False if the patient's first keys are still provisional and so do not cover `target`.
-    That limit extends to the permissions and proxies that those keys have signed."""
+    """Returns False if the patient's keys are provisional and `target` is outside what such keys
+    cover: the records of the patient's own hospital.
+
+    The same limit applies to the permissions and proxy appointments that were signed with those
+    keys.
+    """
     entry = PRINCIPAL.get(state, target.patient)
     if entry is None or not entry.provisional:
         return True
@@ -257,7 +261,8 @@ def reader_blocking_reason(state: EntryReader, actor: Actor) -> Why | None:
 
 
 def is_app(state: EntryReader, principal: bytes) -> bool:
-    """Returns True for a patients' app, which has none of its organization's rights."""
+    """Returns True if `principal` is an app that patients connect to their records. An app has none
+    of the rights of the organization that enrolled it."""
     entry = PRINCIPAL.get(state, principal)
     return entry is not None and entry.kind == "app"
 
@@ -327,7 +332,10 @@ def covers_category(
 
 
 def _fits(entry: ConsentEntry, patient: bytes, target: Target, purpose: Purpose) -> bool:
-    """Returns True if a consent of `patient`, the target's or a merged id, covers the read."""
+    """Returns True if the consent `entry` covers reading `target` for `purpose`.
+
+    `patient` gave the consent. It is the id that `target` belongs to, or an id merged with it.
+    """
     category = target.category
     if patient != target.patient and category not in entry.categories:
         category = counterpart(category, target.patient, patient)
@@ -390,7 +398,8 @@ def has_duty_to_treat(state: EntryReader, member: str) -> bool:
 
 
 def exemptions(state: EntryReader, consent: bytes, entry: ConsentEntry) -> tuple[Exemption, ...]:
-    """Returns the kinds of access that a denial does not block. Empty if the consent permits."""
+    """Returns the kinds of access that remain possible despite a patient's denial, such as
+    break-glass access. The result is empty if the consent is a permission."""
     grantee = grantee_of(consent)
     principal = PRINCIPAL.get(state, grantee)
     owner = OWNER.get(state, grantee)
@@ -446,6 +455,7 @@ def latest_emergencies(
 
 
 def emergency_covers(case: bytes, entry: EmergencyEntry, target: Target, at_ms: int) -> bool:
-    """Returns True if an emergency of the target's patient or a merged id opens it at `at_ms`."""
+    """Returns True if the emergency `entry`, whose id is `case`, is open at `at_ms` and includes
+    the category of `target`. It may have been opened under a merged id of the patient."""
     category = counterpart(target.category, target.patient, owner_of(case))
     return entry.opened_ms <= at_ms < entry.ends_ms and category in entry.categories

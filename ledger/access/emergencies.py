@@ -131,7 +131,8 @@ def _unreviewed(request: Request) -> list[EmergencyEntry]:
 
 
 def _was_opener_blocked(request: Request, case: EmergencyEntry) -> bool:
-    """Returns True if an administrator or a restore has blocked the key that opened `case`."""
+    """Returns True if the signing keys of the clinician who opened the emergency `case` have since
+    been blocked, by an administrator or by a restore of their organization."""
     blocking = BLOCKING.get(request.state, case.opened_by)
     opener = PRINCIPAL.get(request.state, case.opened_by)
     assert opener is not None, "the clinician who opened an emergency is missing from the state"

@@ -1,6 +1,6 @@
-"""The hash-chained log of accesses that a node makes first and commits later.
+"""The format of a node's local log: reads that happen first and are committed to the chain later.
 
-Each hash covers the previous one, so the ledger detects a changed, omitted or inserted line.
+Each line's hash covers the previous one, so the ledger detects a changed, omitted or inserted line.
 """
 
 from hashlib import sha256

@@ -153,7 +153,8 @@ def _with_moved(
 
 
 def reader(state: StateReader, patient: bytes, reader: bytes) -> ReaderEntry | None:
-    """Returns the sealed name of a reader of the patient's data, or None if it was not provided."""
+    """Returns the name of a person who read the patient's records, encrypted for the patient, or
+    None if the reader's organization has not provided it."""
     return READER.get(decoded(state), patient, reader)
 
 
@@ -319,7 +320,10 @@ def _moved_to(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes, _Mov
 
 
 def _covers(access: bytes, entry: AccessEntry, old: bytes, moved: _Moved) -> bool:
-    """Returns True if the access covered the record `old`, individually or through its category."""
+    """Returns True if a logged access included a record that has since moved to another patient.
+
+    `old` is the record's id before the move. The access may name it, or its whole category.
+    """
     if entry.records:
         return old in entry.records
     content = AccessedContent(moved.before.category, moved.before.author)

@@ -161,7 +161,10 @@ def identity_changes(
 
 
 def joined_from(state: DecodedState, card: bytes) -> set[bytes]:
-    """Returns the ids whose records a join moves to `card`, which has no link back to them."""
+    """Returns the patient ids whose records are moved, by a join, to the patient id `card`.
+
+    That patient's entry has no link back to them, so this searches the identity changes.
+    """
     changes = _indexed(state, _cursors(state, CHANGE_HISTORY, [card], b""), IDENTITY_CHANGE)
     joined = {entry.patients[0] for _, _, entry in changes if entry.kind == "join"}
     return {one for it in joined if joined_to(state, it) == card for one in same_person(state, it)}
@@ -219,8 +222,8 @@ def _reviewers(state: DecodedState, member: str) -> list[bytes]:
 def _reviews_case(
     state: DecodedState, member: str, reviewer: str | None, accused: str | None
 ) -> bool:
-    """Returns True if `member` must review an access by the organization `accused`. `reviewer` is
-    the organization to which the review was first assigned."""
+    """Returns True if `member` must review an emergency or disputed access of the organization
+    `accused`. `reviewer` is the organization to which the review was first assigned."""
     is_accused = accused is not None and acting_for(state, accused) == member
     return not is_accused and reviewer_of(state, reviewer, accused) in {member, None}
 

@@ -62,7 +62,8 @@ def record_decision(state: Overlay, subject: Subject, now_ms: int) -> None:
 
 
 def count_decisions(state: EntryReader, subject: Subject) -> int:
-    """Returns how many proposals have passed that would make one on `subject` obsolete."""
+    """Returns how many proposals have passed on the same matter as `subject`, such as the same
+    member. An open proposal is overtaken when this number increases."""
     return sum(each.count for each in _related(state, subject))
 
 
@@ -114,8 +115,8 @@ def _related(state: EntryReader, subject: Subject) -> Iterator[DecisionEntry]:
 
 
 def _names(subject: Subject) -> list[str]:
-    """Returns the names of the parameters, or the id of the member, that a proposal would change.
-    For a proposal about a rules version, returns one empty string."""
+    """Returns what a proposal is about, for matching it with other proposals on the same matter:
+    parameter names, a member's id, or one empty string for a rules version."""
     if isinstance(subject, ParametersChange):
         return [each.name for each in subject.values]
     return [concerned(subject) or ""]

@@ -78,7 +78,8 @@ def depart(request: Request, proposal: bytes, subject: OrganizationRelease) -> N
 
 
 def check_successor_agrees(state: EntryReader, proposal: bytes, successor: str) -> None:
-    """Requires the successor's vote, so that no member inherits obligations against its will."""
+    """Rejects the removal of a member unless its `successor` voted in favor, so that no member
+    inherits obligations against its will."""
     # A vote against would already have declined the proposal.
     cast = VOTE.get(state, proposal, organization_owner(successor))
     if cast is None or is_void(state, cast):
@@ -136,7 +137,8 @@ def _check_complete(
 def _approved_removal(
     request: Request, proposal: bytes
 ) -> tuple[ProposalEntry, OrganizationRelease]:
-    """Returns a removal that is waiting for its handover, if its successor can still take over."""
+    """Returns an approved proposal to remove a member that is waiting for the key handover. Rejects
+    the action if the named successor can no longer take over."""
     entry = require_proposal(request, proposal)
     subject = entry.subject
     if entry.status != "approved":

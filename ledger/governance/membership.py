@@ -74,7 +74,11 @@ def announce(request: Request, action: NodeAnnounce) -> None:
 
 
 def declare_storage(request: Request, action: StorageDeclare) -> None:
-    """Records a member's object store. Only a person can know that an earlier one is empty."""
+    """Records which object store a member's node uses.
+
+    Only an administrator can replace a declaration, because only a person can know that the earlier
+    object store no longer holds any attachments.
+    """
     is_declared = OBJECT_STORE.get(request.state, request.member) is not None
     if is_declared and request.principal.kind != "administrator":
         raise Rejected("storage.declared", "objects")
@@ -83,7 +87,8 @@ def declare_storage(request: Request, action: StorageDeclare) -> None:
 
 
 def mark(_request: Request, _action: GatewayMark) -> None:
-    """Does nothing, because only the sender reads a mark, and does so from the block."""
+    """Applies `GatewayMark`, which changes no state. The action only leaves a value in a block,
+    where the gateway that sent it can find it later."""
 
 
 def check_admissible(request: Request, member: str, field: str) -> None:
@@ -227,7 +232,8 @@ def _count_changes(state: EntryReader) -> int:
 
 
 def set_validators(state: Overlay, current: Sequence[Validator], *more: Validator) -> None:
-    """Changes the validator set, unless the change would make later receipts undecodable."""
+    """Sets the validators to `current` plus `more`. Rejects the change if the lineage, which every
+    receipt includes, would exceed its size limit."""
     changes = _count_changes(state) + 1
     if changes > LINEAGE_MAX:
         raise Rejected("validator.too_many_changes", "proposal")

@@ -133,8 +133,9 @@ def _decide(
 ) -> None:
     """Ends a proposal with `status`, and applies it if it has passed.
 
-    A vote only approves a removal with a successor. Keys cannot be taken back, so they are handed
-    over after the vote, and the removal waits for them.
+    A proposal to remove a member that has a successor is only marked `approved` at first. The
+    member hands over its keys after the vote, since that cannot be undone, and the removal is
+    applied once the successor accepts them.
     """
     now_ms, successor = request.block.timestamp_ms, _successor(entry.subject)
     if status == "enacted" and entry.status == "open" and successor is not None:
@@ -164,9 +165,12 @@ def _members(state: Overlay) -> list[bytes]:
 
 
 def _barred(state: Overlay, subject: Subject, members: list[bytes]) -> set[bytes]:
-    """Returns the members that may not vote: the suspended ones, and the one that the proposal is
-    about. That member does vote on its removal, prefixes or validator status if the others are too
-    few to form a majority, as in a consortium of two."""
+    """Returns the members that may not vote on a proposal: the suspended ones, and the one that the
+    proposal is about.
+
+    That member does vote on its own removal, GS1 company prefixes or validator status if the others
+    are too few to form a majority, as in a consortium of two.
+    """
     suspended, member = set(_ids(state, SUSPENSION)), concerned(subject)
     barred = suspended if member is None else suspended | {organization_owner(member)}
     others = len(set(members) - barred)

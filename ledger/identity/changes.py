@@ -1,8 +1,8 @@
-"""The one procedure for changing who a patient is (invariant 17 of docs/ledger.md, ADR 0040).
+"""The procedure for all identity changes (invariant 17 of docs/ledger.md, ADR 0040).
 
 One person proposes first keys, a key recovery, a merge, a separation or a join, and a privacy
-officer approves. Those who hold the keys of the ids concerned then agree, or get time to object.
-Every step checks the grounds of the change again.
+officer approves. The affected patients who have keys then agree, or get time to object. Every step
+checks again that the change is still permitted.
 """
 
 from typing import Final
@@ -91,7 +91,11 @@ def propose_separation(request: Request, action: PatientSeparate) -> None:
 
 
 def propose_join(request: Request, action: PatientJoin) -> None:
-    """Proposes a join. `corrections` are kept for the privacy officer."""
+    """Proposes a join, which moves a hospital's records to the id on the patient's card.
+
+    The action's `corrections` say who last changed the patient's name or birth date. They are
+    stored for the privacy officer who decides on the join.
+    """
     entry = _new(request, action.change, "join", action.actor, action.into)
     _check_grounds(request, entry)
     _write(request, action.change, replace(entry, corrections=action.corrections))
@@ -100,7 +104,8 @@ def propose_join(request: Request, action: PatientJoin) -> None:
 def _new(
     request: Request, change: bytes, kind: ChangeKind, actor: bytes | None, *other: bytes
 ) -> IdentityChangeEntry:
-    """Returns a new proposal by the person `actor`, or by the sending gateway if that is None."""
+    """Checks who proposes an identity change, and returns its new entry. The proposer is the person
+    `actor`, or the sending gateway if `actor` is None."""
     state, named, member = request.state, (owner_of(change), *other), request.member
     # Once their hospital has separated two patients, other hospitals can move what they wrote.
     is_move = kind == "separation" and persons.are_separated(state, *named)
@@ -153,14 +158,16 @@ def approve(request: Request, action: IdentityApprove) -> None:
 
 
 def _is_officer(state: EntryReader, staff: PrincipalEntry, entry: IdentityChangeEntry) -> bool:
-    """Returns True for a privacy officer with a wallet, of the hospital or of a regulator."""
+    """Returns True if `staff` may approve the identity change `entry`: a privacy officer of the
+    proposing hospital or of a regulator, who signs with a wallet and not a leased key."""
     is_own = staff.organization == acting_for(state, entry.organization)
     is_responsible = is_own or organization_of(state, staff.organization).role == "regulator"
     return staff.kind in PRIVACY_OFFICER_KINDS and not staff.leased and is_responsible
 
 
 def _start(request: Request, change: bytes, entry: IdentityChangeEntry) -> IdentityChangeEntry:
-    """Starts the waiting period of an approved change, or completes it if it needs none."""
+    """Starts the waiting period of an approved identity change, or completes it if it needs
+    none."""
     if entry.kind != "first_keys":
         needs_wait = not _all_agree(request.state, entry)
     elif needs_wait := request.registered != entry.patients[0]:
@@ -171,7 +178,8 @@ def _start(request: Request, change: bytes, entry: IdentityChangeEntry) -> Ident
 
 
 def complete(request: Request, action: IdentityComplete) -> None:
-    """Completes a change that is due, or records that the holder of a patient's keys agrees."""
+    """Completes an identity change whose waiting period has ended, or records that an affected
+    patient agrees to it."""
     entry = _with_agreement(request, _entry(request, action.change, "proposed", "waiting"))
     is_holder = request.sender in _holders(request.state, entry)
     if not is_holder and request.organization != acting_for(request.state, entry.organization):
@@ -208,7 +216,8 @@ def _finish(request: Request, change: bytes, entry: IdentityChangeEntry) -> Iden
 
 
 def _withdraw_unconfirmed(request: Request, patient: bytes, other: bytes) -> None:
-    """Takes a feed's merge off the privacy officer's list, because a separation undoes it."""
+    """Withdraws an admission feed's merge of two patients that no privacy officer has confirmed
+    yet. A separation has undone the merge, so there is nothing left to confirm."""
     for link in persons.links_of(request.state, patient):
         entry = IDENTITY_CHANGE.get(request.state, link.change)
         if link.other == other and entry is not None and entry.status == "unconfirmed":
@@ -217,7 +226,11 @@ def _withdraw_unconfirmed(request: Request, patient: bytes, other: bytes) -> Non
 
 
 def cancel(request: Request, action: IdentityCancel) -> None:
-    """Records an objection to a change or a request to take back its keys, or withdraws it."""
+    """Records a patient's objection to an identity change, or withdraws the change for staff.
+
+    If the change has already given the patient provisional keys, withdrawing it normally takes two
+    people, and the first one's request is only recorded.
+    """
     entry = _entry(request, action.change, "proposed", "waiting", "objected")
     state, now_ms = request.state, request.block.timestamp_ms
     objecting = [
@@ -241,15 +254,19 @@ def cancel(request: Request, action: IdentityCancel) -> None:
 
 
 def may_object(state: EntryReader, patient: bytes, person: bytes, at_ms: int) -> bool:
-    """Returns True if `person` may object to a change, as the patient or their guardian."""
+    """Returns True if `person` may object to an identity change, as the patient or their
+    guardian."""
     entry = APPOINTMENT.get(state, patient, person)
     return person == patient or (entry is not None and entry.guardian and is_active(entry, at_ms))
 
 
 def _may_withdraw(request: Request, entry: IdentityChangeEntry) -> bool:
-    """Returns True if the sender can withdraw a change alone. A privacy officer, the proposer, or
-    (once the change is due) the gateway can, unless that takes keys away. Officers and the
-    hospital's staff can withdraw any change that fails `_check_grounds`."""
+    """Returns True if the sender can withdraw an identity change without a second person.
+
+    A privacy officer, the proposer or (once the change is due) the gateway can, unless the patient
+    would lose provisional keys. Officers and the hospital's staff can also withdraw a change that
+    is no longer permitted (`_check_grounds`).
+    """
     sender = request.principal
     is_officer = _is_officer(request.state, sender, entry)
     hospital = acting_for(request.state, entry.organization)
@@ -267,8 +284,12 @@ def _may_withdraw(request: Request, entry: IdentityChangeEntry) -> bool:
 
 
 def _confirms_withdrawal(request: Request, entry: IdentityChangeEntry) -> bool:
-    """Returns True if the sender is the second person to take back provisional keys, and False if
-    they are the first. One of the two must be a privacy officer. Rejects all other senders."""
+    """Returns True if the sender is the second of the two people who must ask to withdraw a
+    patient's provisional keys, and False if they are the first.
+
+    One of the two must be a privacy officer, and the other can be a clinician or administrator of
+    the hospital. Rejects all other senders.
+    """
     state, sender, first = request.state, request.principal, entry.withdrawal
     hospital = acting_for(state, entry.organization)
     is_officer = _is_officer(state, sender, entry)
@@ -284,8 +305,11 @@ def _confirms_withdrawal(request: Request, entry: IdentityChangeEntry) -> bool:
 
 
 def overrule(request: Request, action: IdentityOverrule) -> None:
-    """Lifts an objection, and resumes the change with no further objections allowed, unless it has
-    ended. Otherwise a thief with the old keys could lock the patient out permanently."""
+    """Overrules a patient's objection to an identity change.
+
+    Unless the change has ended, it resumes and accepts no further objections. Without this rule, a
+    thief with the old keys could object to every key recovery and lock the patient out.
+    """
     entry = IDENTITY_CHANGE.get(request.state, action.change)
     if entry is None or entry.objected_by is None or entry.overruled_by is not None:
         raise Rejected("identity.not_objected", "change")
@@ -303,7 +327,7 @@ def overrule(request: Request, action: IdentityOverrule) -> None:
 
 
 def _check_grounds(request: Request, entry: IdentityChangeEntry) -> None:
-    """Rejects a change that could not be proposed and approved by the same people now."""
+    """Rejects an identity change that the same people could not propose and approve now."""
     state = request.state
     if was_suspended_since(state, entry.organization, entry.proposer.signed_ms):
         raise Rejected("identity.void", "change")
@@ -321,7 +345,8 @@ def _check_grounds(request: Request, entry: IdentityChangeEntry) -> None:
 
 
 def _check_patients(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> None:
-    """Rejects a change that does not fit the keys and links that its patients now have."""
+    """Rejects an identity change that its patients' current keys, merges or separations rule
+    out."""
     match entry.kind:
         case "merge":
             persons.check_merge(state, entry, at_ms)
@@ -339,7 +364,8 @@ def _check_patients(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) 
 
 
 def _check_signer(request: Request, entry: IdentityChangeEntry, signer: Signer) -> None:
-    """Rejects a proposer or approver who is suspended or blocked, or whom a patient denies."""
+    """Rejects an identity change if its proposer or approver, `signer`, is suspended, has had their
+    keys blocked, or is denied access by an affected patient."""
     state, now_ms = request.state, request.block.timestamp_ms
     staff = _staff(state, signer)
     if _is_void(state, signer):
@@ -378,7 +404,10 @@ def _has_set_keys(entry: IdentityChangeEntry) -> bool:
 
 
 def _holders(state: EntryReader, entry: IdentityChangeEntry) -> list[bytes]:
-    """Returns the ids whose keys can agree or object. First keys cannot agree to themselves."""
+    """Returns the patient ids in an identity change that have keys, and so can agree or object.
+
+    The list is empty if the change gives a patient their first keys.
+    """
     ids = () if entry.kind == "first_keys" else entry.patients
     return [each for each in ids if persons.has_keys(state, each)]
 

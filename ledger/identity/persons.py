@@ -61,9 +61,12 @@ def merge(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
 
 
 def share_records(request: Request, patient: bytes, *, waited: tuple[bytes, ...]) -> None:
-    """Makes the id in use and each id merged into it proxies of each other, so that the patient's
-    keys open all their records. An id whose keys are missing or provisional becomes no proxy.
-    `waited` lists the ids that have just been through a waiting period."""
+    """Lets a patient read the records under all of their merged ids with one set of keys.
+
+    The id in use and each id merged into it become proxies of each other, but an id with no keys or
+    only provisional keys is not made a proxy. `waited` lists the ids that have just completed a
+    waiting period, so that access to their records needs no further one.
+    """
     state, now_ms = request.state, request.block.timestamp_ms
     used, *merged = same_person(state, patient)
     for owner, proxy in [pair for each in merged for pair in ((each, used), (used, each))]:
@@ -82,7 +85,8 @@ def share_records(request: Request, patient: bytes, *, waited: tuple[bytes, ...]
 
 
 def _has_other_authors(request: Request, patient: bytes) -> bool:
-    """Returns True if anyone but the patient's hospital has a category, or there are very many."""
+    """Returns True if anyone but the patient's hospital has a category key for the patient's
+    records, or if there are too many categories to check."""
     home = organization_owner(check_registered(request.state, patient, "change").organization)
     found = enumerate(request.state.scan(CATEGORY.prefix_for(patient), CATEGORY))
     return any(not key.endswith(home) or at == CATEGORIES_MAX for at, (key, _) in found)
@@ -120,21 +124,25 @@ def separate(request: Request, change: bytes, entry: IdentityChangeEntry) -> Non
 
 
 def join(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
-    """Records where the first patient's records move. The second patient gets no link, so that the
-    first patient's hospital gains no rights over them."""
+    """Links the first patient of a completed join to the second, to whom the records will move.
+
+    The second patient gets no link back, so that the first one's hospital gains no rights over
+    them.
+    """
     patient, into = entry.patients[:2]
     _link(request, patient, into, "joined", change)
     _unlink(request, into, patient)  # An earlier join may have been undone.
 
 
 def join_of(state: EntryReader, patient: bytes) -> PatientLink | None:
-    """Returns the link of the join that covers `patient`, who may be a merged id, or None."""
+    """Returns the link to the id that `patient` was joined to, or None if there was no join. If
+    `patient` was merged into another id, that id's join applies."""
     links = links_of(state, survivor(state, patient))
     return next((each for each in links if each.kind == "joined"), None)
 
 
 def joined_to(state: EntryReader, patient: bytes) -> bytes | None:
-    """Returns the id to which the hospital's records about `patient` move, or None."""
+    """Returns the id that `patient` was joined to, and to which their records move, or None."""
     link = join_of(state, patient)
     return None if link is None else link.other
 
@@ -179,7 +187,8 @@ def _link(request: Request, patient: bytes, other: bytes, kind: LinkKind, change
 
 
 def _unlink(request: Request, patient: bytes, other: bytes) -> None:
-    """Removes any link to `other`, and ends the appointment that came with a merge."""
+    """Removes any link from `patient` to the patient `other`. If the two were merged, also ends the
+    proxy appointment that let `other` read the records of `patient`."""
     links = links_of(request.state, patient)
     appointment = APPOINTMENT.get(request.state, patient, other)
     was_merged = any(each.other == other and each.kind.startswith("replace") for each in links)

@@ -59,7 +59,8 @@ def store_appointment(
 
 
 def check_provisional_limit(request: Request, patient: bytes, field: str) -> None:
-    """Rejects another consent or proxy for a patient at `PROVISIONAL_GRANTS_MAX`."""
+    """Rejects another consent or proxy if the patient's keys are provisional and the patient
+    already has `PROVISIONAL_GRANTS_MAX` consents and proxies in total."""
     state = request.state
     if check_registered(state, patient, field).provisional:
         listed = state.scan(ACTIVE_CONSENTS.prefix_for(patient), ACTIVE_CONSENTS)

@@ -17,7 +17,8 @@ from ledger.state import EntryReader
 
 
 def check_keys(state: EntryReader, patient: bytes, at_ms: int, *, first: bool) -> None:
-    """Raises `Rejected` unless a patient can get their `first` keys, or else recover lost ones."""
+    """Raises `Rejected` unless the patient can get new keys: their first keys if `first` is true,
+    and otherwise replacements for lost ones."""
     persons.check_not_joined(state, patient, "change")
     if not first:
         if not persons.has_keys(state, patient):
@@ -43,7 +44,10 @@ def set_keys(request: Request, change: IdentityChangeEntry, *, provisional: bool
 
 
 def confirm_keys(request: Request, change: IdentityChangeEntry) -> None:
-    """Extends a patient's first keys to all authors. The patient may have replaced them since."""
+    """Makes a patient's first keys final, so that they cover the records of all authors.
+
+    Provisional keys are not set again, because the patient may have replaced them while waiting.
+    """
     if change.status == "waiting":
         _update(request, change.patients[0], provisional=False)
     else:

@@ -55,7 +55,10 @@ def revise(request: Request, action: CarePlanRevise) -> None:
 
 
 def _check_reader(request: Request, patient: bytes) -> None:
-    """Rejects a clinician who is denied any category, since the plan's category is a secret."""
+    """Rejects a change to a care plan if the patient denies the clinician any category.
+
+    The ledger does not know which category contains the plan, so it must assume any of them.
+    """
     check_permitted(request, request.sender, patient, ANY_CATEGORY, "plan")
     if not may_change_all(request, patient):
         raise Rejected("careplan.not_reader", "plan")

@@ -38,7 +38,8 @@ def open_category(request: Request, action: CategoryOpen) -> None:
 
 
 def _check_opener(request: Request, owner: bytes) -> None:
-    """Rejects staff who open an epoch for a patient, because they would know its key."""
+    """Rejects a new category key for a patient's records unless a gateway or the patient sends it.
+    Any other staff member who chose the key could decrypt the patient's records."""
     sender = request.principal
     if owner != request.author and not sender.gateway and sender.kind != "patient":
         raise Rejected("category.not_service", "owner")
@@ -63,7 +64,8 @@ def rotate(request: Request, action: CategoryRotate) -> None:
 
 
 def _keep_first(request: Request, action: CategoryRotate, current: CategoryEntry) -> None:
-    """Copies a category's first sealed key to the epoch table, before a rotation replaces it."""
+    """Saves a category's first sealed key (epoch 0) in the table of epochs, before a rotation
+    overwrites it in the category's own entry."""
     state_key = EPOCH.key(action.owner, action.category, request.author, FIRST_EPOCH)
     if request.state.read(state_key, EPOCH) is None:
         request.state.write(state_key, EPOCH, EpochEntry(0, current.seals, current.opened_by))

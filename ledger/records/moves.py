@@ -23,7 +23,8 @@ from ledger.state import EntryReader
 def check_movable(
     request: Request, change: IdentityChangeEntry, records: Iterable[bytes], field: str
 ) -> None:
-    """Requires that the hospital wrote `records`, and that the proposer may read them."""
+    """Checks that `records` can move to another patient: the sender's organization must have
+    written them, and the proposer of the identity change must be permitted to read them."""
     actor = Actor(change.proposer.principal, change.organization)
     for record in records:
         _own(request, record, field)
@@ -62,7 +63,8 @@ def check_join(state: EntryReader, actor: Actor, patient: bytes, into: bytes, at
 
 
 def _assigns(state: EntryReader, change: bytes, entry: IdentityChangeEntry, record: bytes) -> bool:
-    """Returns True if the completed change still assigns `record` to its second patient."""
+    """Returns True if a completed separation or join is still in effect, and says that `record`
+    belongs to the patient to whom it moves records."""
     if entry.kind == "join":
         link = persons.join_of(state, owner_of(record))
         return link is not None and link.change == change
@@ -70,7 +72,8 @@ def _assigns(state: EntryReader, change: bytes, entry: IdentityChangeEntry, reco
 
 
 def move(request: Request, action: RecordMove) -> None:
-    """Erases a record after its author has rewritten it for the right patient."""
+    """Erases a record that was filed under the wrong patient id, after its author has written a
+    copy under the right one."""
     old, new = (_own(request, *each) for each in ((action.record, "record"), (action.to, "to")))
     change = IDENTITY_CHANGE.get(request.state, action.change)
     patient, other = owner_of(action.record), owner_of(action.to)
@@ -102,7 +105,8 @@ def move(request: Request, action: RecordMove) -> None:
 
 
 def _check_logged(request: Request, action: RecordMove, change: IdentityChangeEntry) -> None:
-    """Requires the cited access to be the proposer's read of the record."""
+    """Requires the access that a record move cites to be a logged read of that record by the person
+    who proposed the separation or join."""
     access = ACCESS.get(request.state, action.access)
     target = target_of(request.state, action.record)
     assert target is not None, "an existing record must have a category"

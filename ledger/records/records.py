@@ -54,8 +54,11 @@ def amend(request: Request, action: RecordAmend) -> None:
 
 
 def reseal(request: Request, action: RecordReseal) -> None:
-    """Replaces the ciphertext of a version from before the record was restricted. Each version can
-    be resealed only once, so this is the only way in which a stored version changes."""
+    """Re-encrypts an old version of a record that has since moved to the restricted category.
+
+    The action replaces that version's ciphertext and erases the old one. It works once per version,
+    and is the only way in which a stored version changes.
+    """
     state, patient = request.state, owner_of(action.record)
     entry = RECORD_VERSION.get(state, action.record, action.version)
     if entry is None or entry.content is None:

@@ -38,7 +38,8 @@ def check_permitted(
 
 
 def may_change(request: Request, actor: bytes, target: Target) -> bool:
-    """Returns True if `actor` may read `target`, which the sender's organization wrote."""
+    """Returns True if `actor` may change `target`, which the sender's organization wrote. Changing
+    a record requires permission to read it for treatment."""
     if request.organization is None or target.patient == request.author:
         return True
     reader, now_ms = Actor(actor, request.organization), request.block.timestamp_ms

@@ -28,8 +28,9 @@ class EmergencyOpen(Record, frozen=True, tag="emergency.open"):
 class EmergencyClose(Record, frozen=True, tag="emergency.close"):
     """Ends an emergency early.
 
-    Sender: a clinician of the organization that opened it. Until they are reviewed, a clinician can
-    close only half as many of their colleagues' emergencies as they can open themselves.
+    Sender: a clinician of the organization that opened it. A clinician can close only a limited
+    number of colleagues' emergencies, half as many as one clinician may open. Emergencies that have
+    been reviewed no longer count toward this limit.
     """
 
     emergency: CaseId
@@ -229,8 +230,8 @@ ErasureStatus = Literal["requested", "examining", "burying", "erased", "refused"
 
 
 class Walk(Record, frozen=True):
-    """Where the scan for the data to erase resumes: a range of state keys (`place`) and the last
-    key."""
+    """A cursor in an erasure's scan for the data to erase, which can take several transactions.
+    `place` is the index of the range of state keys being scanned, and `after` the last key read."""
 
     place: Unsigned
     after: Annotated[bytes, Meta(max_length=256)]

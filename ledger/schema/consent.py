@@ -156,7 +156,8 @@ class AccessLog(Record, frozen=True, tag="access.log"):
 class ReaderIntroduce(Record, frozen=True, tag="reader.introduce"):
     """Tells the patient the name of the person who read their records.
 
-    `note` is the reader's name, sealed to the patient. It applies to all accesses by that reader.
+    `note` is the reader's name, sealed to the patient. The name applies to all accesses by that
+    reader.
 
     Sender: the gateway of the reader's organization.
     """
@@ -322,7 +323,7 @@ class AccessEntry(Record, frozen=True):
 
     @property
     def reads(self) -> int:
-        """The number of reads that the entry represents."""
+        """The number of reads that this entry represents. Repeated reads can share one entry."""
         return 1 if self.deferred is None else self.deferred.lines
 
     @property

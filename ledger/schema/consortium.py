@@ -239,8 +239,9 @@ MARK_BYTES: Final = 32
 class GatewayMark(Record, frozen=True, tag="gateway.mark"):
     """Leaves an opaque value in a block, and changes no state.
 
-    A gateway marks each HL7 v2 message that it accepts, so that it recognizes a resend after its
-    database is lost. It also sends a mark when it needs block time to advance on an idle chain.
+    A gateway sends such a mark for each HL7 v2 message that it accepts, so that it recognizes a
+    resend after its database is lost. It also sends a mark when it needs block time to advance on
+    an idle chain.
 
     Sender: the gateway.
     """

@@ -90,12 +90,13 @@ class StandingKey(Record, frozen=True):
 
 
 class Deferred(Record, frozen=True):
-    """Marks an access that a node wrote to its local log first, because it had no quorum or
-    because the access `repeats` one that is on the chain.
+    """Marks an access that a node wrote to its local log first and committed later, because it had
+    no quorum or because the access `repeats` one that is on the chain.
 
     `previous` and `head` are the log's hashes before and after this access (see
-    `ledger.access.local_log.next_head`). `accessed_ms` comes from the node's own clock.
-    Repeated reads are merged: the access stands for that many `lines`, and has the earliest time.
+    `ledger.access.local_log.next_head`). `accessed_ms` comes from the node's own clock. Repeated
+    reads can be merged into one access: `lines` is then their number, and `accessed_ms` the
+    earliest of their times.
     """
 
     accessed_ms: Milliseconds

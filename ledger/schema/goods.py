@@ -150,7 +150,8 @@ class EventContent(Record, frozen=True):
 
 
 class ProductLabel(Record, frozen=True):
-    """What an outside supplier's file calls a product."""
+    """A product's name and national code, as given in a file from a supplier outside the
+    consortium."""
 
     gtin: Gtin
     name: ProductName
@@ -255,11 +256,12 @@ class PartyEntry(Record, frozen=True):
 
 
 class Recalled(Record, frozen=True):
-    """A recall that affects a lot or product, even if it was later lifted. `source` is the recalled
-    lot or product that this one was made from, or None if the recall names it directly.
+    """The mark that a recall leaves on a lot or product. It remains after the recall is lifted.
 
-    A recall with a `voucher` holds only the goods that this member vouched for. `sole` is true if
-    it was the lot's only source, so that goods of unknown origin count as its own.
+    `source` is the recalled lot or product that this one was made from, or None if the recall names
+    this one directly. `voucher` is set if a member recalled only the goods that it brought in from
+    outside the consortium. `sole` is true if that member brought in the whole lot, so that the
+    recall also blocks goods whose origin is unknown.
     """
 
     recall: SupplyId
@@ -293,8 +295,8 @@ class ProductEntry(Record, frozen=True):
 
 
 class Amendment(Record, frozen=True):
-    """The latest change of a lot's expiry date. `earlier_ms` lists the dates that the lot had
-    before, oldest first, which its labels may show."""
+    """The latest change of a lot's expiry date. `earlier_ms` lists the lot's previous expiry dates,
+    oldest first, because labels that were already printed may still show them."""
 
     organization: MemberId
     amended_ms: Milliseconds
@@ -308,9 +310,11 @@ class LotEntry(Record, frozen=True):
     `pieces` counts its commissioned packs, and `amount` is its commissioned quantity without serial
     numbers, in `unit`. `gtin` is None for the output of a transformation that is not a registered
     product (see `ledger.supply.outcomes`). `from_manufacturer` is true if the manufacturer has
-    commissioned any of it. `packaging` counts the events in which the manufacturer packed its other
-    products into items of this lot or, in a lot that members only vouched for, the items that an
-    intake filled with other products.
+    commissioned any of it.
+
+    `packaging` shows whether the lot consists of cases for other products. It counts the events in
+    which the manufacturer filled such cases or, if the lot came only from outside the consortium,
+    the cases that an intake filled.
     """
 
     gtin: Gtin | None
@@ -327,7 +331,11 @@ class LotEntry(Record, frozen=True):
 
     @property
     def is_packaging(self) -> bool:
-        """True if the lot is not stock. One vouched item that was never filled makes it stock."""
+        """True if this is a lot of cases that contain other products, and so does not count as
+        stock.
+
+        A lot from outside the consortium is packaging only if every one of its items was filled.
+        """
         is_all = self.packaging >= self.pieces and self.amount is None
         return self.packaging > 0 and (self.from_manufacturer or is_all)
 
@@ -360,8 +368,8 @@ class ItemEntry(Record, frozen=True):
     While the item is packed, `custodian`, `shipment` and `exposure_ms` are stale;
     `ledger.supply.custody` computes the current values. `shipment` is set while it is in transit.
     `exposure_ms` is the time spent out of its temperature range. `contains` is true if it has a
-    `ContainerEntry`. `uses` counts partial dispensings, which leave the item active, and
-    dispensings after which it came back.
+    `ContainerEntry`. `uses` counts the times that the item was dispensed in part, or was dispensed
+    and then returned to stock.
     """
 
     lot: ItemOrEmpty
@@ -398,16 +406,18 @@ class ContainerEntry(Record, frozen=True):
     Exposure is the total time spent outside the temperature range.
 
     - `contents`: totals by lot across all packing levels, sorted
-    - `loose`: the unserialized amounts directly inside
+    - `loose`: the amounts without serial numbers that are directly inside
     - `generation`: the number of times it was emptied completely in one event
     - `levels`: an upper bound on the nesting depth
     - `held`: the number of items inside, at any depth, that have their own quality holds
     - `blocked`: the part of `contents` that those holds block
     - `worst_ms`: an upper bound on how far any item's exposure exceeds the container's
-    - `cleared_ms`: the container's exposure when its contents were last cleared after an excursion
-    - `reported_ms`: the end of the latest device reading
+    - `cleared_ms`: the container's exposure when the manufacturer last released its contents for
+      use after an excursion
+    - `reported_ms`: the time (UTC milliseconds) at which the latest device reading ended
     - `outside`: the latest periods in which devices measured an out-of-range temperature
-    - `opened`: the latest event that took something out without unpacking it explicitly, or 0
+    - `opened`: the event number of the latest implied unpacking, in which an event used something
+      inside without reporting that it was unpacked, or 0 if there was none
     """
 
     generation: Unsigned
@@ -425,23 +435,31 @@ class ContainerEntry(Record, frozen=True):
     opened: EventNumber = 0
 
     def emptied(self) -> "ContainerEntry":
-        """Returns the container's next generation, which has no contents."""
+        """Returns a copy of this entry with no contents, and with `generation` increased by one."""
         empty = replace(self, children=0, levels=0, held=0, contents=(), loose=(), worst_ms=0)
         return replace(empty, generation=self.generation + 1, blocked=())
 
 
 class ImpliedEntry(Record, frozen=True):
-    """The data that an error declaration needs about one item or lot of an event. Either the event
-    took the item out of the container in `packed`, whose time out of temperature range added
-    `inherited_ms` to its own, or `packed` is None and the event skipped it."""
+    """What the ledger did on its own with one item or lot of an event, saved so that an error
+    declaration can reverse it.
+
+    If `packed` is set, the item was unpacked from that container as an implied step, and inherited
+    `inherited_ms` of time out of temperature range. If it is None, the event skipped the item or
+    lot.
+    """
 
     packed: Packed | None
     inherited_ms: int
 
 
 class EmptiedEntry(Record, frozen=True):
-    """A container's custodian, quality holds, time out of temperature range and `uses` when it was
-    emptied. The items that were inside inherit these, and its `status` unless that is `active`."""
+    """A snapshot of a container at the time it was emptied.
+
+    Emptying does not update the items that were inside. They later inherit the custodian, quality
+    holds, time out of temperature range and count of dispensings (`uses`) from this entry, and also
+    its `status` unless that is `active`.
+    """
 
     custodian: MemberId
     holds: Unsigned
@@ -463,16 +481,19 @@ class HoldingEntry(Record, frozen=True):
 
 
 class OutcomeEntry(Record, frozen=True):
-    """One element of the linked list of lots that were made from a source lot. `events` counts the
-    transformations, less any reversed, that made this lot from it. `next` is the next lot, or
-    empty."""
+    """Records that one lot was made from a source lot, as an element of the source's linked list.
+
+    `events` counts the transformation events that did so and were not reversed. `next` is the next
+    lot in the list, or empty at the end.
+    """
 
     next: ItemOrEmpty
     events: Unsigned
 
 
 class DispensingEntry(Record, frozen=True):
-    """The quantity of a lot that an event gave to a patient, wholly or in part, or exported."""
+    """The quantity of a lot that one event dispensed to a patient or exported. Packs that were
+    dispensed only in part are included."""
 
     pieces: Unsigned
     amount: Amount | None
@@ -500,9 +521,10 @@ class EventEntry(Record, frozen=True):
     """A captured event: its position on the chain and the fields that histories display.
 
     `facts` is the hash of its content. If the event gave its items a final status, such as
-    dispensed, or took them back into stock, `before` is their previous one. `error` is the number
-    of the event that reversed this one or, if `declares_error` is set, of the event that this one
-    reverses. `holds_stock` is true if it quarantined its organization's whole stock of a lot.
+    dispensed, or took them back into stock, `before` is their previous status. `error` is the
+    number of the event that reversed this one or, if `declares_error` is set, of the event that
+    this one reverses. `holds_stock` is true if it quarantined its organization's whole stock of a
+    lot.
     """
 
     transaction: Hash

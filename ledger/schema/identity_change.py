@@ -34,8 +34,8 @@ Corrections = Annotated[tuple[Signer, ...], Meta(max_length=CORRECTIONS_MAX)]
 
 
 class PatientJoin(Record, frozen=True, tag="patient.join"):
-    """Proposes that the hospital's records about a patient without keys move to `into`, the id on
-    the same person's card, who must permit `actor` to read for treatment.
+    """Proposes a join: the hospital's records about a patient without keys move to `into`, the id
+    on the same person's card. That person must permit `actor` to read for treatment.
 
     Sender: the gateway of the patient's hospital, after it has compared both ids' details.
     """
@@ -113,16 +113,17 @@ CHANGE_CURSOR_BYTES: Final = 8 + 32
 
 
 class IdentityChangeEntry(Record, frozen=True):
-    """An identity change by the hospital `organization`.
+    """An identity change that the hospital `organization` proposed.
 
-    `patients` lists the id that the proposal names first, then the other id of a merge,
-    separation or join, then all ids merged with them. `agreed` lists those whose holders have
-    agreed. The keys are the patient's new ones, and a separation moves `records` to the second id.
-
-    `due_ms` depends on the status: a proposal expires, a waiting period ends, an objected change
-    can no longer be resumed, or the ids of a completed merge can get first keys. `objected_by` is
-    the patient who objected, or for whom a guardian did. `withdrawal` is the first of the two
-    people who must ask to take back first keys.
+    - `patients`: the id that the proposal names, then the other id of a merge, separation or join,
+      then all ids merged with them
+    - `agreed`: the ids of the patients who have agreed to the change
+    - `signing_key`, `encryption_key`: the patient's new keys, for first keys or a key recovery
+    - `records`: the records that a separation moves to the second id
+    - `due_ms`: depending on the status, when the proposal expires, the waiting period ends, an
+      objection can no longer be overruled to resume the change, or merged ids can get first keys
+    - `objected_by`: the patient who objected, in person or through a guardian
+    - `withdrawal`: the first of the two people who must ask to withdraw provisional keys
     """
 
     kind: ChangeKind

@@ -158,8 +158,11 @@ QualityAction: TypeAlias = (
 
 
 class Ahead(Record, frozen=True):
-    """Where a recall resumes its search for lots made from the recalled goods: at the lot
-    `outcome`, which was made from the lot or product at index `position` in the recall's list."""
+    """A cursor in a recall's search for lots that were made from the recalled goods.
+
+    The search resumes at the lot `outcome`, which was made from the lot or product at index
+    `position` in the list of those that the recall covers.
+    """
 
     position: Unsigned
     outcome: ItemOrEmpty
@@ -223,8 +226,11 @@ class ExcursionEntry(Record, frozen=True):
 
 
 class SuspectEntry(Record, frozen=True):
-    """A suspect report. It stays open until the manufacturer next finds the item genuine, which is
-    detected by comparing the number of such findings with `cleared`, the number when it was filed.
+    """A report that an item is suspect. It stays open until the manufacturer finds the item
+    genuine.
+
+    `cleared` is how often the item had been found genuine when the report was filed. The report is
+    closed as soon as the item's current count (`SuspicionEntry`) is higher.
     """
 
     organization: MemberId

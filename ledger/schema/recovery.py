@@ -58,7 +58,8 @@ HELD_PATIENTS_MAX: Final = 32
 
 
 class KeyChangeEntry(Record, frozen=True):
-    """The time of a patient's or proxy's latest encryption key change, or a member's restore."""
+    """The time at which a patient or proxy last changed their encryption key, or at which a member
+    was last restored. Key grants from before that time are sealed to an old key."""
 
     changed_ms: Milliseconds
 

@@ -47,9 +47,10 @@ class NoticeEntry(Record, frozen=True):
 class UsageEntry(Record, frozen=True):
     """A member's use of a product in the 28 days up to `day` (UTC days since 1970).
 
-    `used[n]` is the use `n` days before `day`, and bit `n` of `stocked` is set if the member had
-    usable stock at some time on that day, or used some. `lots` counts the lots in hand, and
-    `incoming` is the quantity in transit to the member. Quantities are in millionths.
+    `used[n]` is the quantity dispensed, consumed or (by a supplier) shipped `n` days before `day`,
+    and bit `n` of `stocked` is set if the member had usable stock at some time on that day, or used
+    some. `lots` counts the lots in hand, and `incoming` is the quantity in transit to the member.
+    Quantities are in millionths of a unit.
     """
 
     day: Unsigned
@@ -60,15 +61,22 @@ class UsageEntry(Record, frozen=True):
 
 
 class BlockedEntry(Record, frozen=True):
-    """Packs, and an amount in millionths, that are blocked by holds on items or containers."""
+    """The part of a member's stock of a lot that is blocked by quality holds on items or
+    containers.
+
+    `pieces` counts packs with serial numbers, and `count` the rest, in millionths of a unit.
+    """
 
     pieces: Unsigned
     count: Unsigned
 
 
 class UnnamedEntry(Record, frozen=True):
-    """The packs that a member reported by lot as `dispensed` and as `administered`, and how many of
-    them are `counted` as use, all in millionths."""
+    """The packs of a serialized lot that a member reported using without giving serial numbers.
+
+    One pack can be reported both as `dispensed` and as `administered`, so `counted` says how many
+    count toward the member's usage. All three numbers are in millionths of a pack.
+    """
 
     dispensed: Unsigned
     administered: Unsigned

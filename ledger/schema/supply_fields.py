@@ -3,7 +3,8 @@
 An item is named by its GS1 Digital Link path, without a domain: `01/09521141012345/21/2017` is a
 pack, `01/09521141012345/10/L7` a lot, `01/09521141012345` a product and `00/…` a logistic unit.
 Other items are named by their URI. A hidden serial number is replaced by a keyed tag that begins
-with `~` (not in GS1's character set 82), which the rules treat like any other serial number.
+with `~` (which GS1 does not allow in serial numbers), which the rules treat like any other serial
+number.
 """
 
 from typing import Annotated, Final, Literal

@@ -16,7 +16,8 @@ NOTHING_BLOCKED: Final = BlockedEntry(0, 0)
 
 
 def blocked_in(state: EntryReader, item: str, entry: ItemEntry) -> tuple[Content, ...]:
-    """Returns the blocked part of an item and its contents, ignoring the containers around it."""
+    """Returns the quantities, by lot, that quality holds block in an item and its contents. Holds
+    on the containers around the item are ignored."""
     container = CONTAINER.get(state, item) if entry.contains else None
     if not entry.holds:
         return () if container is None else container.blocked
@@ -25,7 +26,8 @@ def blocked_in(state: EntryReader, item: str, entry: ItemEntry) -> tuple[Content
 
 
 def count_blocked(state: Overlay, member: str, contents: Iterable[Content], sign: int) -> None:
-    """Adds `contents` to the blocked goods that `member` has in hand, or subtracts them."""
+    """Adds `contents` to the count of a member's stock that is blocked by quality holds, or
+    subtracts them if `sign` is -1."""
     for each in contents:
         known = BLOCKED.get(state, member, each.item_class) or NOTHING_BLOCKED
         count = 0 if each.amount is None else millionths(each.amount)

@@ -117,11 +117,11 @@ def resolve_emptied(state: EntryReader, entry: ItemEntry, packed: Packed) -> Ite
 
 
 def exposure_inside(entry: ItemEntry, packed: Packed, outer_ms: int, cleared_ms: int) -> int:
-    """Returns a packed item's time out of temperature range, given its container's (`outer_ms`).
+    """Returns a packed item's *exposure*: its total time outside its temperature range.
 
-    `cleared_ms` is the container's exposure when the manufacturer last released its contents. If
-    the item was inside then, only later exposure counts. All exposure counts if that is uncertain,
-    or if the item itself has contents or devices.
+    `outer_ms` is the container's exposure now, and `cleared_ms` what it was when the manufacturer
+    last released the contents for use. If the item was inside then, only later exposure counts. All
+    exposure counts if that is uncertain, or if the item itself has contents or devices.
     """
     if packed.exposure_ms < cleared_ms and not entry.contains:
         return outer_ms - cleared_ms
@@ -176,18 +176,20 @@ def product_of(state: EntryReader, item_class: str) -> ProductEntry | None:
 
 
 def origin_of(entry: ItemEntry) -> Origin:
-    """Returns the members that vouched for an item."""
+    """Returns an item's *origin*: the member that brought it in from outside the consortium, and
+    the member that had exported it earlier, if any. Empty if it did not come from outside."""
     return () if entry.vouch is None else (entry.vouch.member, entry.vouch.exporter)
 
 
 def origin_at(state: EntryReader, item_class: str, member: str) -> Origin:
-    """Returns the origin of the goods of a lot that `member` has, without their serial numbers. It
-    is known only if the member has vouched for some of the lot."""
+    """Returns who brought a member's goods of a lot in from outside the consortium, when no serial
+    numbers are given: `member` itself if it vouched for some of the lot, or else None (unknown)."""
     return None if VOUCHED.get(state, item_class, member) is None else (member,)
 
 
 def is_held_by(recalled: Recalled, origin: Origin) -> bool:
-    """Returns True if a recall holds goods of its lot that have this `origin`."""
+    """Returns True if the recall `recalled` blocks goods that the members in `origin` brought in
+    from outside the consortium. A member's recall of its own intake blocks only those goods."""
     if recalled.voucher is None:
         return True
     return recalled.sole if origin is None else recalled.voucher in origin
@@ -196,8 +198,12 @@ def is_held_by(recalled: Recalled, origin: Origin) -> bool:
 def class_holds(
     state: EntryReader, item_class: str, origin: Origin = None, member: str = ""
 ) -> ClassHolds:
-    """Collects the expiry, recalls and quality holds that apply to a lot's goods of one origin,
-    including a quarantine that `member` placed on its own stock."""
+    """Collects the expiry, recalls and quality holds that apply to goods of a lot.
+
+    `origin` lists the members that brought the goods in from outside the consortium, because some
+    recalls apply only to those goods. A quarantine that `member` placed on its own stock is
+    included.
+    """
     lot, product = lot_of(state, item_class), product_of(state, item_class)
     expires_ms = None if lot is None else lot.expires_ms
     recalls = (() if lot is None else lot.recalls) + (() if product is None else product.recalls)
@@ -213,7 +219,8 @@ def class_holds(
 
 
 def active_recalls(state: EntryReader, recalls: tuple[Recalled, ...]) -> tuple[Recalled, ...]:
-    """Returns the recalls that have not been lifted. Lots keep listing a recall after that."""
+    """Returns those of a lot's `recalls` that have not been lifted. Lifted ones stay in its
+    list."""
     return tuple([each for each in recalls if not _is_lifted(state, each.recall)])
 
 

@@ -21,8 +21,11 @@ from ledger.supply.tallies import Tally
 
 
 def add_dispensing(context: EventContext, given: Tally) -> None:
-    """Adds the current event to the dispensing index of every lot in `given`. If there is none, the
-    event dispensed a container with unknown contents, and is indexed under `ANY_GOODS`."""
+    """Indexes the current event as a dispensing of every lot in `given`, so that recalls find it.
+
+    `given` is empty if the event dispensed a container with unknown contents. The event is then
+    indexed under `ANY_GOODS`, which every recall searches.
+    """
     for content in given.contents() or (Content(ANY_GOODS, 1, None),):
         entry = DispensingEntry(content.pieces, content.amount)
         _write(context, content.item_class, context.number, entry)

@@ -89,7 +89,8 @@ def has_goods(state: Overlay, item_class: str, member: str) -> bool:
 
 
 def put_holding(state: Overlay, item_class: str, location: str, entry: HoldingEntry | None) -> None:
-    """Saves a holding and, if the goods are in hand, its copy in the member's stock."""
+    """Saves the quantity of a lot at a location. If the location is a member's own stock, also
+    updates the index of that member's lots."""
     HOLDING.put(state, item_class, location, entry=entry)
     if parts_of(location)[0] == location:
         STOCKED.put(state, location, item_class, entry=entry)
@@ -109,11 +110,12 @@ def hold_amount(state: Overlay, item_class: str, location: str, *, held: bool) -
 
 
 def _count_unnamed(state: Overlay, member: str, lot: str, given: Mapping[Status, int]) -> int:
-    """Adds the packs that were `given` by lot, in millionths, and returns the change in use.
+    """Records packs that a member used without giving serial numbers, and returns the change in its
+    usage. `given` has the quantities by status. All are in millionths of a pack.
 
-    A pack can be reported as dispensed and as administered, each by lot or by serial number. To
-    count it once, a report by lot counts only beyond the serialized packs of the other step, and
-    only up to the number of packs that were not given by serial number.
+    One pack can be reported twice: as dispensed and as administered. To count it once, a report
+    without serial numbers counts only as far as it exceeds the packs reported with serial numbers
+    for the other step, and only up to the number of packs that are not already counted as used.
     """
     if (known := UNNAMED.get(state, member, lot)) is None and not given:
         return 0
@@ -250,14 +252,16 @@ class Moves:
         self._record_use(request, left)
 
     def _catch_up(self, request: Request, left: Mapping[tuple[str, str], "_Sums"]) -> None:
-        """Notes the days with usable stock, before the stock in hand changes."""
+        """Brings the usage index up to today before the event changes a member's stock, because the
+        old stock shows on which days the member had any to use."""
         for (item_class, location), sums in left.items():
             if parts_of(location)[0] == location and (gtin := gtin_of(item_class)):
                 for unit in dict.fromkeys(("", sums.unit or self._units.get(item_class, ""))):
                     catch_up(request.state, (location, gtin, unit), request.block.timestamp_ms)
 
     def _record_use(self, request: Request, left: Mapping[tuple[str, str], "_Sums"]) -> None:
-        """Updates the usage index, given the quantities that are `left` at each location."""
+        """Adds the event's changes to the members' daily usage figures. `left` has the quantity of
+        each lot that remains at each location."""
         flows: defaultdict[tuple[str, str, str], Flow] = defaultdict(Flow)
         supplies = organization_of(request.state, request.member).role in _SUPPLIERS
         for (item_class, location), sums in left.items():
@@ -290,7 +294,8 @@ class Moves:
 
 @dataclass(slots=True)
 class _Sums:
-    """A lot's stock at one location, in millionths. `unit` is None if there is no amount."""
+    """A lot's stock at one location: a number of packs with serial numbers, and an amount without
+    them in millionths of `unit`. `unit` is None if there is no such amount."""
 
     pieces: int
     count: int

@@ -52,8 +52,8 @@ def is_class(name: str) -> bool:
 
 
 def is_same_trade_item(name: str, other: str) -> bool:
-    """Returns True if the GTINs of two names differ at most in their indicator and check digits,
-    as those of a pack and its case do."""
+    """Returns True if two identifiers name the same product, possibly at different packaging levels
+    such as a pack and its case. Such GTINs differ only in their first and last digits."""
     first, second = gtin_of(name), gtin_of(other)
     return first is not None and second is not None and first[1:13] == second[1:13]
 

@@ -97,8 +97,11 @@ def register_product(request: Request, action: ProductRegister) -> None:
 
 
 def _swap_keys(request: Request, gtin: str, previous: str, seals: bytes) -> bytes:
-    """Transfers a product's key to the sender, and leaves the `previous` manufacturer a shared
-    copy. Returns the attachment that seals the key to the sender."""
+    """Passes the key that hides a product's serial numbers to its new manufacturer, the sender.
+
+    The sender must already have a shared copy, and the hash of that attachment is returned. The
+    `previous` manufacturer keeps its own copy, `seals`, as a shared one.
+    """
     share = PRODUCT_SHARE.get(request.state, gtin, organization_owner(request.member))
     if share is None:
         raise Rejected("product.key_missing", "gtin")

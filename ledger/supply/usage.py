@@ -27,7 +27,8 @@ _LOTS_READ_MAX: Final = 64
 
 @dataclass(slots=True)
 class Flow:
-    """One event's change to a `UsageEntry`. `used` is negative for a return or a correction."""
+    """One event's change to a member's usage figures for a product (`UsageEntry`). `used` is
+    negative for a return or a correction."""
 
     lots: int = 0
     used: int = 0
@@ -43,8 +44,11 @@ def by_unit(pieces: int, count: int, unit: str) -> dict[str, int]:
 
 
 def measures(holding: HoldingEntry, blocked: BlockedEntry | None) -> list[tuple[str, int, int]]:
-    """Returns (unit, millionths, the part of them without a hold) for each unit of a holding. Holds
-    on the whole lot are not considered."""
+    """Returns (unit, total, usable) for each unit of measure in a holding, in millionths of the
+    unit.
+
+    `usable` excludes goods on quality hold, but holds on the whole lot are not considered.
+    """
     pieces, amount = holding.pieces * PIECE, holding.amount
     free_pieces = pieces if blocked is None else max(pieces - blocked.pieces * PIECE, 0)
     if amount is None:
@@ -60,8 +64,12 @@ def measures(holding: HoldingEntry, blocked: BlockedEntry | None) -> list[tuple[
 
 
 def usable_until(state: EntryReader, member: str, lot: str) -> int:
-    """Returns when a member's stock of a lot expires or was recalled, in milliseconds. It is 0 if
-    the lot has another hold, because a lot does not say when that began."""
+    """Returns the time (UTC milliseconds) at which a member's stock of a lot expires or was
+    recalled.
+
+    Returns 0 if the lot has any other quality hold, because the ledger does not store on the lot
+    when that hold began.
+    """
     found = class_holds(state, lot, origin_at(state, lot, member), member)
     recalls = [RECALL.get(state, each.recall) for each in found.recalls]
     ends = [each.opened_ms for each in recalls if each is not None]
@@ -69,8 +77,11 @@ def usable_until(state: EntryReader, member: str, lot: str) -> int:
 
 
 def as_of(entry: UsageEntry, now_ms: int, usable_until_ms: int) -> UsageEntry:
-    """Returns the entry for the 28 days that end today, given that nothing has moved since, and
-    that some stock was usable before `usable_until_ms`."""
+    """Returns a copy of a usage entry with its 28-day window moved forward to the day of `now_ms`.
+
+    It assumes that the stock has not changed since the entry was written, and that some of it was
+    usable until `usable_until_ms`.
+    """
     day = max(now_ms // DAY_MS, entry.day)
     passed = min(day - entry.day, USAGE_DAYS)
     without = min(max(day - (usable_until_ms - 1) // DAY_MS, 0), passed + 1)
@@ -80,8 +91,8 @@ def as_of(entry: UsageEntry, now_ms: int, usable_until_ms: int) -> UsageEntry:
 
 
 def catch_up(state: Overlay, key: tuple[str, str, str], now_ms: int) -> UsageEntry:
-    """Brings the entry for a (member, GTIN, unit) up to today, and returns it. Call it before the
-    stock changes, because the stock shows on which days the member had any to use."""
+    """Brings the usage entry for a (member, GTIN, unit) up to today, and returns it. Call it before
+    the stock changes, because the stock shows on which days the member had any to use."""
     entry = USAGE.get(state, *key)
     if entry is None:
         return UsageEntry(now_ms // DAY_MS, (0,), 0, 0, 0)
@@ -122,8 +133,11 @@ def record_flows(state: Overlay, flows: Mapping[tuple[str, str, str], Flow], now
 
 
 def _with_use(used: tuple[int, ...], change: int) -> tuple[int, ...]:
-    """Adds use to today, or deducts it from the latest days that had any. A negative day would
-    outlast the use that it cancels, and then hide real use."""
+    """Adds `change` to today's figure in the daily usage `used`, which is ordered newest first.
+
+    A negative change is deducted from the latest days that had any use. A negative figure would
+    stay in the 28-day window longer than the use that it cancels, and then hide real use.
+    """
     days = []
     for count in used:
         days.append(min(max(count + change, 0), COUNT_MAX))

@@ -55,7 +55,8 @@ def detach(context: EventContext) -> None:
 
 
 def unpack_named(context: EventContext) -> None:
-    """Detaches the event's assets, or all assets if it lists neither assets nor devices."""
+    """Detaches the assets that the event lists from its parent item. If the event lists neither
+    assets nor measuring devices, detaches all assets."""
     if context.action.devices:
         take_out(context)
     else:
@@ -77,13 +78,15 @@ def detach_devices(context: EventContext, parent: str, devices: tuple[PrincipalI
 
 
 def _release(context: EventContext, parent: str) -> None:
-    """Lets an organization detach its own devices, regardless of who has custody of the item."""
+    """Updates the item `parent` when an organization detaches its own measuring devices from it,
+    which it may do regardless of who has custody."""
     check_reporting_gap(context.state, parent, context.now_ms)
     context.write(parent, context.known(parent))
 
 
 def _owns(context: EventContext) -> bool:
-    """Returns True if the event names devices, and all of them belong to the organization."""
+    """Returns True if the event names measuring devices, and all of them belong to the organization
+    that captures it."""
     found = [PRINCIPAL.get(context.state, device) for device in context.action.devices]
     return bool(found) and all(
         each is not None and each.organization == context.organization for each in found

@@ -189,7 +189,8 @@ class _Commissioner:
         self._pieces.count(pack.lot)
 
     def _vouch_for_known(self, item: str) -> bool:
-        """Handles an intake of an item that is on the ledger. Returns False for a new item."""
+        """Handles an item in an intake from outside the consortium, if the ledger already knows it.
+        Returns False if the item has to be commissioned as new."""
         context, facts = self._context, self._context.action.lot
         found = custody_of(context.state, item)
         if found is None or found.status == "undone":
@@ -207,8 +208,12 @@ class _Commissioner:
         return True
 
     def _meet_vouched(self, item: str) -> None:
-        """Handles a manufacturer's commissioning of a pack that is on the ledger. If a member only
-        vouched for it, its serial number may have been guessed, so it must be confirmed."""
+        """Handles a manufacturer's commissioning of a pack that is already on the ledger.
+
+        This is allowed only if a member brought the pack in from outside the consortium. That pack
+        may be a counterfeit with a guessed serial number, so it is suspect until the manufacturer
+        confirms it.
+        """
         context = self._context
         found = custody_of(context.state, item)
         assert found is not None, "the item must exist in the state before this call"
@@ -291,8 +296,8 @@ class _Commissioner:
         return pack
 
     def _open(self, item_class: str, field: str = "") -> LotEntry:
-        """Returns a lot's entry with this event's expiry date. Only its manufacturer may do so,
-        except in an intake."""
+        """Loads or creates the entry of a lot that the event commissions, and sets its expiry date.
+        Rejects the event unless it comes from the manufacturer or is an intake."""
         opened = self._lots.get(item_class)
         if opened is not None:
             return opened
@@ -320,7 +325,8 @@ class _Commissioner:
         return lot
 
     def _check_intake(self, item_class: str, field: str = "") -> None:
-        """Requires that members may vouch for new goods of a lot that this event has opened."""
+        """Rejects an intake of new goods of a lot if the manufacturer has commissioned that lot
+        itself, or does not allow intakes of the product."""
         product = product_of(self._context.state, item_class)
         if self._lots[item_class].from_manufacturer:
             raise Rejected("supply.not_manufacturer", field)

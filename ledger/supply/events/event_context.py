@@ -184,8 +184,8 @@ class EventContext:
     def amounts(self, *, check_held: bool) -> Tally:
         """Checks and returns the event's amounts of goods that have no serial numbers.
 
-        Unless the event packs or unpacks, amounts listed with a parent must be inside it. They move
-        with the parent and are not returned here.
+        Unless the event packs or unpacks, amounts listed with a parent container must be inside
+        that container. They move with it and are not returned here.
         """
         tally = Tally()
         for index, quantity in enumerate(self.action.quantities):
@@ -237,8 +237,8 @@ class EventContext:
         return entry
 
     def check_loose(self, entry: ItemEntry) -> None:
-        """Requires an item to be neither packed nor in transit. An event's own items have been
-        unpacked by now (`ledger.supply.events.implied`)."""
+        """Rejects an item that is packed or in transit. The items that an event lists have already
+        been unpacked by an implied step (`ledger.supply.events.implied`)."""
         if entry.packed is not None or entry.shipment is not None:
             raise Rejected("supply.in_transit")
 
@@ -255,7 +255,8 @@ class EventContext:
         return CONTAINER.get(self.state, item) or EMPTY
 
     def is_inside_parent(self, quantity: ClassQuantity) -> bool:
-        """Returns True if the event's parent is not skipped, and contains `quantity`."""
+        """Returns True if the event's parent container holds at least `quantity`. Returns False if
+        the event has no parent, or ignores it because it is in `skipped`."""
         parent = self.action.parent
         if parent is None or parent in self.skipped:
             return False
@@ -263,7 +264,8 @@ class EventContext:
         return inside.get(quantity.item_class, 0) >= millionths(quantity.amount)
 
     def save_container(self, item: str, container: ContainerEntry) -> None:
-        """Writes a container, and indexes it under the lots of which it has an amount."""
+        """Saves a container's entry, and updates the index that finds containers by the lots of the
+        goods without serial numbers directly inside them."""
         before, after = Tally(self.container(item).loose).amounts, Tally(container.loose).amounts
         for lot in before | after:
             if (lot in before) != (lot in after):
@@ -332,8 +334,8 @@ class EventContext:
 
     @property
     def _moves_held(self) -> bool:
-        """True if this event may move unserialized goods that are on quality hold. Packing never
-        may."""
+        """True if this event may move goods without serial numbers that are on quality hold. This
+        is never the case for a packing event."""
         rule, action = self.rule, self.action
         if rule.effect == "ship":
             return action.declares_error or self.ships_held
@@ -343,7 +345,8 @@ class EventContext:
     @property
     def ships_held(self) -> bool:
         """True if this shipment may contain goods on quality hold, because its sender marks them as
-        returned or unsellable, or takes them in. They stay on hold at the destination."""
+        returned or unsellable, or because it is part of an intake. They stay on hold after arrival.
+        """
         return self.action.disposition == RETURNED or self.verdict == "hold" or self.action.vouched
 
     def check_lots(self, lots: int) -> None:

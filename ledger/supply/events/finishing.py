@@ -79,7 +79,8 @@ def reverse_use(context: EventContext, number: int) -> None:
 
 
 def _by_lot(context: EventContext) -> Tally:
-    """Returns what the event gives from lots of serialized packs without naming the packs."""
+    """Returns the quantities that the event dispenses by lot number alone, from lots whose packs
+    have serial numbers. The ledger cannot tell which packs these are."""
     given = Tally()
     for quantity in context.action.quantities:
         if quantity.item_class in context.skipped:
@@ -88,7 +89,8 @@ def _by_lot(context: EventContext) -> Tally:
 
 
 def _use_by_lot(context: EventContext, sign: int) -> None:
-    """Counts the whole packs that the event gives by lot as use, or reverses that."""
+    """Adds packs that the event dispenses without serial numbers to the member's usage figures, or
+    subtracts them if `sign` is -1."""
     given = _by_lot(context)
     for lot, count in given.amounts.items():
         if not given.units[lot]:
@@ -96,7 +98,8 @@ def _use_by_lot(context: EventContext, sign: int) -> None:
 
 
 def index_non_binding(context: EventContext) -> None:
-    """Adds a dispensing or export that is only recorded to the index that recalls use."""
+    """Indexes a non-binding dispensing or export event, which changes no stock, so that a recall
+    still finds the patient or customer."""
     if _is_indexed(context):
         given = _stated(context)
         context.check_lots(len(given.classes()))
@@ -115,8 +118,11 @@ def _is_indexed(context: EventContext) -> bool:
 
 
 def _stated(context: EventContext) -> Tally:
-    """Returns the goods that a non-binding event names. Goods that the ledger does not know
-    count as their `wider_class`, so that every recall that may concern them finds the event."""
+    """Returns the goods that a non-binding event lists, by lot.
+
+    Unknown goods are counted under their product, or under `ANY_GOODS` if they have no GTIN, so
+    that every recall that may concern them finds the event.
+    """
     given, parent = Tally(), context.action.parent
     # The ledger may not know that the listed items are in the container, so count both.
     for item in (*(() if parent is None else (parent,)), *names_in(context.action.items)):

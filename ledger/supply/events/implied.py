@@ -51,8 +51,8 @@ CONTAINERS_READ_MAX: Final = 1_024
 
 
 def imply(context: EventContext) -> None:
-    """Performs the steps that a binding event implies, and records them for an error
-    declaration."""
+    """Performs the unpacking and receiving that a binding event implies but that were never
+    reported. Records these steps, so that an error declaration can reverse them."""
     if _may_imply(context):
         _Steps(context).perform()
     for index, quantity in enumerate(context.action.quantities):
@@ -69,7 +69,8 @@ def imply(context: EventContext) -> None:
 
 
 def is_repeat(context: EventContext) -> bool:
-    """Returns True if the event skips all of its goods, and so has nothing left to do."""
+    """Returns True if the event only repeats what the ledger already knows about all of its goods,
+    and so has nothing left to do."""
     action = context.action
     if (
         not context.skipped
@@ -85,8 +86,11 @@ def is_repeat(context: EventContext) -> bool:
 
 
 def load_steps(context: EventContext, number: int) -> dict[str, list[str]]:
-    """Makes an error declaration skip what event `number` skipped. Returns the items that the event
-    picked, by container."""
+    """Loads the implied steps of event `number`, for the error declaration that reverses it.
+
+    Goods that the event skipped are added to `context.skipped`. Returns the items that were
+    unpacked for the event, by container.
+    """
     picked: dict[str, list[str]] = {}
     classes = [each.item_class for each in context.action.quantities]
     for name in dict.fromkeys([*context.named(), *classes]):
@@ -155,7 +159,8 @@ class _Steps:
         self._receive()
 
     def fetch(self, found: Custody) -> None:
-        """Unpacks and receives a container that the event does not name."""
+        """Unpacks and receives the container `found` as an implied step, because the event needs
+        goods inside it without listing the container itself."""
         self._plan(found)
         self._pick({found.item: None})
         self._receive()
@@ -210,14 +215,15 @@ class _Steps:
         return repeats
 
     def _is_late(self, found: Custody) -> bool:
-        """Returns True if the event is dated before the latest one that moved an item."""
+        """Returns True if the event being executed is dated before the latest event in the history
+        of the item `found` or, if that item is packed, of its outermost container."""
         latest = EVENT.get(self._context.state, found.outer.history.events[-1])
         assert latest is not None, "an event in an item's history is missing"
         return self._context.action.event_time_ms < latest.event_time_ms
 
     def _moves_with(self, found: Custody, subjects: dict[str, None]) -> bool:
-        """Returns True if the event also lists a container around an item, which then stays in
-        it."""
+        """Returns True if the item `found` stays packed, because the event also lists a container
+        around it in `subjects`."""
         if self._effect in {"commission", "unpack", "detach", "use", "observe"}:
             return False
         # Only an empty container can be decommissioned.
@@ -225,7 +231,8 @@ class _Steps:
         return not is_emptied and any(each in subjects for each in found.containers)
 
     def _plan(self, found: Custody) -> None:
-        """Notes the unpacking and the receipt that an item needs before the event."""
+        """Works out whether the item `found` must be unpacked or received before the event can
+        apply, and adds those steps to the plan."""
         context, effect = self._context, self._effect
         receiver = self._receiver(found)
         # An outside supplier's file announces goods, and cannot confirm that they arrived.
@@ -253,8 +260,8 @@ class _Steps:
             context.touch_containers(found.containers)
 
     def _pick(self, subjects: dict[str, None]) -> None:
-        """Unpacks the planned items. A container in transit arrives with the last of its contents,
-        or its shipment would stay open."""
+        """Unpacks the items that `_plan` selected. If that empties a container in transit, the
+        container is received too, because its shipment would otherwise stay open."""
         context = self._context
         for container, items in self._picked.items():
             pick(context, container, list(dict.fromkeys(items)))
@@ -290,7 +297,8 @@ class _Steps:
 
 
 class _Amounts:
-    """Unpacks and receives as much as an event needs of the goods without serial numbers."""
+    """Performs implied steps for goods without serial numbers: unpacks and receives as much as an
+    event needs."""
 
     def __init__(self, context: EventContext) -> None:
         self._context = context
@@ -299,8 +307,12 @@ class _Amounts:
         self._shipments = 0
 
     def gather(self) -> None:
-        """Takes first from containers in hand, then from deliveries, and then from containers that
-        are on their way. The event's own rule rejects it if that is not enough."""
+        """Makes up any shortfall in the unpacked stock that the event needs.
+
+        It unpacks containers that the member has, then receives unpacked deliveries, and then
+        unpacks containers that are on their way. If that is not enough, the event is rejected
+        later.
+        """
         context = self._context
         for index, quantity in enumerate(context.action.quantities):
             name = quantity.item_class
@@ -322,8 +334,8 @@ class _Amounts:
         return millionths(quantity.amount) - there
 
     def _containers(self, item_class: str) -> list[Custody]:
-        """Returns the containers with some of a lot that the member has or is to receive, apart
-        from the event's own. Those on hold come last."""
+        """Returns the member's current and incoming containers that hold goods of a lot without
+        serial numbers, except those that the event lists. Containers on quality hold come last."""
         state, prefix, found = self._context.state, PACKED_IN.prefix_for(item_class), []
         for key, _ in islice(state.scan(prefix, PACKED_IN), self._reads_left):
             self._reads_left -= 1
@@ -368,7 +380,8 @@ class _Amounts:
 
 
 def _has_lot(context: EventContext, found: Custody) -> bool:
-    """Returns True if a commissioning gives an item the lot and expiry date that it has."""
+    """Returns True if the ledger already has the item `found` with the lot and expiry date that
+    this commissioning event gives it."""
     gtin, known = gtin_of(found.item), found.entry.lot
     if (
         found.entry.vouch is not None
@@ -386,8 +399,8 @@ def _has_expiry(context: EventContext, item_class: str) -> bool:
 
 
 def _is_stated(context: EventContext, quantity: ClassQuantity) -> bool:
-    """Returns True if the event commissions an amount that the member already has in stock, of
-    another manufacturer's product."""
+    """Returns True if a commissioning event only restates stock: it lists another manufacturer's
+    product, and the member already has at least that `quantity`."""
     state, member, item_class = context.state, context.organization, quantity.item_class
     if context.rule.effect != "commission" or context.action.vouched:
         return False
@@ -401,8 +414,11 @@ def _is_stated(context: EventContext, quantity: ClassQuantity) -> bool:
 
 
 def _is_given_by_lot(context: EventContext, item_class: str) -> bool:
-    """Returns True if the member dispenses by lot, but its past, current and incoming goods of the
-    lot are all serialized. The pack that was used is unknown, so the event moves nothing."""
+    """Returns True if the event dispenses from a lot without serial numbers, although all of the
+    member's past, current and incoming goods of that lot have them.
+
+    The ledger cannot tell which pack was used, so the event changes no stock.
+    """
     if context.rule.who != "dispenser" or context.action.parent is not None:
         return False
     places = (location_of(context.organization, status) for status in get_args(Status))

@@ -1,8 +1,9 @@
 """Observations: events that move nothing and are only added to the items' histories.
 
-The custodian can observe its items; in transit, it and the receiver can report them as unusable.
-Transport steps (`ledger.supply.events.steps`) can also be reported by these two, by carriers and by
-regulators. An organization whose device measured an item can observe it anywhere.
+The custodian can observe its items. For goods in transit, both the custodian and the receiver can
+report them as unusable. Transport steps (`ledger.supply.events.steps`) can also be reported by
+these two, by carriers and by regulators. An organization whose device measured an item can observe
+it anywhere.
 """
 
 from typing import Final
@@ -34,9 +35,11 @@ def observe(context: EventContext) -> None:
 
 
 def skip_strays(context: EventContext) -> None:
-    """Makes a report of unusable goods skip those that the organization cannot report on, such as
-    unknown, used or another member's packs, so that the rest still go on quality hold. If no goods
-    would remain, nothing is skipped, and the event is rejected."""
+    """Leaves out of a report of unusable goods those that the organization cannot report on, such
+    as unknown, used or another member's packs, so that the rest still go on quality hold.
+
+    If no goods would remain, nothing is left out, and the event is rejected.
+    """
     action = context.action
     if context.rule.effect != "observe" or not (context.verdict == "hold" or is_outside(context)):
         return

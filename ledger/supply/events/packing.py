@@ -62,13 +62,15 @@ def take_out(context: EventContext) -> None:
 
 
 def link_packaging(context: EventContext, change: int, *, is_new: bool = False) -> None:
-    """Marks the lot of the event's parent as packaging, and links it to the lots that the event
-    packs, so that its recall reaches them. A `change` of -1 undoes that.
+    """Records that the event packs other products into a case that has a lot of its own.
 
-    Only the member's own products count, because it could otherwise recall any lot by packing one
-    pack of it. An intake links packaging levels of one trade item. It counts only a case that the
-    member vouched for and fills for the first time (`is_new`), so that nobody can hide other
-    members' stock.
+    The case's lot is marked as packaging and linked to the lots inside, so that a recall of the
+    cases reaches their contents. A `change` of -1 undoes that. A manufacturer links only its own
+    products, because it could otherwise recall any lot by packing one pack of it.
+
+    An intake links only a case and packs of the same product. It marks the lot as packaging only if
+    the member vouched for the case and fills it for the first time (`is_new`). Packaging is not
+    stock, so the mark could otherwise hide other members' stock.
     """
     state, member = context.state, context.organization
     parent = context.known(parent_of(context))

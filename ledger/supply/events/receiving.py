@@ -122,9 +122,10 @@ class Arrivals:
         context.write(item, replace(entry, custodian=context.organization, shipment=None))
 
     def take_amounts(self, receiver: str, restock: Restock | None = None) -> None:
-        """Marks the event's unserialized goods, shipped to `receiver`, as received or as returned.
+        """Marks the event's goods without serial numbers, shipped to `receiver`, as having arrived.
 
-        A return takes from shipments of returned goods, then from `restock`, and only then from
+        If the event receives returned goods, they are matched first with shipments marked as
+        returns, then with goods that the member gave up earlier (`restock`), and only then with
         ordinary deliveries, which may be on their way at the same time.
         """
         wanted = self._context.amounts(check_held=False)
@@ -142,7 +143,8 @@ class Arrivals:
                 raise Rejected("supply.not_in_transit", f"quantities[{index}].amount")
 
     def take_implied(self, quantity: ClassQuantity, wanted: int) -> Tally:
-        """Receives up to `wanted` millionths of a lot without a receipt, and returns them."""
+        """Receives up to `wanted` millionths of a unit of a lot as an implied step, because an
+        event uses goods that are still in transit. Returns the quantity received."""
         found, taken = self._draw(self._context.organization, quantity.item_class, wanted), Tally()
         if amount := amount_of(found, quantity.amount.unit):
             taken.add_amount(quantity.item_class, amount)
@@ -150,7 +152,9 @@ class Arrivals:
         return taken
 
     def _confirm(self, quantity: ClassQuantity, count: int) -> bool:
-        """Returns True if the event is a late receipt for an amount that arrived by implication."""
+        """Returns True if the event is the late report of a receipt that the ledger already
+        performed as an implied step. If so, `count` millionths of a unit no longer await that
+        report."""
         left = self._unconfirmed(quantity) - count
         if left < 0 or self._returning or self._context.action.disposition == RETURNED:
             return False

@@ -82,7 +82,8 @@ class Restock:
 
 
 def reverse_restock(context: EventContext, before: Status) -> None:
-    """Gives goods that came back into stock their earlier status, `before`, again."""
+    """Reverses a return to stock: gives the goods the status that they had `before`, such as
+    `dispensed`."""
     tally = Tally()
 
     def give_up(item: str) -> None:

@@ -34,7 +34,8 @@ from ledger.supply.tallies import Tally
 
 
 def check_intake(context: EventContext) -> None:
-    """Rejects an event of an outside supplier that would dispose of the member's goods."""
+    """Rejects an event from an outside supplier's file unless it brings goods to the member. Such a
+    file must not be able to use up the member's goods or ship them elsewhere."""
     effect = context.rule.effect
     is_return = effect == "receive" and context.action.disposition == RETURNED
     if effect not in INTAKE_EFFECTS and not is_return:
@@ -76,7 +77,8 @@ def count_vouched(context: EventContext, goods: Tally, sign: int = 1) -> None:
 
 
 def take_exported(context: EventContext, item: str, found: Custody) -> None:
-    """Makes an exported item active again, in the organization's custody."""
+    """Takes an item that a member sold outside the consortium back in: makes it active again, in
+    the custody of the organization that vouches for it."""
     exporter = found.custodian
     for container in (*reversed(found.containers), item):
         _break_up(context, container, exporter)
@@ -91,8 +93,8 @@ def take_exported(context: EventContext, item: str, found: Custody) -> None:
 
 
 def _break_up(context: EventContext, item: str, exporter: str) -> None:
-    """Empties an exported container and leaves its contents exported, so that nothing comes back
-    that the member did not vouch for."""
+    """Empties an exported container when an intake brings it, or an item in it, back in. The
+    contents stay exported, so that nothing comes back that the member did not vouch for."""
     entry, container = context.known(item), context.container(item)
     if not container.children and not container.loose:
         return
@@ -107,8 +109,8 @@ def _break_up(context: EventContext, item: str, exporter: str) -> None:
 
 
 def take_exported_amount(context: EventContext, quantity: ClassQuantity) -> int:
-    """Takes up to `quantity` from the unpacked goods that members exported. Returns the rest, in
-    millionths."""
+    """Matches an intake of `quantity` with unpacked goods of the same lot that members exported,
+    and moves those into stock. Returns the unmatched rest, in millionths of a unit."""
     item_class, unit = quantity.item_class, quantity.amount.unit
     left, prefix = millionths(quantity.amount), HOLDING.prefix_for(quantity.item_class)
     for key, holding in context.state.scan(prefix, HOLDING):
@@ -128,7 +130,8 @@ def take_exported_amount(context: EventContext, quantity: ClassQuantity) -> int:
 
 
 def _note_taken(context: EventContext, goods: Tally, exporter: str) -> None:
-    """Counts one lot's exported `goods` as vouched for, and alerts the exporter."""
+    """Records that the organization has taken in `goods` of one lot that the member `exporter` had
+    sold outside the consortium, and alerts that member."""
     count_vouched(context, goods)
     if exporter != context.organization:
         entry = Vouch(context.organization, exporter)
@@ -136,10 +139,11 @@ def _note_taken(context: EventContext, goods: Tally, exporter: str) -> None:
 
 
 def claim_again(context: EventContext, item: str, found: Custody) -> None:
-    """Handles vouching for an item that is on the ledger and was not exported.
+    """Handles an intake of an item that, according to the ledger, is already in the consortium.
 
-    This changes nothing if the organization has the item. If another member took it in after an
-    export, one of the two has a copy, so the item becomes suspect. Anything else is rejected.
+    Nothing changes if the organization itself has the item. If another member took it in after an
+    export, one of the two has a counterfeit, so the item becomes suspect. Anything else is
+    rejected.
     """
     member, vouch = context.organization, found.entry.vouch
     if found.status != "active":

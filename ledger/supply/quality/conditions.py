@@ -137,7 +137,8 @@ def adverse_term(event: SupplyCapture | EventEntry) -> str | None:
 def terms_of(
     step: str, disposition: str | None, conditions: tuple[str, ...]
 ) -> Iterator[tuple[str, Verdict | None]]:
-    """Yields each of an event's terms with its verdict."""
+    """Yields an event's disposition, conditions and business step, each with its effect on the
+    goods: "hold", "release" or None."""
     if disposition is not None:
         yield disposition, DISPOSITIONS.get(disposition)
     for term in conditions:

@@ -50,9 +50,9 @@ def dispose(request: Request, action: ExcursionDispose) -> None:
 
 
 def _reset_exposure(request: Request, item: str) -> None:
-    """Resets the time out of range of an item and its contents. A non-empty container stores its
-    current value as a baseline instead (`cleared_ms`), because its contents' values derive from it.
-    """
+    """Resets the time out of range of an item and its contents. A container with contents keeps its
+    own time, because theirs is computed from it. It stores that time in `cleared_ms` instead, so
+    that only later time counts."""
     entry = item_of(request.state, item)
     assert entry is not None, "the item must exist in the state before this call"
     container = CONTAINER.get(request.state, item)

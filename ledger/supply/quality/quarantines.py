@@ -103,8 +103,8 @@ def release(request: Request, action: QuarantineRelease) -> None:
 
 
 def _inherited(request: Request, subject: str, organization: str) -> tuple[Right, ...]:
-    """Returns the quarantines, by role, that an item got from a container and the sender may
-    lift."""
+    """Returns the roles (custodian, manufacturer or regulator) whose quarantines an item inherited
+    from a container, limited to those that the sender may lift."""
     entry = None if is_class(subject) else item_of(request.state, subject)
     if entry is None:
         raise Rejected("quarantine.unknown", "subject")

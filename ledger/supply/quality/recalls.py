@@ -88,8 +88,8 @@ def _open(request: Request, action: RecallOpen, organization: str) -> RecallEntr
 
 
 def _as_voucher(request: Request, recalled: Recalled, item_class: str, field: str) -> Recalled:
-    """Limits a recall to the goods that the sender's organization vouched for. Rejects it if there
-    are none, or if the product has a manufacturer."""
+    """Limits a recall to the goods that the sender's organization brought in from outside the
+    consortium. Rejects it if there are none, or if the product's manufacturer is a member."""
     state = request.state
     own, lot = VOUCHED.get(state, item_class, request.member), lot_of(state, item_class)
     if own is None or lot is None or manufacturer_of_class(state, item_class) is not None:
@@ -101,9 +101,13 @@ def _as_voucher(request: Request, recalled: Recalled, item_class: str, field: st
 
 
 def _inherited(state: Overlay, recall: bytes, source: CoveredEntry, outcome: str) -> Recalled:
-    """Returns the recall mark for the lot `outcome`, made from `source` or packed in it. If the
-    recalling member vouched for only part of `source`, or only for cases, the recall alerts all
-    holders of `outcome`, but blocks only the goods that the member vouched for."""
+    """Returns the `Recalled` entry that extends a recall to the lot `outcome`, which was made from
+    the recalled lot `source` or packed in it.
+
+    A member can recall goods that it brought in from outside the consortium. If these are only part
+    of `source`, or only cases, the recall alerts all holders of `outcome` but blocks only that
+    member's intake.
+    """
     name = source.item_class
     # Derived goods without a lot number are named like their product, but are marked as a lot.
     is_named_product = source.source is None and is_product(name)

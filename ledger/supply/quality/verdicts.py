@@ -30,8 +30,8 @@ from ledger.supply.usage import catch_up
 
 
 def hold_unmatched(context: EventContext) -> None:
-    """Quarantines the organization's stock of each lot or product in an adverse event whose
-    quantity does not identify particular goods. The event's handler skips those quantities."""
+    """Quarantines the organization's whole stock of a lot or product if an event reports some of it
+    as unusable without identifying which goods. The rest of the event ignores those quantities."""
     action, rule, request = context.action, context.rule, context.request
     # These events must identify their goods, or a recall could not follow them.
     if is_export(action) or rule.who in {"dispenser", "manufacturer"} or rule.effect == "transform":
@@ -49,8 +49,8 @@ def hold_unmatched(context: EventContext) -> None:
 
 
 def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
-    """Returns True if the organization has goods of the quantity's lot, but they have serial
-    numbers or another unit, or are packed or in transit."""
+    """Returns True if `quantity` cannot be matched with particular goods: the organization has some
+    of that lot, but they have serial numbers or another unit, or are packed or in transit."""
     state, member, name = context.state, context.organization, quantity.item_class
     effect, lot, wanted = context.rule.effect, lot_of(state, name), millionths(quantity.amount)
     if lot is None or lot.amount is None or lot.unit != quantity.amount.unit:
@@ -75,7 +75,8 @@ def leaving_quarantine(context: EventContext) -> list[str]:
 
 
 def quarantined_sources(context: EventContext) -> list[str]:
-    """Returns the lots whose pending moves start in a member's quarantined stock."""
+    """Returns the lots that the current event moves out of stock that its custodian has
+    quarantined."""
     return [
         lot
         for lot, location in context.moves.sources()
@@ -96,7 +97,10 @@ def apply_verdict(context: EventContext) -> None:
 
 
 def _apply(context: EventContext, lots: list[str] | None, *, holds: bool) -> None:
-    """Applies the event's verdict or, if `lots` are given, their custodian's quarantine."""
+    """Places the quality hold on the event's goods if `holds` is true, and otherwise lifts it.
+
+    With `lots`, the hold is a custodian's quarantine that travels with the goods of those lots.
+    """
     bit = HELD_BY_CUSTODIAN if lots else HELD_BY_EVENT
     if not (lots and context.verdict == "hold"):
         _apply_to_amounts(context, lots, holds=holds)

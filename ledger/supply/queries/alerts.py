@@ -261,7 +261,8 @@ def _suspects(view: View, after: bytes) -> Found:
 
 
 def _verifications(view: View, after: bytes) -> Found:
-    """Yields the open requests to the member, and to the former members that it succeeds."""
+    """Yields an alert for each unanswered request to verify a pack that is addressed to the member,
+    or to a former member that it succeeds."""
     members = (view.member, *predecessors(view.state, view.member))
     for prefix in sorted(VERIFICATION_OPEN.prefix_for(organization_owner(it)) for it in members):
         if prefix < after[: len(prefix)]:

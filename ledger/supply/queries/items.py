@@ -130,9 +130,12 @@ def event(state: StateReader, number: int) -> EventEntry | None:
 def exports(
     state: StateReader, member: str, name: str, after: int = 0
 ) -> Iterator[tuple[int, Amount | None]]:
-    """Yields the numbers, above `after`, of the events in which `member` exported a lot or a
-    customer returned some of it, each with its unserialized amount. For an item that it has
-    exported, yields that one event."""
+    """Yields (event number, amount) for the exports of `name` by `member` after event `after`.
+
+    For a lot, these are the shipments to customers outside the consortium and their returns, each
+    with its amount of goods without serial numbers. For an item, it is the one event that exported
+    it, with None.
+    """
     if is_class(name):
         scans = [
             state.scan(table.prefix_for(name, member), table.key(name, member, after))
@@ -228,8 +231,12 @@ def shipments_between(
     limit: int,
     after: tuple[int, int] | None = None,
 ) -> tuple[tuple[int, ShipmentEntry], ...]:
-    """Like `overdue`, but only from `sender` and to `receiver`. An empty name matches any member.
-    Reads the index of the named members' open shipments, and nobody else's."""
+    """Returns up to `limit` shipments from `sender` to `receiver` that are still in transit and
+    were due before `at_ms`, earliest first.
+
+    An empty name matches any member. `after` is the (due time, number) of the last shipment on the
+    previous page.
+    """
     indexes = [
         {
             (table.decode(raw).number, int.from_bytes(key[-_NUMBER_BYTES:], "big"))

@@ -25,8 +25,12 @@ class BlockMissing(LookupError):  # noqa: N818 - named like the storage errors
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """The `items` and unserialized `amounts` directly inside `container`, or directly in the
-    shipment if that is empty. `events` has the numbers of the events that put them there."""
+    """One level of a shipment's contents: the `items`, and `amounts` without serial numbers, that
+    are directly inside `container`.
+
+    `container` is "" for the shipment's top level. `events` has the numbers of the events that put
+    the goods there.
+    """
 
     container: str
     items: tuple[str, ...]
@@ -43,7 +47,8 @@ class Manifest:
         self._shipping = shipping
 
     def loads(self) -> Iterator[Load]:
-        """Yields the shipment's own load, then those of its containers, outermost first."""
+        """Yields the shipment's top-level goods, then each container's contents, outermost
+        first."""
         action = self._action(self.event(self._shipping))
         items = (action.parent,) if action.parent else tuple(names_in(action.items))
         level = [Load("", items, () if action.parent else action.quantities, (self._shipping,))]
@@ -100,7 +105,8 @@ class Manifest:
         return False
 
     def _before(self, item: str) -> Iterator[tuple[int, EventEntry]]:
-        """Yields the effective events of `item` before the shipping, newest first."""
+        """Yields the events of `item` before the shipping event, newest first, omitting those that
+        were non-binding or have been reversed."""
         for number in numbers_before(self._state, item, self._history(item), self._shipping):
             if is_effective(event := self.event(number)):
                 yield number, event

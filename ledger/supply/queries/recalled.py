@@ -88,16 +88,19 @@ Place = Literal["unanswered", "held", "in_transit", "returned", "removed", "expo
 
 
 class Share(Record, frozen=True):
-    """The recalled goods of one unit that are in one kind of place."""
+    """How much of a recall's goods is in one kind of `place`, such as in transit or dispensed. Each
+    unit of measure has its own share."""
 
     place: Place
     amount: Amount
 
 
 class Overview(NamedTuple):
-    """The `progress` of each affected or acknowledging member, sorted by id, and the `distribution`
-    of the goods. `cut` is True if lots beyond `LOTS_READ_MAX` or units beyond `UNITS_MAX` were left
-    out."""
+    """The status of a recall: the `progress` of each member that is affected or has responded,
+    sorted by id, and where the goods are (`distribution`).
+
+    `cut` is True if lots beyond `LOTS_READ_MAX` or units beyond `UNITS_MAX` were left out.
+    """
 
     progress: tuple[Progress, ...]
     cut: bool
@@ -141,8 +144,11 @@ def covered_lots(
 def searched_lots(
     state: StateReader, recall: bytes, position: int = 0, after: str = ""
 ) -> Iterator[tuple[int, str, bool]]:
-    """Yields each result of `covered_lots` with True, and with False the wider classes that index
-    events whose lot is unknown: first `ANY_GOODS`, then each product before its first lot."""
+    """Yields (index, name, is_recalled) for each name under which a recall looks for dispensings.
+
+    These are the results of `covered_lots`, with True. An event whose lot is unknown is indexed
+    under its product or under `ANY_GOODS`, so those names are yielded too, with False.
+    """
     if position == 0 and after < ANY_GOODS:
         yield 0, ANY_GOODS, False
     entries = [(at, each.item_class) for at, each in covered(state, recall)]
@@ -198,7 +204,8 @@ def progress_of(state: StateReader, recall: bytes) -> Overview:
 def _place_of(
     goods: Inventory, manufacturer: str | None, answers: Mapping[str, AcknowledgementEntry | None]
 ) -> Place | None:
-    """Returns where goods are, or None if they count as the lots that were made from them."""
+    """Classifies where recalled goods are, such as "held" or "returned". Returns None for goods
+    that a transformation consumed, because the lots made from them are counted instead."""
     if goods.state != IN_HAND:
         return _PLACES.get(goods.state)
     if goods.member == manufacturer:
@@ -207,7 +214,8 @@ def _place_of(
 
 
 def quantity_of(state: StateReader, lots: Iterable[str]) -> Totals:
-    """Returns how much of the first `LOTS_READ_MAX` lots was commissioned, without packaging."""
+    """Returns the total commissioned quantity of `lots`, by unit. Skips lots that are only
+    packaging, and reads at most `LOTS_READ_MAX` lots."""
     sums: dict[str, int] = {}
     for name in islice(lots, LOTS_READ_MAX):
         lot = LOT.get(decoded(state), name)
@@ -242,8 +250,8 @@ def dispensings(
     after: DispensingCursor = BEGINNING,
     index: Table[DispensingEntry, str, str, int] = DISPENSING,
 ) -> DispensingsPage:
-    """Returns up to `limit` dispensings of recalled goods by `member`, one per event and lot.
-    With the `index` `EXPORT`, returns its exports instead."""
+    """Returns up to `limit` dispensings of recalled goods by `member`, one per event and lot. Pass
+    the table `EXPORT` as `index` to get the member's exports instead."""
     found: list[Dispensing] = []
     cursor = after
     recalled = {each.item_class for _, each in covered(state, recall)}
@@ -276,7 +284,8 @@ def dispensings(
 def _is_superseded(
     state: StateReader, index: Table[DispensingEntry, str, str, int], lot: str, captured: EventEntry
 ) -> bool:
-    """Returns True for a recording that was later accepted as binding, and is listed as that."""
+    """Returns True if `captured` is a non-binding event that was later captured again as binding.
+    Only the binding copy is listed, so that the dispensing does not appear twice."""
     view, member = decoded(state), captured.organization
     twin = EVENT_NUMBER.get(view, captured.event, organization_owner(member), True)
     if captured.binding or twin is None or index.get(view, lot, member, twin.number) is None:

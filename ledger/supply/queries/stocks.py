@@ -13,10 +13,8 @@ _NEVER_MS: Final = (1 << 63) - 1
 
 
 class Stock(NamedTuple):
-    """The total at one location across all lots with the same expiry and quality holds.
-
-    `cursor` sorts in the same order as the stocks: by expiry, then by location.
-    """
+    """The total of a product at one location, across all lots with the same expiry date and quality
+    holds. `cursor` is its sort key for paging: by expiry date, then by location."""
 
     cursor: str
     place: Inventory

@@ -152,7 +152,8 @@ class _Tracer:
         return found
 
     def _with_readings(self, steps: tuple[Step, ...]) -> Iterator[Step]:
-        """Yields the steps with their readings, until there are too many of those."""
+        """Yields the trace's `steps` with their temperature readings added. Stops before the total
+        would exceed `READINGS_LISTED_MAX` readings."""
         left = READINGS_LISTED_MAX
         for step in steps:
             event, action = step.event, None
