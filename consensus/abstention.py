@@ -50,9 +50,9 @@ class Abstention:
         """Handles a new latest block, `tip`, and returns whether this replica may vote again.
 
         If the validator set changed, the heights reported by peers are discarded and collected
-        again. No progress is lost by that: the old heights could not have ended the abstention
-        before the change, because one came from an honest validator that was at most one block
-        behind it.
+        again. This loses no progress. The discarded heights could not have ended the abstention
+        earlier, because one of them came from an honest validator that was at most one block behind
+        the change.
         """
         if before.validators != tip.validators:
             self._proven.clear()

@@ -94,7 +94,8 @@ class Ballots:
         )
 
     def prepared_view(self, member: str) -> int | None:
-        """Returns the highest view in which the stored votes of `member` show it as prepared."""
+        """Returns the highest view in which `member` had a prepared block, according to its stored
+        votes."""
         commit, change = self.vote(Commit, member), self.vote(ViewChange, member)
         views = [] if commit is None else [_view(commit)]
         if change and isinstance(change.message, ViewChange) and change.message.prepared:

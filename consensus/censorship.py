@@ -32,11 +32,11 @@ class WatchedTransaction(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class CommittedBlock:
-    """The contents and unused capacity of a committed block.
+    """A summary of a committed block, for judging whether it unfairly left out a transaction.
 
-    `received_s` maps (member, lane) to the latest local arrival time of an included transaction.
-    `weights` is the total weight included for each member, and `weight_max` is the weight of the
-    heaviest transaction.
+    `received_s` maps (member, lane) to the latest time at which such a transaction in the block
+    reached this node. `weights` is the total weight of each member's transactions in the block, and
+    `weight_max` is the weight of the heaviest transaction.
     """
 
     proposer: str
@@ -152,8 +152,9 @@ def _fits(transaction: WatchedTransaction, block: CommittedBlock) -> bool:
 
 
 def _latest_from(group: tuple[str, int], latest: Mapping[tuple[str, int], float]) -> float:
-    """Returns when the member's newest transaction in the block arrived at this node, considering
-    only those with the priority of `lane` or lower."""
+    """Returns the latest arrival time of a block's transactions from one member, counting only
+    those of a given lane or a lower priority. `group` is that (member, lane), and `latest` has the
+    block's latest arrival time for each such pair."""
     member, lane = group
     times = [at for (other, behind), at in latest.items() if other == member and behind >= lane]
     return max(times, default=float("-inf"))

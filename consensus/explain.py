@@ -71,9 +71,9 @@ class Explanation:
     """The reason that the current height is not decided yet.
 
     `waiting_for` is the next required step, `missing` the validators whose message for that step
-    has not arrived, and `needed` how many of them are required. `timer` fires at `timer_at`; it is
-    `none` if only peers or new work can cause progress. `abstains_until` is the height whose
-    certificate ends an abstention, once known.
+    has not arrived, and `needed` how many of them are required. `timer` names the next timeout,
+    which fires at `timer_at`, or is `none` if only peers or new transactions can cause progress.
+    `abstains_until` is the height whose certificate ends an abstention, once known.
     """
 
     me: str

@@ -78,8 +78,9 @@ def rules_out(record: VoteRecord, vote: Message) -> bool:
 def _is_missing(
     vote: PrePrepare | NewView | Prepare | Commit, latest: Any, known_from: int
 ) -> bool:
-    """Returns whether `vote` should be in the vote record but is not. `latest` is the recorded vote
-    of the same kind. Votes below the view `known_from` are not recorded, so they pass."""
+    """Returns whether `vote`, signed with this node's key, should be in the vote record but is not.
+    `latest` is the recorded vote of the same kind. The record says nothing about views below
+    `known_from`, so the result for those is False."""
     is_latest = latest is not None and (latest.view, latest.block_hash) == (
         vote.view,
         vote.block_hash,

@@ -78,8 +78,9 @@ class Peers:
         return self._status.get(member)
 
     def may_request_block(self, member: str, height: int, now: float) -> bool:
-        """Returns whether to decide `height` without a transaction because `member` is waiting
-        for it (rule 18). The limit keeps a Byzantine node from replacing primaries at will."""
+        """Returns whether to honor a request from `member` to decide `height` even without a
+        transaction, as an abstaining validator needs (rule 18). Requests are rate-limited, so that
+        a Byzantine node cannot use them to replace primaries at will."""
         period = self._block_requests.get(member)
         if period is None or now - period[0] >= REQUEST_PERIOD_S:
             period = self._block_requests[member] = (now, height)

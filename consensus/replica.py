@@ -1,4 +1,6 @@
-"""The PBFT replica: one height at a time, views within each height, and a sticky primary.
+"""The PBFT replica, which decides one height at a time, in one or more views per height.
+
+The same validator stays primary from one height to the next until it is replaced.
 
 Each input returns a list of effects, and `deadline` says when to call `on_timeout`. Rule numbers
 refer to docs/consensus.md.
@@ -342,8 +344,8 @@ class Replica:
         return self._apply_rules(now)
 
     def suspect_primary(self, primary: str, now: float) -> list[Effect]:
-        """Marks `primary` as censoring transactions, and requests a view change if it still
-        leads."""
+        """Marks `primary` as censoring transactions, and requests a view change if it is still the
+        primary."""
         self._suspected = primary
         return self._apply_rules(now)
 

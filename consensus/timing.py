@@ -15,10 +15,10 @@ class Timing:
 
     The view timeout starts at `base_s` and doubles with each view, up to `cap_s`. `idle_s` is how
     long an idle primary may be silent. `retransmit_s` is the retransmission interval (rule 11) and
-    the initial backoff, which grows to `backoff_s_max`. `response_s` spaces responses to one peer
-    about one decided height (rule 10). The primary sends a Status every `primary_status_s` and the
-    others every `status_s`. All send one `links_status_s` after a new connection, so that peers
-    stop relaying to them.
+    the initial backoff, which grows to `backoff_s_max`. `response_s` is the minimum time before the
+    same decided block is sent to a peer again (rule 10). The primary sends a Status every
+    `primary_status_s` and the others every `status_s`. All send one `links_status_s` after a new
+    connection, so that peers stop relaying to them.
     """
 
     base_s: float = 1.0

@@ -13,10 +13,9 @@ PROBLEMS_MAX: Final = 10
 
 
 def acknowledge(header: Segment, outcome: str, problems: Sequence[Problem], now_ms: int) -> bytes:
-    """Returns the ACK for the message with the MSH `header`, in that message's delimiters.
-
-    `outcome` is AA, AE or AR. The `problems` are warnings if it is AA, and errors otherwise.
-    """
+    """Returns the acknowledgment for the message with this `header` segment (MSH), using that
+    message's delimiters. `outcome` is AA (accepted), AE (error) or AR (rejected). `problems` are
+    reported as warnings for AA, and otherwise as errors."""
     encoding, is_accepted = header.encoding, outcome == "AA"
     if header.value(15) in ("AL", "SU" if is_accepted else "ER"):
         outcome = f"C{outcome[1]}"

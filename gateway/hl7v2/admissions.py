@@ -1,4 +1,4 @@
-"""Maps patients, visits, allergies and diagnoses (PID, MRG, PV1, AL1, IAM and DG1)."""
+"""Converts the HL7 v2 segments for patients, visits, allergies and diagnoses to FHIR."""
 
 from functools import partial
 from typing import Final
@@ -16,7 +16,8 @@ _WITHOUT_VISIT: Final = ("A28", "A31", "A60")
 
 
 def person(builder: Builder, group: Message, *, is_merge: bool) -> Person:
-    """Returns the person in `group`, which starts with a PID."""
+    """Returns the patient numbers and details in `group`, a run of segments that starts with a
+    patient identification (PID). With `is_merge`, also reads the patient's prior numbers."""
     pid = group.header
     numbers = _numbers(builder, pid, 3)
     prior = _numbers(builder, group.first("MRG"), 1) if is_merge else ()
@@ -66,7 +67,8 @@ def _numbers(builder: Builder, segment: Segment, position: int) -> tuple[Patient
 
 
 def add_admission(builder: Builder, message: Message) -> None:
-    """Adds the resources of an ADT message."""
+    """Adds to `builder` the visit, allergies, diagnoses and observations of an admission, discharge
+    or transfer (ADT) message."""
     trigger = message.trigger
     visit = message.first("PV1").value(19) or message.first("PID").value(18)
     encounter = None

@@ -25,7 +25,8 @@ DELETED: Final = object()
 
 
 class Builder:
-    """The state of one conversion. Raises `Rejected` if the message has no usable time."""
+    """Collects the FHIR resources and warnings while one HL7 v2 message is converted. The
+    constructor raises `Rejected` if the message has no usable time."""
 
     def __init__(self, message: Message, sender: Sender, zone: tzinfo) -> None:
         self.sender = sender
@@ -50,7 +51,8 @@ class Builder:
             self.warnings.append(problem)
 
     def each(self, segment: Segment, position: int, convert: Callable[[Field], Any]) -> list[Any]:
-        """Converts the repetitions of a field, and leaves out malformed ones with a warning."""
+        """Applies `convert` to each value of the repeating field at `position`. Malformed values
+        are left out with a warning."""
         values = [DELETED] if segment.is_null(position) else []
         for field in segment.repetitions(position):
             try:
@@ -83,13 +85,15 @@ class Builder:
         return found if isinstance(found, Moment) else None
 
     def past_moment(self, segment: Segment, position: int) -> Moment | None:
-        """Returns an event's time, or None if it is so far ahead that it would block updates."""
+        """Returns the event time in a field, or None if it is missing or over a day after the
+        message was sent. Such a time would make later updates look outdated."""
         found = self.moment(segment, position)
         is_ahead = found and self._sent and found.earliest > self._sent.latest + _AHEAD_MAX
         return None if is_ahead else found
 
     def time(self, segment: Segment, position: int) -> Any:
-        """Converts a field to a dateTime, which may be only a date."""
+        """Converts a field to a FHIR dateTime, which is only a date if the field has no time of
+        day."""
         if not datatypes.has_clock(segment.field(position)):
             return self.one(segment, position, datatypes.date)
         found = self.moment(segment, position)
@@ -112,13 +116,15 @@ class Builder:
         return period
 
     def numbered(self, *parts: str) -> str:
-        """Returns a key that also counts the earlier ones with the same parts in this message."""
+        """Returns a key by which later messages can find a resource: a hash of `parts` and of how
+        often they have occurred in this message, so that repeated segments get different keys."""
         key = key_of(*parts)
         self._counts[key] += 1
         return key_of(key, str(self._counts[key]))
 
     def converted(self, kind: str, key: str, elements: Element, **options: Any) -> Converted:
-        """Returns a resource without adding it. `options` are further fields of `Converted`."""
+        """Builds a `Converted` resource of the type `kind`, without adding it to the message's
+        results. `options` are further fields of `Converted`."""
         changes = {name: _pruned(value) for name, value in elements.items()}
         event_time = options.pop("event_time", None) or self._event_time
         return Converted(
@@ -141,7 +147,8 @@ class Builder:
     def add(
         self, source: Message, kind: str, key: str, elements: Element, **options: Any
     ) -> Element:
-        """Adds the resource that the segments `source` describe, and returns a reference to it."""
+        """Adds a resource of the type `kind` to the message's results, and returns a reference to
+        it. `source` has the segments that describe it, and `key` lets later messages update it."""
         key = key_of(kind, key)
         own = {"system": KEY_SYSTEM + self.sender.name, "value": key}
         elements = {**elements, "identifier": [own, *elements.get("identifier", ())]}
@@ -160,12 +167,13 @@ class Builder:
         return {"reference": new.placeholder}
 
     def resources(self) -> tuple[Converted, ...]:
-        """Returns what was added. Raises `Rejected` if any of it is not valid."""
+        """Returns the resources converted so far. Raises `Rejected` if one is not valid FHIR."""
         return tuple(check_valid(*each) for each in self._added.values())
 
 
 def _combined(first: Converted, second: Converted) -> Converted:
-    """Combines two segments with one key. The second wins, but all reactions are kept."""
+    """Merges two descriptions of the same resource in one message. Values in `second` win, but the
+    allergic reactions of both are kept."""
     changes = {name: it for name, it in first.changes.items() if name != "verificationStatus"}
     changes |= second.changes
     earlier, later = first.changes.get("reaction"), second.changes.get("reaction")
@@ -181,7 +189,8 @@ def key_of(*parts: str) -> str:
 
 
 def required(value: str, segment: Segment, position: int, name: str) -> str:
-    """Returns a part of a key. Raises `Rejected` if it is empty."""
+    """Returns `value`, a field such as an order number that later messages need to find the same
+    resource. Raises `Rejected`, calling the field `name`, if it is empty."""
     if not value:
         text = f"the {name} is missing, so later messages could not update this one; send it"
         raise Rejected(segment.problem("hl7v2.no_key", text, position))
@@ -189,7 +198,8 @@ def required(value: str, segment: Segment, position: int, name: str) -> str:
 
 
 def check_valid(converted: Converted, segment: Segment) -> Converted:
-    """Returns `converted`. Raises `Rejected` if FHIR cannot hold it without loss."""
+    """Returns `converted`, or raises `Rejected` for `segment` if it is not a valid FHIR
+    resource."""
     if validate(converted.resource) is not None:
         text = f"the segment does not yield a valid {converted.type}; check for overlong values"
         raise Rejected(segment.problem("hl7v2.invalid", text))
@@ -207,7 +217,7 @@ def is_restricted(segments: Iterable[Segment]) -> bool:
 
 
 def comment(group: Message) -> object:
-    """Returns the comments (NTE) in `group` as one text, since each is often one line."""
+    """Joins the comment segments (NTE) in `group` into one text, with a line for each."""
     lines = group.all("NTE")
     text = "\n".join(each.text(3, lines=True) for each in lines)
     return DELETED if not text.strip() and any(each.is_null(3) for each in lines) else text

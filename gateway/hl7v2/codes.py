@@ -4,7 +4,7 @@ from typing import Final
 
 
 def _table(**codes: str) -> dict[str, str]:
-    """Returns the FHIR code for each v2 code, given the v2 codes for each FHIR code."""
+    """Builds a table from HL7 v2 codes to FHIR codes, given the v2 codes for each FHIR code."""
     return {old: new.replace("_", "-") for new, olds in codes.items() for old in olds.split()}
 
 

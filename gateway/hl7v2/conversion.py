@@ -31,9 +31,10 @@ _COMMANDS: Final = {
 
 
 def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
-    """Converts `message`. A time without an offset is in `time_zone`.
+    """Converts an HL7 v2 message to FHIR resources. A time without an offset is in `time_zone`.
 
-    Raises `Rejected`: AR for an unsupported type or version, and AE for faulty content.
+    Raises `Rejected` with the acknowledgment code AR (rejected) for an unsupported message type or
+    version, and AE (error) for faulty content.
     """
     header = message.header
     kind = header.value(9)

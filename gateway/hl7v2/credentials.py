@@ -44,12 +44,14 @@ class Credentials:
         return self._context
 
     def is_pinned(self, fingerprint: bytes) -> bool:
-        """Returns whether a sender has the certificate with this SHA-256 hash. OpenSSL also accepts
-        the certificates that a sender has issued with its own."""
+        """Returns whether a sender is configured with the TLS certificate that has this SHA-256
+        hash. The TLS handshake is not enough, because OpenSSL also accepts any certificate signed
+        by a configured one."""
         return any(fingerprint == pinned for pinned, _ in self._known)
 
     def sender(self, fingerprint: bytes, application: str) -> Sender | None:
-        """Returns the sender with this certificate hash, which is empty without TLS, and MSH-3."""
+        """Returns the configured sender with this TLS certificate hash and sending `application`
+        name (MSH-3), or None. Without TLS, `fingerprint` is empty."""
         return self._known.get((fingerprint, application)) or self._known.get((fingerprint, None))
 
     def _change_times(self) -> list[int]:

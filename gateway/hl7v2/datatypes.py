@@ -27,7 +27,8 @@ _SPANS_S: Final = {8: 86_400, 10: 3_600, 12: 60}
 
 
 def moment(field: Field, zone: tzinfo) -> Moment:
-    """Converts a time (DTM or TS) of at least a day's precision. `zone` applies if it has none."""
+    """Returns the range of instants that an HL7 v2 timestamp can mean. It must give at least the
+    day. `zone` applies if it has no UTC offset."""
     found = _TIME.fullmatch(field.component())
     if found is None or len(found[1]) < _DAY:
         raise ValueError
@@ -42,14 +43,15 @@ def moment(field: Field, zone: tzinfo) -> Moment:
 
 
 def _with_offset(time: datetime) -> datetime:
-    """Replaces the zone with its offset, because Python compares times of one zone by the clock."""
+    """Returns `time` with a fixed UTC offset instead of a named zone. Python ignores the offset
+    when it compares two times in the same zone, which is wrong around daylight saving changes."""
     fixed = time.replace(tzinfo=timezone(time.utcoffset() or timedelta()))
     # Some zones once had offsets with seconds, which FHIR cannot express.
     return fixed.astimezone(UTC) if fault("instant", fixed.isoformat()) else fixed
 
 
 def date(field: Field) -> str:
-    """Converts the year, month and day of a time, as far as it has them."""
+    """Converts an HL7 v2 timestamp to a FHIR date, which may be only a year or a month."""
     found = _TIME.fullmatch(field.component())
     digits = found[1] if found else ""
     text = "-".join(filter(None, (digits[:4], digits[4:6], digits[6:_DAY])))
@@ -63,7 +65,7 @@ def has_clock(field: Field) -> bool:
 
 
 def number(text: str) -> Number:
-    """Converts an NM to JSON's notation, keeping all of its decimal places."""
+    """Converts an HL7 v2 numeric value to a JSON number, keeping all of its decimal places."""
     found = _NUMBER.fullmatch(text.strip()) if len(text) < NUMBER_TEXT_MAX else None
     if found is None:
         raise ValueError
@@ -90,7 +92,8 @@ def unit_name(unit: Field) -> str:
 
 
 def _has_exponent(unit: Field) -> bool:
-    """Returns whether the first delimiter is an unescaped power, as in `10^9/L` or `kg/m^2`."""
+    """Returns whether the first `^` in a unit marks an exponent, as in `10^9/L` or `kg/m^2`. It
+    normally separates a field's components, but some senders do not escape it."""
     return bool(unit.component(1).endswith(("10", "m")) and re.match(r"-?\d", unit.component(2)))
 
 
@@ -102,7 +105,7 @@ def quantity_range(low: str, high: str, unit: Field) -> Element:
 
 
 def concept(field: Field, local_systems: Mapping[str, str]) -> Element:
-    """Converts a coded value (CE, CWE or CNE) with its alternative codes."""
+    """Converts an HL7 v2 coded value, including its alternative codes, to a CodeableConcept."""
     codings = []
     for start in (1, 4, 10):
         code, display, name = (field.component(start + offset) for offset in range(3))
@@ -125,19 +128,19 @@ def label(field: Field) -> str:
 
 
 def identity(field: Field) -> str:
-    """Returns the code of a coded value, or else its text, for use in a key."""
+    """Returns the code of a coded value, or else its text, to recognize it in later messages."""
     return next(filter(None, map(field.component, (1, 4, 2, 5, 9))), "")
 
 
 def qualified_identity(field: Field) -> str:
-    """Returns `identity` with the code's system, or else its text. Without a system, many senders
-    use one code for all free text."""
+    """Returns `code|system` for a coded value, to recognize it in later messages. If it has no
+    system, its text is used instead, because many senders use one code for all free text."""
     name = identity(field)
     return name and f"{name}|{field.component(3) or field.component(2).casefold()}"
 
 
 def words(field: Field) -> str:
-    """Returns all components and subcomponents, separated by spaces."""
+    """Returns the text of all parts of `field`, with spaces in place of the HL7 v2 delimiters."""
     parts = re.split(
         f"[{re.escape(field.encoding.component + field.encoding.subcomponent)}]", field.raw
     )
@@ -152,7 +155,7 @@ def staff(field: Field) -> Element:
 
 
 def place(field: Field) -> str:
-    """Returns the ward, room and bed of a PL, or else its facility."""
+    """Returns the ward, room and bed in a patient location field, or else its facility."""
     ward = " ".join(filter(None, (field.component(position, 1) for position in (1, 2, 3))))
     return ward or field.component(4, 1)
 

@@ -1,8 +1,9 @@
-"""Remembers accepted messages, so that repeated and late ones change nothing.
+"""Remembers accepted HL7 v2 messages, so that repeated and late ones change nothing.
 
-The hash of each accepted message is also in a `gateway.mark` on the chain, from which a lost or
-restored database gets it back. A message that confirms what is stored makes no version, so only the
-database has its time. Without that, the intake still has the times in the resources.
+Each message's hash is stored in the gateway's database, and also on the chain in a `gateway.mark`
+action, from which it is recovered if the database is lost. The database also has the time of each
+record's latest event, because a message that only confirms stored content writes no new version. If
+those times are lost, the intake falls back on the times in the stored resources.
 """
 
 import hmac
@@ -38,9 +39,9 @@ SCHEMA: Final = Schema(
 
 
 class MessageHistory:
-    """The keyed hashes of accepted messages, and the time of the latest event of each record.
-    It is the block consumer of the gateway's marks. Methods that use the database block, and raise
-    `DatabaseProblem`."""
+    """Stores the keyed hashes of accepted messages, and the time of each record's latest event. As
+    a block consumer, it recovers missing hashes from the chain. Methods that use the database are
+    blocking, and can raise `DatabaseProblem`."""
 
     name = "messages"
     kinds: frozenset[type[Action]] = frozenset({GatewayMark})
@@ -58,8 +59,11 @@ class MessageHistory:
         return hmac.digest(self._hash_key, sender.encode() + b" " + data, "sha256")[:HASH_BYTES]
 
     def mark_for(self, message: bytes) -> GatewayMark:
-        """Encrypts the hash `message` with a new salt. Equal marks would link an attempt that
-        failed because of an erasure to the next one, which registers a new pseudonym."""
+        """Returns the ledger action that records the message hash `message` on the chain.
+
+        The hash is encrypted with a new salt each time. Otherwise, an attempt that failed because
+        the patient was erased could be linked to the retry, which registers a new pseudonym.
+        """
         salt = self._submitter.random(HASH_BYTES)
         return GatewayMark(salt + self._masked(salt, message))
 
@@ -71,7 +75,8 @@ class MessageHistory:
         return bool(self._own_marks(block))
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Stores the hashes that the database lacks. Usually, the intake has stored them."""
+        """Stores the message hashes that this gateway recorded in `block`, if the database lacks
+        them, as it does after a restore."""
 
         def store() -> None:
             hashes = (self._masked(it[:HASH_BYTES], it[HASH_BYTES:]) for it in marks)
@@ -94,7 +99,8 @@ class MessageHistory:
 
     def has(self, message: bytes, *, with_times: bool = False) -> bool:
         """Returns whether the message with the hash `message` is known to have been accepted. With
-        `with_times`, a hash that came back from the chain without its events does not count."""
+        `with_times`, a hash that was recovered from the chain does not count, because the message's
+        event times were not recovered with it."""
         with self._database.reading() as rows:
             select = "SELECT 1 FROM hl7_message WHERE message = ? AND has_times >= ?"
             return rows.one(select, (message, int(with_times))) is not None
@@ -102,10 +108,11 @@ class MessageHistory:
     def with_latest_time(
         self, record: bytes, stored: Resource, converted: Converted, now_ms: int
     ) -> Resource:
-        """Returns `stored`, the content of `record`, with the time of its latest known event.
+        """Returns `stored`, the content of `record`, marked with the time of the latest known event
+        about it, so that the caller can tell whether the new content `converted` is outdated.
 
-        A time that is over a day in the future does not count, unless that of `converted` is too.
-        Otherwise, one mistyped year would make every later message late.
+        A stored time over a day in the future is ignored, unless `converted` is that far ahead too.
+        Otherwise, one mistyped year would make every later message look outdated.
         """
         at = datetime.fromtimestamp((now_ms + DAY_MS) // 1_000, UTC)
         tomorrow = replace(converted, event_time=Moment(at, at), changes={})
@@ -124,7 +131,8 @@ class MessageHistory:
         return stored if is_older(latest, stored) else stamped(latest, stored)
 
     def add(self, message: bytes, events: Mapping[bytes, Converted]) -> None:
-        """Records an accepted message, which is the latest about the records in `events`."""
+        """Records the hash `message` as accepted. `events` maps record ids to the message's content
+        for them, whose times are stored as those of each record's latest event."""
         with self._database.writing() as rows:
             rows.run(
                 "INSERT INTO hl7_message VALUES (?, 1)"
@@ -140,7 +148,8 @@ class MessageHistory:
                 rows.run(insert, (tag, owner, times))
 
     def forget(self, owner: bytes, _category: bytes | None, record: bytes | None) -> None:
-        """Deletes the events of an erased `record`, or else all those of `owner`."""
+        """Deletes the stored event times of an erased `record`, or else of all records of
+        `owner`."""
         scope = "record = ?" if record else "owner = ?"
         with self._database.writing() as rows:
             delete = f"DELETE FROM hl7_event WHERE {scope}"  # noqa: S608 - our own text

@@ -1,6 +1,7 @@
-"""Finds a message's patient, and limits its changes to their Patient (docs/hl7v2.md).
+"""Finds the patient of an HL7 v2 message, and limits how it may change their Patient resource.
 
-The comparisons are those of FHIR writes. Functions that take a gateway block.
+Patients are compared by the same rules as in FHIR writes (see docs/hl7v2.md). Functions with a
+`gateway` parameter are blocking.
 """
 
 from collections.abc import Sequence
@@ -34,8 +35,8 @@ _FIELDS: Final = {"birthDate": 7, "gender": 8, "name": 5, "name.given": 5}
 
 
 class Known(NamedTuple):
-    """A known patient's Patient `record`. `is_retired` means that they were found by a number that
-    they no longer use."""
+    """A stored patient whom a message names. `record` is the id of their Patient resource.
+    `is_retired` means that they were found by a patient number that they no longer use."""
 
     record: bytes
     is_retired: bool
@@ -52,8 +53,9 @@ def another_person(elements: Sequence[str]) -> Rejected:
 def find_patient(
     gateway: Gateway, numbers: Sequence[PatientNumber], pid: Converted
 ) -> Known | None:
-    """Returns the patient who has or had `numbers`, or None. `pid` decides between patients who
-    share a number. Raises `Rejected` if it cannot, or if the numbers are those of two people."""
+    """Returns the patient who has or had the patient `numbers`, or None. If several share a number,
+    the details in `pid`, the message's Patient, select one. Raises `Rejected` if that fails, or if
+    the numbers belong to different people."""
     state = decoded(gateway.submitter.backend.store.state)
     found: dict[bytes, Known] = {}
     for number in numbers:
@@ -108,8 +110,9 @@ def is_own(gateway: Gateway, record: bytes) -> bool:
 
 
 def find_record(gateway: Gateway, converted: Converted, known: Known | None) -> bytes | None:
-    """Returns the record with the key of `converted`, or None. Raises `Rejected` if it belongs to
-    someone other than the patient `known`, who is None if they are new."""
+    """Returns the id of the stored record that `converted` updates, found by a key such as its
+    order number, or None. Raises `Rejected` if that record does not belong to the message's
+    patient, `known`, which is None for a new patient."""
     state = decoded(gateway.submitter.backend.store.state)
     ids = () if known is None else same_person(state, owner_of(known.record))
     key = (converted.type, converted.key_system, converted.key)
@@ -141,7 +144,8 @@ def descendants(gateway: Gateway, document: Converted, known: Known | None) -> s
 def _own_records(
     gateway: Gateway, state: DecodedState, key: tuple[str, str, str], owners: Sequence[bytes]
 ) -> list[bytes]:
-    """Returns the records of `owners` with the (type, system, value) `key`. `b""` is any owner."""
+    """Returns this organization's records about `owners` that match `key`, a (resource type,
+    identifier system, identifier value). The owner `b""` matches everyone."""
     index = gateway.record_index
     found = [record for owner in owners for record in index.own_with_identifier(*key, owner)]
     for record in found:
@@ -157,7 +161,8 @@ def _person_of(state: DecodedState, record: bytes) -> bytes:
 
 
 def differences(gateway: Gateway, record: bytes, pid: Converted) -> tuple[str, ...]:
-    """Returns the details in which `pid` contradicts the person of the Patient `record`."""
+    """Returns the details, such as `birthDate`, in which a message's Patient (`pid`) contradicts
+    the person whom the stored Patient `record` describes."""
     said = structs.replace(_details(pid.resource), numbers=())
     try:
         gateway.known_patients.check_matches_record(record, said)
@@ -175,10 +180,11 @@ def check_correction(before: Resource, after: Resource) -> None:
 def renumbering(
     gateway: Gateway, person: Person, patient: Resource, *, is_late: bool
 ) -> Person | None:
-    """Returns `person` with the numbers that an A40 or A47 changes in `patient`, or None.
+    """Works out how a merge (A40) or number change (A47) message changes the patient numbers of the
+    stored `patient`. Returns `person` with the numbers to apply, or None for no change.
 
-    A number that another Patient has stays there. A late message counts only if it brings a number
-    that is still unknown.
+    A number is never taken from another Patient. An outdated message (`is_late`) applies only if it
+    has a number that no Patient has yet.
     """
     details = _details(patient)
     held = (*details.numbers, *details.former)
@@ -190,7 +196,8 @@ def renumbering(
 
 
 def renumbered(patient: Resource, person: Person) -> Resource:
-    """Returns `patient` with the person's numbers in use, and their prior numbers marked as old."""
+    """Returns the Patient resource with the current patient numbers of `person` marked as in use,
+    and the prior ones as old."""
     found = {
         (each.get("system"), each.get("value")): each
         for resource in (person.patient.resource, patient)

@@ -1,7 +1,7 @@
 """Stores the content of HL7 v2 messages through the FHIR write path (docs/hl7v2.md).
 
-The intake finds and opens its organization's earlier versions as the record index does, without
-a log entry. Nothing of their content may reach an acknowledgment.
+To compare a message with what is stored, the intake decrypts its organization's own records without
+an access log entry. Their content must therefore never appear in an acknowledgment.
 """
 
 import hmac
@@ -103,7 +103,8 @@ class Intake:
 
 
 async def _file(new_filing: Callable[[], "_Filing"]) -> "_Filing":
-    """Runs a `_Filing`, and starts over if a concurrent write has changed what it looked up."""
+    """Stores a message's content for one person, using an attempt from `new_filing`. Starts a new
+    attempt if a concurrent write has changed the records that the last one looked up."""
     for _ in range(ATTEMPTS_MAX):
         filing = new_filing()
         try:
@@ -124,7 +125,8 @@ async def _file(new_filing: Callable[[], "_Filing"]) -> "_Filing":
 
 @dataclass(frozen=True, slots=True)
 class _Feed:
-    """Implements `Caller` for the message whose keyed hash is `digest`."""
+    """Takes the place of an HTTP request when the intake uses the FHIR write path. `digest` is the
+    keyed hash of the message being stored."""
 
     gateway: Gateway
     digest: bytes
@@ -141,8 +143,8 @@ class _Feed:
         return {IDEMPOTENCY_HEADER: self.digest.hex()}
 
     def may(self, permissions: str, resource_type: str) -> bool:  # noqa: ARG002
-        """Returns False, so that the writer never turns a new Patient into an update. The intake
-        decides that."""
+        """Denies every scope, so that the FHIR write path never turns the creation of a Patient
+        into an update of a known one. The intake makes that decision itself."""
         return False
 
     def permissions(self, state: StateReader) -> Permissions:
@@ -150,8 +152,9 @@ class _Feed:
         return Permissions(state, self.requester, submitter.member, submitter.next_block_ms())
 
     def random_for(self, entry: Entry, owner: bytes = b"") -> Random:
-        """Returns the same ids for a repeated message, so that the ledger accepts only one of two
-        transactions even if the gateway has lost the file of the pending one."""
+        """Returns a random source for new record ids that is seeded by the message. A repeated
+        message thus gets the same ids, and the ledger rejects the duplicate even if the gateway has
+        lost track of the first transaction."""
         named = fhir_json.canonical([entry.full_url, (entry.resource or {}).get("identifier")])
         return seeded(hmac.digest(self.digest, named + owner, "sha256"))
 
@@ -202,7 +205,8 @@ class _Filing:
         """The message's content for each record that has no later event."""
 
     async def run(self) -> bool:
-        """Returns False if someone else has registered the patient meanwhile."""
+        """Stores the message's content for this person. Returns False if the caller must start
+        over, because another write has registered the patient meanwhile."""
         gateway = self._gateway
         if not gateway.submitter.backend.can_commit():
             raise NoQuorum(submitted=False)  # The node may not even know what is stored.
@@ -238,12 +242,14 @@ class _Filing:
         return True
 
     async def was_overtaken(self) -> bool:
-        """Returns whether a registration, move or deletion has changed what the lookup found."""
+        """Returns whether a concurrent registration, move or deletion has changed which patient and
+        records the message refers to since this attempt looked them up."""
         await self._gateway.indexed()
         return self._found is not None and self._found != await self.feed.in_thread(self._look_up)
 
     def _look_up(self) -> tuple[Known | None, Known | None, dict[str, bytes]]:
-        """Returns the patient, another patient to merge into them, and records by placeholder."""
+        """Returns the message's stored patient, any other patient to merge into them, and the ids
+        of the stored records that the message concerns, by each resource's temporary URN."""
         person, gateway = self._person, self._gateway
         known = identity.find_patient(gateway, person.numbers, person.patient)
         other = identity.find_patient(gateway, person.prior, person.patient)
@@ -290,8 +296,9 @@ class _Filing:
                 after = before
 
     def _is_overruled(self, converted: Converted, references: Mapping[str, str]) -> bool:
-        """Returns whether the message only repeats content that a later FHIR update replaced. This
-        happens if it was delayed, or if its sender generated it again with different bytes."""
+        """Returns whether the message only repeats content that a later FHIR update has replaced.
+        This happens if the message was delayed, or if its sender generated it again with different
+        bytes."""
         event_ms = converted.event_time.earliest.timestamp() * 1_000
         return any(
             (event_ms <= edited_ms or stamped(converted, replaced) == replaced)
@@ -300,8 +307,8 @@ class _Filing:
         )
 
     def _addenda(self, known: Known | None) -> dict[str, bytes]:
-        """Returns the stored addenda and replacements of the restricted documents, by
-        reference, and notes that they inherit the restriction."""
+        """Returns the stored documents that append to or replace a restricted document in this
+        message, as record ids by FHIR reference. Also marks them to become restricted."""
         documents = [it for it in self._restricted_reports() if it.type == "DocumentReference"]
         names = {each.record: name for name, each in self._stored.items()}
         found = {
@@ -329,8 +336,8 @@ class _Filing:
         return {it for each in found if each for it in _results(each.resource)}
 
     def _omitted_results(self) -> dict[str, bytes]:
-        """Returns the stored results of restricted and canceled reports, by reference, unless the
-        message has them too."""
+        """Returns the stored Observations of this message's restricted or canceled reports that the
+        message does not repeat, as record ids by FHIR reference."""
         canceled = [it for it in self._conversion.resources if _is_canceled(it.changes)]
         results = self._stored_results(self._restricted_reports() + canceled)
         taken = {each.record for each in self._stored.values()}
@@ -342,7 +349,8 @@ class _Filing:
         }
 
     def _entries(self, known: Known | None) -> tuple[list[Entry], list[Converted]]:
-        """Returns the writes, and the resources for which the message is not late."""
+        """Returns the bundle entries that store the message, and the converted resources for which
+        no later event is known."""
         pid, stored = self._person.patient, self._stored
         references = {
             name: f"{each.resource['resourceType']}/{record_id(each.record)}"
@@ -375,8 +383,9 @@ class _Filing:
     def _canceled_results(
         self, report: Converted, writes: Mapping[str, Resource]
     ) -> dict[str, Resource]:
-        """Returns the results that a canceled report withdraws: the stored ones that it omits, or
-        those that a message from before the cancellation brings."""
+        """Returns the Observations to mark as canceled because their `report` is. These are its
+        stored results if this message cancels it, or this message's results if the message predates
+        a stored cancellation."""
         before = self._before(report) or {}
         if is_older(report, before):
             names = _results(report.changes) if _is_canceled(before) else []
@@ -398,7 +407,8 @@ class _Filing:
         return history.with_latest_time(stored.record, stored.resource, converted, now_ms)
 
     def _patient_writes(self, known: Known | None) -> tuple[dict[str, Resource], list[Converted]]:
-        """Returns the new version of the Patient, if any, and the PID unless it is outdated."""
+        """Returns the Patient resource to write, if any, by its temporary URN. Also returns a list
+        with the message's patient details if they count as the latest, or else an empty list."""
         person, is_master = self._person, self._sender.master
         pid, before = person.patient, self._before(person.patient)
         if person.prior and not is_master:

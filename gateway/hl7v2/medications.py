@@ -1,4 +1,4 @@
-"""Maps vaccinations and prescriptions (ORC, RXA, RXE, RXR and TQ1)."""
+"""Converts the HL7 v2 segments for vaccinations and prescriptions to FHIR."""
 
 from typing import Final
 
@@ -26,7 +26,7 @@ _DOSE_DETAILS: Final = {6: "Form", 19: "Total daily dose", 22: "Dose per"}
 
 
 def add_vaccinations(builder: Builder, message: Message) -> None:
-    """Adds the resources of a VXU message."""
+    """Adds to `builder` the Immunizations and Observations of a vaccination (VXU) message."""
     for order in message.split("ORC"):
         options = {"per_patient": True, "is_restricted": is_restricted(order.all("ORC"))}
         for group in order.split("RXA"):
@@ -84,7 +84,8 @@ def _vaccine_dose(builder: Builder, rxa: Segment) -> Element:
 
 
 def add_prescriptions(builder: Builder, message: Message) -> None:
-    """Adds the resources of an RDE message."""
+    """Adds to `builder` the MedicationRequests and Observations of a pharmacy order (RDE)
+    message."""
     if len(message.all("TQ1")) > _TIMINGS_MAX:
         text = f"the message has over {_TIMINGS_MAX} TQ1 segments; send it in several parts"
         raise Rejected(message.first("TQ1").problem("hl7v2.too_large", text))
@@ -134,7 +135,8 @@ def _add_prescription(builder: Builder, order: Message) -> None:
 
 
 def _dosages(builder: Builder, encoded: Message, orc: Segment) -> list[Element]:
-    """Returns one dosage for each timing. The first one has the dose, route and instructions."""
+    """Returns a FHIR Dosage for each timing segment (TQ1) of the pharmacy order `encoded`. Only the
+    first Dosage has the dose, route and instructions."""
     rxe = encoded.header
     timings = encoded.all("TQ1") or [encoded.first("TQ1")]
     dosages = [_timed_dosage(builder, each) for each in timings]

@@ -48,7 +48,8 @@ class Problem:
 
 
 class Rejected(Exception):  # noqa: N818 - completes "the message is ..."
-    """Rejects a message for its content (AE), or for its type, version or sender (AR)."""
+    """Raised to reject a message. The acknowledgment code is AE for faulty content, or AR for an
+    unsupported type, version or sender."""
 
     def __init__(self, problem: Problem, acknowledgment: Literal["AE", "AR"] = "AE") -> None:
         super().__init__(problem.code)
@@ -90,7 +91,7 @@ class Encoding:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Field:
-    """One repetition of a field."""
+    """One value of a field in a segment. A field can have several, called repetitions."""
 
     raw: str
     encoding: Encoding
@@ -110,7 +111,8 @@ class Field:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Segment:
-    """One line of a message. `sequence` counts the segments of this name; 0 means it is missing."""
+    """One line of a message, such as `PID|…`. `sequence` is its position among the segments with
+    the same name, from 1. It is 0 for the empty stand-in for a missing segment."""
 
     name: str
     fields: list[str]
@@ -158,12 +160,13 @@ class Message:
 
     @property
     def header(self) -> Segment:
-        """The first segment, which is the MSH of a whole message."""
+        """The first segment. In a whole message, this is the message header (MSH)."""
         return self.segments[0]
 
     @property
     def trigger(self) -> str:
-        """The trigger event, such as A01. Older senders name it only in the EVN segment."""
+        """The code of the event that caused the message, such as A01 for an admission. Older
+        senders give it only in the event segment (EVN)."""
         return self.header.value(9, 2) or self.first("EVN").value(1)
 
     def all(self, *names: str) -> list[Segment]:
@@ -175,7 +178,8 @@ class Message:
         return found[0] if found else Segment(name, [], self.header.encoding)
 
     def split(self, *names: str) -> list["Message"]:
-        """Splits the segments before each later one that has one of the `names`."""
+        """Splits the message into parts, starting a new part at each segment with one of the
+        `names`."""
         groups = [[self.header]]
         for segment in self.segments[1:]:
             if segment.name in names:
@@ -189,10 +193,11 @@ class Message:
 
 
 def read_header(data: bytes) -> Segment:
-    """Returns the MSH of any frame, to identify its sender and to acknowledge it.
+    """Returns the header segment (MSH) of a received message, even a malformed one, to identify the
+    sender and address the acknowledgment.
 
-    Each byte is read as one character (Latin-1), so that it can be echoed. If the frame does not
-    start with an MSH, all fields are empty.
+    Each byte is read as one character (Latin-1), so that it can be echoed. If `data` does not start
+    with a header, all fields are empty.
     """
     start = data[:HEADER_BYTES_MAX].removeprefix(codecs.BOM_UTF8).lstrip().decode("latin-1")
     if found := _HEADER.match(start):
@@ -204,7 +209,8 @@ def read_header(data: bytes) -> Segment:
 
 
 def parse(data: bytes, charset: str = "UTF-8") -> Message:
-    """Parses one message. `charset` is a key of `CHARSETS`, and applies if MSH-18 is empty.
+    """Parses one message. `charset` is a key of `CHARSETS`, and applies if the header (MSH-18)
+    names no character set.
 
     Raises `Rejected` if the message is malformed, too large or not in its character set.
     """

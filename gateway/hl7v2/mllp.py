@@ -1,7 +1,8 @@
 """Receives HL7 v2 messages over the Minimal Lower Layer Protocol (MLLP) and acknowledges them.
 
-A connection buffers little more than `HEAD_BYTES` of a frame. It reads the rest in its sender's
-turn, so memory depends on the number of configured senders and not on what clients send.
+A connection buffers little more than the first `HEAD_BYTES` of a message. Only one connection per
+sender reads further at a time, so memory use depends on the number of configured senders and not on
+what clients send.
 """
 
 import asyncio
@@ -188,7 +189,9 @@ class MllpServer:
     async def _handle(
         self, sender: Sender, header: Segment, data: bytes
     ) -> tuple[str, list[Problem]]:
-        """Returns AA, AE, AR or, if the sender must repeat the message, "", with the reasons."""
+        """Parses and stores one message. Returns the acknowledgment code and any warnings or
+        errors. The code is AA (accepted), AE (error), AR (rejected), or "" to send no
+        acknowledgment, so that the sender repeats the message."""
         if header.sequence and header.value(11) != "P" and not self._development:
             return "AR", [_NOT_PRODUCTION]
         try:

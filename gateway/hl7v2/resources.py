@@ -42,8 +42,8 @@ _ATTACHMENTS: Final = ("content.attachment", "presentedForm")
 
 
 class Moment(NamedTuple):
-    """The first and last instant that a time can mean. They differ for a time without seconds. If
-    the clocks changed at that local time, so do their UTC offsets."""
+    """The earliest and latest instant that an HL7 v2 timestamp can mean. They differ if it has no
+    seconds. They also have different UTC offsets if a daylight saving change makes it ambiguous."""
 
     earliest: datetime
     latest: datetime
@@ -94,7 +94,8 @@ class Converted:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Person:
-    """One PID segment. `numbers` come from PID-3, and `prior` from MRG-1 of an A40 or A47."""
+    """A patient as one message describes them. `numbers` are their current patient numbers, and
+    `prior` those that a merge (A40) or number change (A47) replaces."""
 
     numbers: tuple[PatientNumber, ...]
     prior: tuple[PatientNumber, ...]
@@ -106,7 +107,8 @@ class Conversion:
     """The content of one message. `event` is its type and trigger, such as `ADT^A01`.
 
     `persons` has one item, who owns all `resources`. There are two exceptions, both without
-    resources: an A40 can merge several pairs, and an ignored message has no person.
+    resources: a merge message (A40) can list several pairs of patients, and an ignored message has
+    no person.
     """
 
     event: str
@@ -122,11 +124,11 @@ def placeholder_of(digest: str) -> str:
 def apply(
     converted: Converted, stored: Resource | None, references: Mapping[str, str]
 ) -> dict[str, Resource]:
-    """Returns what must be written, by placeholder: the resource, and its Binaries that are new.
+    """Applies a message's changes (`converted`) to the `stored` version of a resource, if any.
 
-    The result is empty if the message changes nothing. `stored` is the current version, if any.
-    `references` maps the placeholder of each stored resource of the message, including the Patient,
-    to the reference that stored resources use for it, such as `Observation/ID`.
+    Returns the resource and its new Binaries, or nothing if the message changes nothing. They are
+    keyed by placeholder, the temporary URN that each resource has during conversion. `references`
+    maps the placeholders of already stored resources to real references, such as `Observation/ID`.
     """
     before = stored or {}
     urls = {each.get("id"): each.get("url") for _, each in objects_at(before, _ATTACHMENTS)}
@@ -153,9 +155,11 @@ def apply(
 
 
 def is_older(converted: Converted, stored: Resource) -> bool:
-    """Returns whether a later event than that of `converted` has already changed `stored`.
+    """Returns whether the message content `converted` is outdated, because a later event has
+    already changed `stored`.
 
-    A repeated message can have a new MSH-7, so the status decides between equal events.
+    A resent message can have a new sending time, so for equal event times the status decides: for
+    example, `preliminary` is older than `final`.
     """
     name = "docStatus" if converted.changes.get("status") in (None, "current") else "status"
     old, new = (_STAGES.get(str(each.get(name)), 0) for each in (stored, converted.changes))
@@ -184,7 +188,8 @@ def labeled(resource: Resource) -> Resource:
 
 
 def stamped(converted: Converted, resource: Resource) -> Resource:
-    """Returns `resource` with the times of `converted`."""
+    """Returns `resource` with extensions that record the event time and sending time of the message
+    that `converted` came from, so that older messages can be recognized later."""
     times = _times(converted)
     extensions = objects_at(resource, ("extension",))
     kept: list[Value] = [each for _, each in extensions if each.get("url") not in times]

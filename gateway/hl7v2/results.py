@@ -1,4 +1,4 @@
-"""Maps results and documents (OBR, OBX, NTE and TXA)."""
+"""Converts the HL7 v2 segments for test results and documents to FHIR."""
 
 import base64
 import hashlib
@@ -28,7 +28,8 @@ _SIGNATURES: Final = ("JVBER", "iVBOR", "/9j/", "R0lGOD", "SUkq", "TU0A", "e1xyd
 
 
 def with_joined_files(message: Message) -> Message:
-    """Returns `message` with one OBX for each Base64 file that is split across several."""
+    """Returns `message` with split files reassembled. Senders may split a large Base64 file across
+    several observation segments (OBX), which this function replaces with one."""
     segments: list[Segment] = []
     parts: dict[int, list[str]] = {}
     start, first = None, message.header
@@ -53,8 +54,12 @@ def _with_value(obx: Segment, value: str) -> Segment:
 
 
 def _next_part(first: Segment, last: str, obx: Segment) -> str:
-    """Returns the data with which `obx` continues the file in `first`, or "" if it does not.
-    `last` is the preceding part. HL7 does not mark a continuation, so the data must show it."""
+    """Returns the next piece of a Base64 file that is split across observation segments (OBX), or
+    "" if `obx` does not continue the file.
+
+    `first` is the segment that starts the file, and `last` is the previous piece. HL7 v2 does not
+    mark continuations, so they are inferred from matching fields and from the data.
+    """
     if obx.name != "OBX" or any(obx.raw(each) != first.raw(each) for each in (2, 3, 11)):
         return ""
     *head, data = obx.raw(5).split(obx.encoding.component, 4)
@@ -68,7 +73,7 @@ def _next_part(first: Segment, last: str, obx: Segment) -> str:
 
 
 def add_reports(builder: Builder, message: Message) -> None:
-    """Adds the resources of an ORU message."""
+    """Adds to `builder` the DiagnosticReports and Observations of a results (ORU) message."""
     for order in message.split("ORC"):
         orc, restricted = order.first("ORC"), is_restricted(order.all("ORC", "TXA"))
         own, requested = _order_number(orc, 3), _order_number(orc, 2)
@@ -128,8 +133,9 @@ def _add_report(
 def add_observations(
     builder: Builder, group: Message, parent: str, shared: Element, **options: Any
 ) -> None:
-    """Adds the OBX segments that belong to no report. `parent` is the key of what they do belong
-    to, and `shared` has the elements that they have in common."""
+    """Adds to `builder` the observation segments (OBX) in `group` that are not part of a report, as
+    Observations or, for files, DocumentReferences. `parent` is the key of the visit, vaccination or
+    order that they belong to, if any. `shared` has elements for all of the Observations."""
     for each in _results(group):
         obx = each.header
         key = key_of(parent, obx.value(14))
@@ -144,7 +150,8 @@ def add_observations(
 
 
 def _results(group: Message) -> Iterator[Message]:
-    """Yields each OBX with its comments. Consecutive lines of one text are one result."""
+    """Yields each observation segment (OBX) in `group` with its comment segments. Consecutive
+    segments that hold the lines of one text are yielded together."""
 
     def same_text(result: Message) -> object:
         obx = result.header
@@ -203,7 +210,8 @@ def _text(group: Message) -> str:
 
 
 def _typed_value(builder: Builder, obx: Segment, kind: str) -> Element:
-    """Converts OBX-5. Raises `ValueError` if that would lose any part of it."""
+    """Converts an observation's value (OBX-5) of the HL7 v2 data type `kind` to a FHIR `value[x]`
+    element. Raises `ValueError` if that would lose any part of the value."""
     field, unit = obx.field(5), obx.field(6)
     count = field.raw.rstrip(field.encoding.component).count(field.encoding.component) + 1
     if kind == "NM":
@@ -225,7 +233,8 @@ def _typed_value(builder: Builder, obx: Segment, kind: str) -> Element:
 
 
 def add_document(builder: Builder, message: Message) -> None:
-    """Adds the document of an MDM message. Its text is the first attachment."""
+    """Adds to `builder` a DocumentReference for a medical document (MDM) message. The message's
+    text lines and each embedded file become Binaries that it links to, with the text first."""
     txa = message.first("TXA")
     (number, key), (parent, parent_key) = _document_number(txa, 12), _document_number(txa, 13)
     required(number, txa, 12, "document number")
@@ -264,13 +273,15 @@ def add_document(builder: Builder, message: Message) -> None:
 
 
 def _document_number(txa: Segment, position: int) -> tuple[str, str]:
-    """Returns a document's number, which may be empty, and its key."""
+    """Returns the document number in a field of the document header segment (TXA), which may be
+    empty, and a hash by which later messages find the same document."""
     parts = [txa.value(position, each) for each in (1, 2, 3)]
     return identity(txa.field(position)) or parts[2], key_of(*parts)
 
 
 class _Files:
-    """The Binaries of the resource with the key `owner`, and its attachments that link to them."""
+    """Collects the files embedded in a report or document, whose key is `owner`. Each file becomes
+    a Binary, and a FHIR Attachment element that links to it."""
 
     def __init__(self, builder: Builder, owner: str) -> None:
         self.binaries: dict[str, Element] = {}
@@ -280,7 +291,8 @@ class _Files:
         self._sequences: set[int] = set()
 
     def add(self, obx: Segment) -> bool:
-        """Attaches the encapsulated data in `obx`. Returns false if it has none that is valid."""
+        """Collects the files embedded in an observation segment. Returns False if it has no valid
+        ones."""
         if obx.value(2) != "ED":
             return False
         try:
@@ -299,7 +311,8 @@ class _Files:
         return True
 
     def covers(self, group: Message) -> bool:
-        """Returns whether the comments in `group` belong to no Observation."""
+        """Returns whether the comments in `group` belong on the report instead of an Observation,
+        because they precede the first result or follow an embedded file."""
         return group.header.name != "OBX" or group.header.sequence in self._sequences
 
     def attach(self, media_type: str, data: bytes, title: str, position: int) -> None:
@@ -318,7 +331,8 @@ class _Files:
     def add_document(
         self, source: Message, elements: Element, *, is_addendum: bool = False, **options: Any
     ) -> None:
-        """Adds the DocumentReference for these files. Without files, its stored content stays."""
+        """Adds a DocumentReference for the collected files to the message's resources. If there are
+        no files, a stored document keeps its existing content."""
         content = [
             {"id": ADDENDUM + each["id"] if is_addendum else None, "attachment": each}
             for each in self.attachments
@@ -330,7 +344,8 @@ class _Files:
 
 
 def _decoded(field: Field) -> tuple[str, bytes]:
-    """Returns the media type and bytes of an ED. Raises `ValueError` if it is malformed."""
+    """Returns the media type and bytes of a file that is embedded in a field (data type ED). Raises
+    `ValueError` if it is malformed."""
     encoding = field.component(4).lower()
     text = field.encoding.unescape(field.raw.split(field.encoding.component, 4)[-1])
     if encoding == "base64":

@@ -26,7 +26,8 @@ class Traffic(Collector):
         }
 
     def count(self, sender: str, outcome: str, code: str, control_id: str, now_ms: int) -> None:
-        """Records a message. `outcome` is AA, AE, AR or "" for no ACK, and `code` the reason."""
+        """Counts a message from `sender`. `outcome` is its acknowledgment code: AA (accepted), AE
+        (error), AR (rejected), or "" if none was sent. `code` is the error code, if any."""
         self._counts[sender, outcome] += 1
         self._last_ms[sender] = now_ms
         if outcome != "AA":

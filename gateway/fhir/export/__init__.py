@@ -1,1 +1,1 @@
-"""Bulk Data export (`$export`), which keeps no files and decides again on each download."""
+"""Bulk export (`$export`). It stores no files, and checks consents again on each download."""

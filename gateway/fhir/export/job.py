@@ -1,6 +1,7 @@
 """Runs an export job: selects patients, logs the accesses, and sorts their records into files.
 
-A record's type and references are content, so the job decrypts each record once. It keeps none.
+A record's type and references are encrypted, so the job decrypts each record once to learn them. It
+does not keep the plaintext.
 """
 
 import asyncio
@@ -144,8 +145,13 @@ class _Run:
         return batch
 
     def _plans(self, permissions: Permissions, patient: bytes) -> list[tuple[ReadPlan, int]]:
-        """Returns the read plan and current version of each of a patient's records, or nothing if
-        none has changed. The unchanged ones are needed to find the patient's Patient record."""
+        """Returns a read plan and the current version number for each exportable record of
+        `patient`.
+
+        The list is empty if no record has changed or become readable since the export's `_since`
+        time. Otherwise it includes unchanged records, because the Patient resource may be among
+        them.
+        """
         if not is_included(self._job, permissions, patient):
             return []
         if permissions.widened_ms(patient) > self._since_ms:

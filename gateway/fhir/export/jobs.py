@@ -1,4 +1,4 @@
-"""The export jobs in memory. Each listed service has at most one, and a restart ends them all."""
+"""Keeps bulk export jobs in memory. A service has at most one, and a restart ends them all."""
 
 import asyncio
 import struct
@@ -21,7 +21,8 @@ _LINE: Final = struct.Struct("16sI24s")
 
 
 class File:
-    """The record versions that a download opens, by owner."""
+    """One file of a bulk export. It only lists record versions, by owner, which are decrypted when
+    the file is downloaded."""
 
     def __init__(self) -> None:
         self.owners: dict[bytes, bytearray] = {}
@@ -37,8 +38,8 @@ class File:
 
 @dataclass(slots=True, repr=False)
 class Job:
-    """One export. `url` is the request that started it, and `at_ms` the block time up to which it
-    has every change. `files` are named by resource type, or `deleted`."""
+    """One bulk export. `url` is the request that started it. It includes every change up to the
+    block time `at_ms`. Each of its `files` is named after a resource type, or `deleted`."""
 
     id: str
     requester: Requester
@@ -63,13 +64,14 @@ class Job:
     notices: list[Issue] = field(default_factory=list)
 
     def rank(self, named: bytes) -> str:
-        """Returns a sort key for an owner or record that hides its order on the chain."""
+        """Returns a sort key for the owner ID or record ID `named`. The key is a hash, so that the
+        order of an export's lines does not reveal the order of the IDs on the chain."""
         return hashed(self.key, named.hex())
 
 
 class Exports:
-    """The services that may export, each with its purpose, and their jobs. Runs in the event
-    loop."""
+    """Tracks the running and finished bulk export jobs. `purposes` maps each service that may
+    export to its purpose of use. Use this class from the event loop."""
 
     def __init__(self, purposes: Mapping[bytes, Purpose], clock: Clock) -> None:
         self.purposes = purposes
@@ -81,7 +83,7 @@ class Exports:
         return job if job is not None and self._clock.wall_ms() < job.ends_ms else None
 
     def start(self, job: Job, work: Coroutine[None, None, None]) -> None:
-        """Runs `work` for `job`, which replaces the service's earlier one."""
+        """Runs the coroutine `work` for `job`, and ends any earlier job of the same service."""
         self.end(job.requester.principal)
         self._jobs[job.requester.principal] = job, asyncio.create_task(work)
 

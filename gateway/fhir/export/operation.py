@@ -1,4 +1,4 @@
-"""The requests of Bulk Data Access 2.0: starting an export, its status, its files and its end."""
+"""Handles the requests that start, poll, download and cancel an export (Bulk Data 2.0)."""
 
 import hmac
 import re
@@ -91,8 +91,8 @@ def _types(context: RequestContext, named: str | None) -> frozenset[str]:
 
 
 async def status(context: RequestContext) -> web.Response:
-    """Returns a job's progress, failure or manifest. The manifest has no counts, because a
-    revocation would make them wrong."""
+    """Returns an export job's progress, its failure or, once it is done, its list of files. The
+    list has no resource counts, because a later revocation of consent would make them wrong."""
     job = _job(context)
     if not job.is_complete:
         return web.Response(status=202, headers={**_RETRY, "X-Progress": job.progress})
@@ -165,7 +165,8 @@ class _Files:
         return chain.from_iterable(map(file.lines, owners))
 
     async def resources(self, file: File) -> AsyncIterator[bytes]:
-        """Yields the lines that may still be exported. Raises if a record cannot be decrypted."""
+        """Yields the resources of an export file as NDJSON, except those whose export is no longer
+        permitted. Raises an error if a record cannot be decrypted."""
         context, job, lines = self._context, self._job, await self._lines(file)
         waiting: list[Listed] = []
         while waiting := [*waiting, *islice(lines, PAGE - len(waiting))]:
@@ -190,7 +191,8 @@ class _Files:
         return {"resourceType": "Bundle", "type": "transaction", "entry": [entry]}
 
     def _linked(self, resource: Resource, record: bytes) -> Resource:
-        """Links each further Patient of a person, such as another hospital's, to the first."""
+        """Adds a `seealso` link to a Patient resource that is not the person's main one in this
+        export. A person can have several, such as one from each hospital."""
         first = self._job.patients.get(owner_of(record), record)
         if resource["resourceType"] != "Patient" or first == record:
             return resource
@@ -199,7 +201,8 @@ class _Files:
         return {**resource, "link": [*(links if isinstance(links, list) else ()), link]}
 
     async def errors(self) -> AsyncIterator[bytes]:
-        """Yields an OperationOutcome for each notice, and for each record that did not open."""
+        """Yields the export's error file: an OperationOutcome for each of the job's warnings, and
+        for each record that could not be decrypted."""
         yield b"".join(canonical(outcome([each])) + b"\n" for each in self._job.notices)
         for issue, file in self._job.omitted.items():
             lines = await self._lines(file)

@@ -1,4 +1,5 @@
-"""Removes the data that links a resource to the chain. Its content still identifies people."""
+"""Removes from research exports the data that would link a resource to the chain, such as ledger
+ids. The result is not anonymous, because the clinical content still identifies people."""
 
 import hmac
 import re
@@ -37,7 +38,8 @@ class Pseudonymizer:
     owner: bytes
 
     def apply(self, value: Value) -> Value:
-        """Returns `value` for a research file, or None if nothing is left of it."""
+        """Returns the JSON `value` with ledger ids hashed, and without Medlock's extensions or
+        copies of resources built from the ledger. Returns None if nothing is left."""
         if isinstance(value, str):
             return _HEX.sub(self._hex, _BASE64.sub(self._base64, value))
         if not isinstance(value, dict):
@@ -80,7 +82,8 @@ class Pseudonymizer:
         return self._replaced(found[1], starts) or found[0]
 
     def _replaced(self, text: str, starts: Iterable[bytes]) -> str | None:
-        """Returns the hash of `text` if one of `starts` begins with an owner on the chain."""
+        """Returns a keyed hash to replace `text` if it contains a ledger id, or else None. `starts`
+        are possible decodings of `text`. One is an id if it begins with a known owner ID."""
         for named in (each[:OWNER_BYTES] for each in starts):
             if named == self.owner or queries.organization_of_owner(self.state, named):
                 return hashed(self.key, text)
@@ -92,7 +95,8 @@ class Pseudonymizer:
 
 
 def _decoded(data: str) -> str | None:
-    """Returns an attachment's bytes as text, or None if `data` is not one, as in SampledData."""
+    """Decodes the base64 in a `data` element as text. Returns None if it is not base64, as in
+    FHIR's SampledData type."""
     try:
         return b64decode("".join(data.split()), validate=True).decode("latin-1")
     except ValueError:

@@ -63,8 +63,9 @@ def ledger_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
 
 
 def readable_id(context: RequestContext, resource_type: str, fhir_id: str) -> str:
-    """Resolves an id like `ledger_id`, but hides a record that the caller may not read, because the
-    id reveals its type. A Patient can always be looked up, as by number."""
+    """Returns the ledger id for the client-assigned id `fhir_id`, or `fhir_id` itself if the caller
+    may not read the record, because a match would reveal the record's type. The id of a Patient
+    always resolves, just as a lookup by patient number does."""
     found = ledger_id(context.gateway, resource_type, fhir_id)
     if found == fhir_id or resource_type == "Patient":
         return found
@@ -72,7 +73,8 @@ def readable_id(context: RequestContext, resource_type: str, fhir_id: str) -> st
 
 
 def records_of(gateway: Gateway, names: Iterable[Name]) -> dict[Name, list[bytes]]:
-    """Returns every record that has had each of `names`, omitting unused names. Blocking."""
+    """Maps each (resource type, client-assigned id) in `names` to the records that have had it,
+    including deleted ones. Unused names are omitted. Blocking."""
     named = {_suffix(gateway, *each): each for each in names}
     found: dict[Name, list[bytes]] = {}
     for record in gateway.record_index.with_suffix(list(named)) if named else ():
@@ -96,8 +98,12 @@ def new_names(entries: Sequence[Entry]) -> dict[Name, Entry]:
 
 
 def check_unused(gateway: Gateway, named: Mapping[Name, Entry]) -> dict[Name, list[bytes]]:
-    """Returns the deleted records that had the new ids. Raises `FhirProblem` (410) for the ids of
-    erased records, and `Rejected` if a concurrent request has taken one. Does blocking I/O."""
+    """Checks that the client-assigned ids in `named` are available for new resources, and returns
+    the deleted records that once had them. Blocking.
+
+    Raises `FhirProblem` (410) if an id belonged to an erased record, and `Rejected` if a concurrent
+    request has taken one.
+    """
     if not named:
         return {}
     state = decoded(gateway.submitter.backend.store.state)
@@ -128,7 +134,8 @@ def check_unused(gateway: Gateway, named: Mapping[Name, Entry]) -> dict[Name, li
 
 
 def _outlives_patient(gateway: Gateway, alias: bytes) -> bool:
-    """Returns whether an erasure has removed the Patient behind `alias`, but not the alias."""
+    """Returns whether the record `alias` still exists although its Patient has been erased. An
+    import writes such a record to give an already known Patient another client-assigned id."""
     state = decoded(gateway.submitter.backend.store.state)
     owners = same_person(state, owner_of(alias))
     patients = (record for each in owners for record, _ in gateway.vault.patients_of(each))
@@ -230,7 +237,8 @@ def resolve_references(context: RequestContext, entries: Sequence[Entry]) -> lis
 
 
 def _target_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
-    """Resolves an id like `ledger_id`, or else to the Patient who has it as an alias."""
+    """Returns the ledger id for a reference's client-assigned id, or `fhir_id` if it is unknown.
+    Also finds a Patient to whom an import has given `fhir_id` as an additional id."""
     found = ledger_id(gateway, resource_type, fhir_id)
     if found != fhir_id or resource_type != "Patient" or not is_client_id(fhir_id):
         return found

@@ -1,4 +1,5 @@
-"""Searches that name other entries of their transaction, as `subject=urn:uuid:…` does."""
+"""Runs the searches of conditional requests in a FHIR transaction. Such a search can refer to
+another entry of the same bundle, as in `subject=urn:uuid:…`."""
 
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -35,8 +36,11 @@ async def match_entries(
     conditions: Mapping[Lookup, Entry],
     people: People,
 ) -> _Found:
-    """Returns the ids that match each condition, after resolving the entries that it names.
-    `conditions` maps each one to its entry. Raises `FhirProblem` if they form a circle."""
+    """Runs the search of each conditional request in a bundle, and returns the matching ids.
+
+    `conditions` maps each search to its entry. A search that refers to another entry runs after
+    that entry's own search. Raises `FhirProblem` if such references form a cycle.
+    """
     names, found = EntryNames(entries), dict[Lookup, Sequence[str]]()
 
     def target(source: Entry, name: str) -> str | None:
@@ -86,8 +90,9 @@ def _stored_target(entry: Entry, found: _Found, people: People) -> str:
 
 
 def with_ids(search: Lookup, names: EntryNames, target: Callable[[str], str | None]) -> Lookup:
-    """Returns `search` with each value of a reference parameter replaced by its `target`, if it
-    has one. Other values stay, because an identifier is often the same URN as a fullUrl."""
+    """Returns `search` with its references to bundle entries replaced by the `Type/id` that the
+    function `target` returns for them. Only reference parameters change, because an identifier
+    often has the same URN as an entry's fullUrl."""
     pairs = decode_pairs(search.query)
 
     def resolved(value: str, types: set[str]) -> str:

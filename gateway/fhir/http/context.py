@@ -53,14 +53,17 @@ Resource = dict[str, Value]
 
 
 class OmittedRecords:
-    """Tracks the records left out of a search result because they could not be read.
+    """Collects the reasons why a search result may be incomplete, to report them as warnings.
 
-    A record may be corrupt, or its author's node may be down. The search then returns the other
-    records with a warning. `undecided` is true if some consents have not been evaluated yet, and
-    `unconfirmed` if the node may have missed a revocation. `unopened` is true if the patient whom a
-    search describes may have records that this gateway has not indexed. `joined` is true if it
-    names a pseudonym whose records move to another one, and `unmoved` if it names that other one
-    while records are left behind. `changed` is true if earlier pages are out of date.
+    It lists the records that could not be read, for example because they are corrupt or their
+    author's node is down. It also has these flags:
+
+    - `undecided`: some consents have not been evaluated yet.
+    - `unconfirmed`: the node may have missed the revocation of a consent.
+    - `unopened`: the patient may have records that this gateway has not indexed.
+    - `joined`: the search names a pseudonym whose records a join moves to another pseudonym.
+    - `unmoved`: the search names a join's destination, and some records have not arrived yet.
+    - `changed`: earlier pages of the result are out of date.
     """
 
     def __init__(self) -> None:
@@ -160,8 +163,9 @@ class RequestContext:
     """A FHIR request with validated headers. `requester` is the caller and their purpose of use. If
     `entry` is set, the query and body come from that bundle entry.
 
-    `searchable` lists the groups of patients' records that `view` includes. A person starts with
-    none, and a service with None, which means all that it may read.
+    `searchable` lists the groups of patient records that this request may search. For a human
+    caller, it is empty until an access has been logged. For a service, it starts as None, which
+    means everything that the service may read.
     """
 
     call: Call
@@ -246,8 +250,9 @@ class RequestContext:
         return await self.gateway.reader.versions(self.requester, versions)
 
     async def pseudonyms(self, patients: Collection[bytes]) -> tuple[bytes, ...]:
-        """Returns `patients` with those who were merged with them, and notes joins in `omitted`.
-        Call it before fetching their records, because a join can finish moving them in between."""
+        """Returns the pseudonyms in `patients`, plus all those that were merged with them. If a
+        join moves their records, the response gets a warning. Call this before fetching the
+        records, or a join that finishes in between would go unnoticed."""
         if self.requester.is_app and not all(map(self.requester.may_ask_about, patients)):
             return tuple(patients)  # Even a warning would reveal something about another patient.
 
@@ -276,8 +281,9 @@ class RequestContext:
         return self if self.searchable is None and not failed else replace(self, searchable=groups)
 
     async def confirm_consents(self) -> None:
-        """Prepares a search that is not logged, and so is not decided by the ledger. Unless the
-        node confirms that it has every revocation, `view` omits the records that need a consent."""
+        """Checks that this node is up to date, before a search that writes no access log entry. The
+        ledger does not check consents for such a search, so if the node may have missed a
+        revocation, the search omits all records that need a consent."""
         # Break-glass access must work without a quorum.
         if self.requester.purpose != EMERGENCY_PURPOSE and not self.omitted.unconfirmed:
             self.omitted.unconfirmed = not await self.call.is_current()
@@ -301,8 +307,9 @@ class RequestContext:
             yield view.written_by(own, with_public=True) if self.omitted.unconfirmed else view
 
     def random_for(self, entry: Entry, owner: bytes = b"") -> Random:
-        """Returns the source of ids for what `entry` creates. With an idempotency key, a caller who
-        repeats the entry gets the same ids, which the ledger accepts only once."""
+        """Returns the random source for the ids of what the bundle `entry` creates. If the request
+        has an idempotency key, repeating it yields the same ids, which the ledger accepts only
+        once."""
         key = self.request.headers.get(IDEMPOTENCY_HEADER)
         if not key:
             return self.gateway.submitter.random
@@ -325,13 +332,14 @@ class RequestContext:
 
     @property
     def warning_header(self) -> dict[str, str]:
-        """The emergency warning as a header, because a single resource has no place for it."""
+        """For break-glass access, the HTTP header warning that only part of the patient's records
+        is visible. Unlike a Bundle, a single resource has no place for a warning."""
         is_emergency = self.requester.purpose == EMERGENCY_PURPOSE
         return {"Medlock-Warning": "search.emergency"} if is_emergency else {}
 
     def warnings(self) -> Iterator[Issue]:
-        """Yields the warnings for a list of results. The one for emergencies is always given, so it
-        does not reveal whether anything is hidden."""
+        """Yields warnings that a list of results may be incomplete. Break-glass access always gets
+        one, so that the warning does not reveal whether any record is actually hidden."""
         if self.requester.purpose == EMERGENCY_PURPOSE:
             text = "only part of the record was searched, so there may be more than these results"
             fix = "ask the patient, a relative or the patient's hospital"

@@ -121,7 +121,8 @@ _READS: Final[Mapping[type[ReadError], tuple[int, IssueType, str, str]]] = Mappi
 
 
 def ledger_only(expression: str) -> FhirProblem:
-    """Returns the error (405) for writing a Consent, AuditEvent or Provenance of the ledger."""
+    """Returns the error (405) for an attempt to write a Consent, AuditEvent or Provenance that is
+    built from ledger entries, and so is read-only."""
     text = "the id, scope, policy or observer is reserved for the ledger's read-only resources"
     fix = "to store another system's resource, create it without the reserved value"
     return problem(405, "fhir.ledger_only", text, expression, code="not-supported", fix=fix)

@@ -56,8 +56,8 @@ _CARE_DATES: Final = (
 
 @dataclass(frozen=True, slots=True)
 class _Parameters:
-    """The parsed parameters of `$everything`. `outside` is a FHIR date search value that matches
-    the records to exclude."""
+    """The parsed parameters of `$everything`. `outside` is a date search value that matches the
+    records outside the requested date range, which are excluded."""
 
     owner: bytes
     since_ms: int | None
@@ -171,7 +171,8 @@ def _records(
 
 
 def _outside(context: RequestContext, parameters: _Parameters) -> Iterator[tuple[str, Criterion]]:
-    """Yields, by type, the criterion for a clinical date entirely outside the requested range."""
+    """Yields (resource type, search criterion) pairs that match the resources to exclude from
+    `$everything`, because their clinical date is entirely outside the requested range."""
     for each in set(parameters.types or SUPPORTED) - LASTING_TYPES:
         known = parameters_of(each)
         name = next((name for name in _CARE_DATES if name in known), None)

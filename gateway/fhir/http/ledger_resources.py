@@ -231,8 +231,9 @@ async def read(context: RequestContext, resource_type: str, fhir_id: str) -> Led
 
 
 async def _is_confirmed(context: RequestContext, resource_type: str) -> bool:
-    """Returns False if this node may have missed a revocation. A privacy officer's view of the
-    access log rests on no consent, so it stays available."""
+    """Returns whether this node is known to have every revocation of consent, and so may show the
+    ledger's Consents or AuditEvents. Always True for a privacy officer who reads AuditEvents,
+    because that needs no consent."""
     if resource_type == "AuditEvent" and context.call.may(Scope.LEDGER_AUDIT):
         return True
     return await context.call.is_current()
@@ -364,9 +365,12 @@ async def find(context: RequestContext, query: Query, position: Position | None)
 
 
 async def _stored(context: RequestContext, query: Query) -> list[SearchItem]:
-    """Returns the records that match `query`. The search is logged like any other, unless the
-    caller can see no record of the type. Each key has an extra byte, so that it cannot equal the
-    key of a resource from the ledger."""
+    """Returns the Consents, AuditEvents or Provenances that match `query` and that clients wrote as
+    ordinary records. The search is logged, unless the caller can see no such record.
+
+    Each item's key has an extra byte, so that it cannot collide with the key of a resource that is
+    built from the ledger.
+    """
 
     def has_any() -> bool:
         named = (it for it in query.criteria if isinstance(it, Filter) and it.parameter.compartment)
@@ -401,8 +405,9 @@ def _unpaged(query: Query) -> Query:
 
 
 async def _find_others(context: RequestContext, query: Query) -> list[_Candidate]:
-    """Returns the ledger's Consents or AuditEvents, or none if it cannot confirm them. Records,
-    such as advance directives, must still be found then."""
+    """Returns the Consents or AuditEvents built from the ledger that `query` may match. If this
+    node may be out of date, returns none and adds a warning instead of failing, so that the search
+    can still find those stored as records, such as advance directives."""
     if context.requester.is_app:
         return []
     if (query.type, context.requester.purpose) == ("Consent", EMERGENCY_PURPOSE):
@@ -552,7 +557,8 @@ def _page(
     position: Position | None,
     tip_ms: int,
 ) -> SearchResult:
-    """Returns one page of the `candidates` that match and of the `stored` matches, in one order."""
+    """Returns one sorted page of search results from two sources: the `candidates` built from the
+    ledger that match `query`, and the `stored` records, which are already known to match."""
     # Ids were already matched. Unlike tokens in the index, they are case-sensitive.
     rest = tuple(each for each in query.criteria if not _is_id(each))
     query = replace(query, criteria=rest)

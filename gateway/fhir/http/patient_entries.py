@@ -214,8 +214,9 @@ class PatientEntries:
         self._check_numbers(step.entry, owner_of(record))
 
     def _check_numbers(self, entry: Entry, patient: bytes) -> None:
-        """Raises `FhirProblem` (403) if staff add a number to a patient with keys, or remove the
-        last one. Adding someone else's number would let those keys open that person's records."""
+        """Raises `FhirProblem` (403) if a human caller adds a patient number to a patient who has
+        their own keys, or removes that patient's last number. Adding someone else's number would
+        let the patient decrypt that person's records."""
         ids, known = same_person(self._state, patient), self._gateway.known_patients
         if self._is_service or not any(has_keys(self._state, each) for each in ids):
             return
@@ -243,8 +244,8 @@ class PatientEntries:
         self._check_bundle_agrees(step.entry, record)
 
     def _check_holds_number(self, entry: Entry, record: bytes) -> None:
-        """Raises `FhirProblem` (409) if the entry's patient numbers identify a known patient, but
-        its condition matched someone else."""
+        """Raises `FhirProblem` (409) if a conditional write of a Patient matched `record`, but the
+        patient numbers in the entry belong to a different known patient."""
         known = self._gateway.known_patients
         numbers = known.numbers(self._people[entry.index])
         holders = {holder for each in numbers for holder in known.holders(each) or ()}
@@ -284,8 +285,9 @@ class PatientEntries:
 
 
 def with_corrections(context: Caller, entries: Sequence[Entry]) -> Sequence[Entry]:
-    """Marks the updates that name a Patient by id or by patient number as corrections, if the
-    request declares them. Raises `FhirProblem` (400) if the header is invalid. Blocking."""
+    """Marks a request's Patient updates as deliberate corrections of the person's details, if its
+    correction header is `true`. Only updates that select the Patient by id or patient number are
+    marked. Raises `FhirProblem` (400) if the header is invalid. Blocking."""
     declared = context.headers.get(CORRECTION_HEADER, "false")
     if declared not in {"true", "false"}:
         text, where = f"{CORRECTION_HEADER} must be true or false", "http.medlock-correction"
@@ -303,7 +305,7 @@ def with_corrections(context: Caller, entries: Sequence[Entry]) -> Sequence[Entr
 
 
 def _number_in(query: str) -> str:
-    """Returns the patient number that is a condition's only criterion, or `""`."""
+    """Returns the patient number if the query string searches by nothing else, or `""`."""
     match decode_pairs(query):
         case [("identifier", text)] if len(split(text, ",")) == 1:
             system, _, value = unescape(text).partition("|")

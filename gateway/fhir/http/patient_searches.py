@@ -1,8 +1,8 @@
 """Decides which patients a search names, and logs an access to them before it is evaluated.
 
-Even an empty result or a count reveals content. A person's search therefore sees only the patients
-whom it names, through any type, chain or include. Looking up a Patient by name, birth date or
-number alone is the exception. The node's log records who searched, the types and parameter names
+Even an empty result or a count reveals content. A search by a human user therefore sees only the
+patients whom it names, through any type, chain or include. Looking up a Patient by name, birth date
+or number alone is the exception. The node's log records who searched, the types and parameter names
 (never values), and the number of matches. A service may search everything that it may read, and
 logs the patients whom it names by id or number.
 """
@@ -61,9 +61,11 @@ NAMED_PATIENTS_MAX: Final = 50
 
 
 async def named(context: RequestContext, searches: Sequence[Query]) -> set[bytes]:
-    """Returns the patients whom `searches` name. Run the searches in `context.logged` of these.
+    """Returns the patients whom `searches` name. Pass them to `context.logged`, and run the
+    searches in the context that it returns.
 
-    Raises `FhirProblem` (403) if a person names too many, or none in a search of a clinical type.
+    Raises `FhirProblem` (403) if a human user names too many patients, or names none in a search of
+    a clinical resource type.
     """
 
     def fetch() -> set[bytes]:
@@ -74,7 +76,8 @@ async def named(context: RequestContext, searches: Sequence[Query]) -> set[bytes
 
 
 def is_indirect(query: Query) -> bool:
-    """Returns whether `query` can reach records from a patient whom it does not name by id."""
+    """Returns whether `query` can reach a patient's records without giving the patient's id: by a
+    chained search, `_has`, `_revinclude` or a patient number."""
     return bool(query.revincludes) or any(
         isinstance(each, Chain | Has) or (isinstance(each, Filter) and by_number(each))
         for each in query.criteria
@@ -82,15 +85,18 @@ def is_indirect(query: Query) -> bool:
 
 
 def follows_references(query: Query) -> bool:
-    """Returns whether `query` can reach records beyond those that it names by their own ids."""
+    """Returns whether `query` has a reference parameter, a chained search, `_has` or an include."""
     references = (it for it in query.criteria if isinstance(it, Filter))
     is_referring = any(each.parameter.kind == "reference" for each in references)
     return is_referring or bool(query.includes) or is_indirect(query)
 
 
 def note_unopened(context: RequestContext, view: View, query: Query, opened: set[bytes]) -> None:
-    """Adds a warning if a search by a patient's details may miss records: the details match nobody,
-    or a patient whose records are neither all indexed nor just `opened`. Blocking."""
+    """Warns that a search by patient details, such as a name, may be incomplete. Blocking.
+
+    A search finds only indexed records. The warning is added if the details match nobody, too many
+    patients, or a patient with unindexed records. Patients in `opened` were just indexed.
+    """
     details = tuple(one for each in query.criteria for one in _details(query.type, each))
     if not is_indirect(query) or not (details or query.type == "Patient"):
         return
@@ -107,8 +113,8 @@ def note_unopened(context: RequestContext, view: View, query: Query, opened: set
 
 
 def _alternatives(details: Iterable[Criterion]) -> Iterator[Criterion]:
-    """Yields a criterion for each value in a list such as `identifier=a,b`, because each value can
-    stand for another patient."""
+    """Yields a separate criterion for each value in a list such as `identifier=a,b`, because each
+    value can identify a different patient."""
     for each in details:
         if isinstance(each, Composite) and len(each.alternatives) > 1:
             yield from (replace(each, alternatives=(it,)) for it in each.alternatives)
@@ -118,7 +124,8 @@ def _alternatives(details: Iterable[Criterion]) -> Iterator[Criterion]:
 
 
 def _details(resource_type: str, criterion: Criterion) -> Iterator[Criterion]:
-    """Yields the conditions that `criterion` puts on the Patient whose records it matches."""
+    """Yields the parts of a search criterion that describe the patient, such as `name=x` in
+    `Observation?patient.name=x`."""
     match criterion:
         case Chain():
             for kind, inner in (branches := _relevant_branches(criterion)):
@@ -253,9 +260,9 @@ def _names_patient(state: DecodedState, query: Query) -> bool:
 
 
 def _named(view: View, query: Query, *, is_person: bool) -> set[bytes]:
-    """Returns the patients whom a search names by id or, failing that, by their details. Its other
-    criteria are ignored, or `Condition?patient.name=mr&code=…` could list everyone with a rare
-    diagnosis."""
+    """Returns the patients whom a search names by id or, failing that, by details such as a name.
+    Other criteria must not narrow the result, or `Condition?patient.name=mr&code=…` could list
+    everyone with a rare diagnosis."""
     ids: list[Operand] = []
     by_types: defaultdict[tuple[str, ...], list[tuple[Filter, ...]]] = defaultdict(list)
     for criterion in query.criteria:

@@ -131,8 +131,8 @@ async def resolve_record(
     context: RequestContext, resource_type: str, fhir_id: str, *, own: bool = False
 ) -> bytes:
     """Returns the record id for `Type/id`, where a Patient's id may be a pseudonym. Raises
-    `FhirProblem` (404) if the id is not a record id. The type is content, so callers check it only
-    after they have read the record."""
+    `FhirProblem` (404) if the id is not a record id. A record's resource type is encrypted, so
+    callers check it only after they have read the record."""
     fhir_id = await resolved_id(context, resource_type, fhir_id)
     record = to_record(fhir_id)
     if record is None:

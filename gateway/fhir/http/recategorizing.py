@@ -39,7 +39,8 @@ _FOLLOWERS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class StoredRecords:
-    """Implements `categories.Stored`. All methods block."""
+    """Looks up the facts about stored records that decide a write's category (`categories.Stored`).
+    All methods are blocking."""
 
     gateway: Gateway
     state: DecodedState
@@ -76,8 +77,12 @@ class StoredRecords:
                     yield record, each.version
 
     def followers_of(self, records: Collection[bytes]) -> Iterator[tuple[bytes, bytes]]:
-        """Yields (follower, record) for the Binaries whose securityContext is one of `records`, and
-        for the Provenances and AuditEvents that report on one, or may have been indexed in part."""
+        """Yields (follower, record) for each stored resource that must move to the restricted
+        category along with one of `records`.
+
+        Followers are the Binaries whose securityContext is the record, and the Provenances and
+        AuditEvents about it. One whose references are only partly indexed counts as well.
+        """
         owners = {one for each in records for one in same_person(self.state, owner_of(each))}
         siblings = [it for each in owners for it, _ in RECORD.scan(self.state, each)]
         for kind, name in _FOLLOWERS:
@@ -88,7 +93,8 @@ class StoredRecords:
                         yield follower, record
 
     def can_follow(self, part: bytes, record: bytes) -> bool:
-        """Returns whether this organization can change `part`, and it has `record`'s patient."""
+        """Returns whether the record `part`, such as an attached Binary, can move to the category
+        of `record`. It must be an undeleted record of this organization about the same patient."""
         entry = queries.record(self.state, part)
         return (
             entry is not None
@@ -99,10 +105,8 @@ class StoredRecords:
 
 
 class Moves:
-    """The changes to stored records that a write entails, which are committed with that write.
-
-    `written` maps each record that is written to its destination and content.
-    """
+    """The stored records that must change category because of a write, in the same transaction.
+    `written` maps each record in that write to its destination (owner and category) and content."""
 
     def __init__(self, context: Caller, written: Mapping[bytes, tuple[Destination, bytes]]) -> None:
         self._context, self._written = context, written
@@ -112,8 +116,8 @@ class Moves:
         self.moving: list[tuple[Destination, Opened]] = []
 
     async def prepare(self) -> None:
-        """Reads the versions that move. This is authorized and logged like any other read, and
-        raises `ReadError`."""
+        """Decrypts the stored record versions that must be encrypted again for another category.
+        This is authorized and logged like any other read, and can raise `ReadError`."""
         if hidden := dict(self._written_to(restricted_category)):
             await self._read(restricted_category, self._stored.versions(hidden))
             await self._read(restricted_category, self._restricted_parts())
@@ -121,7 +125,8 @@ class Moves:
             await self._read(emergency_summary, self._summary_drugs())
 
     def add_to(self, draft: Draft) -> None:
-        """Adds the moves to a transaction that already has the written records. Blocks."""
+        """Adds the category changes to `draft`, a transaction that already has the write that
+        caused them. Blocking."""
         state = self._stored.state
         for to, each in self.moving:
             current = queries.record(state, each.record)

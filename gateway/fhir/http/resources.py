@@ -109,7 +109,8 @@ def to_response_resource(gateway: Gateway, opened: Opened) -> Resource:
 def _proposal(
     gateway: Gateway, opened: Opened, resource: Resource
 ) -> tuple[bytes, CarePlanEntry] | None:
-    """Returns the id and the version of the ledger's care plan that cites a CarePlan, if any."""
+    """Returns the id and entry of the care plan on the ledger whose document is the CarePlan
+    `resource`, or None if there is none."""
     with gateway.submitter.backend.store.snapshot() as state:
         plans = CARE_PLAN.page(state, owner_of(opened.record), CARE_PLANS_MAX)
         named, carried = document_reference(gateway, opened) if plans else None, citations(resource)
@@ -125,8 +126,12 @@ def _proposal(
 
 
 def still_cited(gateway: Gateway, opened: Opened, content: bytes) -> bytes:
-    """Returns `content`, the update of `opened`. If both are the same proposed care plan, adds a
-    mark that keeps the patient's response attached to it. Does blocking I/O."""
+    """Returns `content`, the new version of the record `opened`, ready to be stored. Blocking.
+
+    The ledger ties a patient's response to one version of a CarePlan by a hash. If the update
+    changes only such a plan's metadata, that hash is added to it, so that the response still
+    applies.
+    """
     if b"CarePlan" not in opened.content:
         return content
     try:

@@ -1,7 +1,9 @@
-"""Runs a search: indexes missing records, logs the named patients, queries, logs, then decrypts.
+"""Runs a FHIR search and decrypts its results.
 
-Permissions are checked against one state snapshot. If a consent changes before the access is
-logged, the request starts over, so a page never reveals records that are no longer visible.
+It indexes any missing records, logs an access to the patients whom the search names, queries the
+index, and logs the read of the matches before decrypting them. Permissions are checked against one
+state snapshot. If a consent changes before the access is logged, the request starts over, so a page
+never reveals records that are no longer visible.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -110,7 +112,8 @@ def check_scopes(context: RequestContext, query: Query) -> None:
 
 
 def check_patient_ids(context: RequestContext, criteria: Iterable[Criterion]) -> None:
-    """Calls `check_not_separated` for each Patient id in `criteria`, even in a chain. Blocking."""
+    """Raises `Erased` if a search, even a chained one, names the id of a Patient that a separation
+    has moved to another pseudonym. Blocking."""
     for each in criteria:
         if isinstance(each, Chain):
             check_patient_ids(context, (inner for _, inner in each.branches))
@@ -133,7 +136,8 @@ def check_not_separated(context: RequestContext, patient_id: str) -> None:
 
 
 async def with_merged(context: RequestContext, query: Query) -> Query:
-    """Returns `query` with the pseudonyms that were merged with each patient whom it refers to."""
+    """Returns `query` with each reference to a patient extended to all pseudonyms that were merged
+    with that patient, so that the search finds all of the person's records."""
     criteria: list[Criterion] = []
     for each in query.criteria:
         if isinstance(each, Filter) and each.parameter.kind == "reference":
@@ -179,7 +183,8 @@ async def index_opened(context: RequestContext, opened: Sequence[Opened]) -> boo
 
 
 def index_batch(context: RequestContext, part: Sequence[Opened]) -> bool:
-    """Does the work of `index_opened` for a few records. Blocking."""
+    """Adds a few decrypted records to the record index. Returns False if all were already indexed.
+    Blocking."""
     record_index = context.gateway.record_index
     known = record_index.known([each.record for each in part])
     items = [
@@ -221,7 +226,8 @@ async def find(context: RequestContext, query: Query, position: Position | None)
 async def opened_for(
     context: RequestContext, scope: Scope
 ) -> tuple[dict[bytes, Opened], tuple[Decision, ...]]:
-    """Decrypts and indexes the missing records in `scope`. Also returns the denials."""
+    """Decrypts and indexes the unindexed records that a search refers to (`scope`). Returns them by
+    id, along with the access decision for each patient whose records were denied."""
     opened: dict[bytes, Opened] = {}
     denials: list[Decision] = []
     for owner in await context.pseudonyms(scope.owners):
@@ -261,8 +267,8 @@ async def read_page(
     """Logs and decrypts a page of search results. Returns None if a record changed meanwhile.
 
     Records in `opened` are already decrypted. Records in `context.omitted` are skipped.
-    `is_continued` means that the page is part of a read of whole categories, which omits the
-    records that are too large instead of failing.
+    `is_continued` means that the page belongs to a read of whole categories, such as `$everything`.
+    Oversized records are then omitted instead of causing an error.
     """
     omitted, reader = context.omitted, context.gateway.reader
     read = reader.continue_groups if is_continued else reader.outcomes

@@ -91,8 +91,9 @@ class TransactionWriter:
     def __init__(
         self, context: Caller, entries: Sequence[Entry], mark: GatewayMark | None = None
     ) -> None:
-        """`mark` is committed with the entries, even if they change nothing. It is left out if a
-        new resource turns out to be stored already, because the caller then has to start over."""
+        """`mark` is a ledger action that records the acceptance of an HL7 v2 message. It is
+        committed even if the entries change nothing. It is left out if a new resource turns out to
+        be stored already, because the caller then has to start over."""
         self._mark = mark
         self._exchange = context
         self._gateway = context.gateway
@@ -162,8 +163,9 @@ class TransactionWriter:
         return await match_entries(self._request, self._entries, conditions, self._patients)
 
     async def _check_dangling(self) -> None:
-        """Rejects an update that adds a reference without a target. An existing one may stay,
-        because another member can delete its target. This is a logged read."""
+        """Rejects an update that adds a reference to a nonexistent resource. A broken reference
+        that the stored version already has may stay, because another member can delete its target.
+        Reading the stored version is logged."""
         for record, wanted in self._dangling.items():
             (stored,) = await self._exchange.read([(record, None)])
             if not isinstance(stored, Opened):
@@ -210,8 +212,9 @@ class TransactionWriter:
             raise
 
     def _has_other_type(self, record: bytes, resource_type: str) -> bool:
-        """Returns whether `record` is known not to be a `resource_type`. The type is content, so it
-        is revealed only to a caller who may read the record, and that read is logged."""
+        """Returns whether `record` is known not to be a `resource_type`. A record's type is
+        confidential, so it is revealed only to a caller who may read the record, and that read is
+        logged."""
         known = self._gateway.record_index.type_of(record)
         if known in {None, resource_type} or not self._request.may_read(record):
             return False
@@ -444,7 +447,9 @@ class TransactionWriter:
         *,
         is_guarded: bool,
     ) -> dict[int, StepResult]:
-        """Commits the changes. `is_guarded` means that a retry would find them by a lookup."""
+        """Commits `changes`, the access requests in `drafts` and `mark` as one ledger transaction,
+        and returns the results by entry index. `is_guarded` means that a retried request would look
+        these records up, so the transaction is tracked as a pending write until it settles."""
         if not changes and not drafts and mark is None:
             return {}
         gateway = self._gateway

@@ -28,8 +28,11 @@ Parsed: TypeAlias = "Value | InvalidMessage"
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Item:
-    """A Bundle entry, or a resource wrapped in one. `place` is its file and its line or entry.
-    `scope` is the place of its Bundle or file, and None for a line. `meta` is its Bundle's."""
+    """One Bundle entry read from an import file. A standalone resource is wrapped in an entry.
+
+    `place` gives the file and the line or entry number. `scope` identifies the enclosing Bundle or
+    file, and is None for an NDJSON line. `meta` is the enclosing Bundle's `meta`.
+    """
 
     place: str
     entry: Parsed
@@ -49,7 +52,8 @@ def data_files(root: Path) -> dict[Path, str]:
 
 
 def items(path: Path, name: str) -> Iterator[Item]:
-    """Yields the entries of a file. What cannot be read has an `InvalidMessage` as its entry."""
+    """Yields the resources in an import file as `Item`s. For content that cannot be parsed, the
+    item's `entry` is an `InvalidMessage` error."""
     try:
         with gzip.open(path) if name.endswith(".gz") else path.open("rb") as stream:
             # A damaged stream can yield wrong values, and its checksum comes last.
@@ -79,7 +83,8 @@ def _of_lines(stream: BufferedIOBase, name: str) -> Iterator[Item]:
 
 
 def _of_json(stream: BufferedIOBase, name: str) -> Iterator[Item]:
-    """Reads the file twice, because a Bundle's type and labels can follow its entries."""
+    """Yields the entries of a JSON file with a Bundle, or else its single resource. Reads the file
+    twice, because a Bundle's type and security labels can come after its entries."""
     envelope = bytearray()
     for _ in _entries(stream, envelope):
         pass
@@ -123,8 +128,9 @@ def _parsed(raw: bytes) -> Parsed:
 
 
 def _entries(stream: BufferedIOBase, envelope: bytearray) -> Iterator[bytes]:
-    """Yields the objects in a JSON object's `entry` array, and adds all other text to `envelope`.
-    Both are cut off soon after `RESOURCE_BYTES_MAX`."""
+    """Yields the raw JSON of each object in a Bundle's `entry` array, and appends the rest of the
+    Bundle's text to `envelope`. Entries and envelope are cut off soon after
+    `RESOURCE_BYTES_MAX`."""
     depth, is_in_entries, entry, open_string = 0, False, bytearray(), b""
     while chunk := stream.read(CHUNK_BYTES):
         skip, text, open_string = len(open_string), open_string + chunk, b""

@@ -1,7 +1,8 @@
 """Sends the resources of an import to the gateway, in transactions that are safe to repeat.
 
-Each resource is written under its name, so a committed one is never created twice. An idempotency
-key that follows from the transaction covers one that is still waiting for a quorum.
+Each resource is written under a fixed client-assigned id, so a committed one is never created
+twice. Each transaction also has an idempotency key derived from its content, in case it is repeated
+while the first attempt is still waiting for a quorum.
 """
 
 import asyncio
@@ -47,8 +48,11 @@ Cycles = list[list[Row]]
 
 
 class Sender:
-    """Writes the content of `spool`. `journal` lists the transactions that are known to be
-    committed, by keys derived with `secret`. `advance` is called for each finished resource."""
+    """Sends the resources that an import has collected in `spool` to the gateway.
+
+    The file `journal` lists the transactions that are known to be committed, by keys derived with
+    `secret`. The progress callback `advance` is called for each finished resource.
+    """
 
     def __init__(
         self,
@@ -125,7 +129,8 @@ class Sender:
         await self._send(cycles)
 
     async def _send(self, cycles: Cycles) -> None:
-        """Commits `cycles` in one transaction, leaving out what the gateway rejects."""
+        """Sends resources in one transaction, and retries without those that the gateway rejects.
+        Each item of `cycles` is one resource, or several that refer to each other in a cycle."""
         known: set[str] = set()
         while rows := self._spool.queued([*chain.from_iterable(cycles)]):
             issues = await self._commit(rows, known)
@@ -217,7 +222,8 @@ class Sender:
 
 
 def _alias(patient: Row) -> Resource:
-    """Returns an entry that makes the imported Patient's id an alias of a known patient."""
+    """Returns a bundle entry for an imported Patient whom the gateway already knows. The entry
+    stores a Basic resource that makes the imported id another id of the known patient."""
     alias = PATIENT_ALIAS + patient.name.partition("/")[2]
     resource: Resource = {
         "resourceType": "Basic",

@@ -115,7 +115,8 @@ _BINARY: Final = re.compile(r"\Aurn:uuid:|\bBinary/")
 
 
 class Row(NamedTuple):
-    """A resource to write or delete. `size` is the length of its JSON, and 0 for a deletion."""
+    """One resource that an import will write or delete. `size` is the length of its JSON in bytes,
+    or 0 for a deletion."""
 
     name: str
     type: str
@@ -125,7 +126,8 @@ class Row(NamedTuple):
 
 
 class Spool:
-    """The resources of one import from `source`. Methods raise `apsw.Error` if the disk is full."""
+    """A temporary database with the resources of one import from `source`. Methods raise
+    `apsw.Error` if the disk is full."""
 
     def __init__(self, source: str, report: Report) -> None:
         self.counts = Counter(dict.fromkeys(("created", "existing", "deleted", "erased"), 0))
@@ -206,7 +208,9 @@ class Spool:
                 raise InvalidMessage("fhir.not_a_resource", "", "expected a FHIR R4 resource")
 
     def _is_reused(self, name: str, patient: Resource) -> bool:
-        """Returns whether an earlier Patient of this name differs by more than one correction."""
+        """Returns whether the import already has a Patient with the id `name` who seems to be
+        another person, because more than one detail, such as birth date or patient number,
+        differs."""
         for (body,) in self.run("SELECT json FROM body WHERE name = ? AND length(json)", name):
             one, other = (
                 demographics_of(it, 0) for it in (patient, _DECODER.decode(body.decode()))
@@ -217,7 +221,8 @@ class Spool:
         return False
 
     def _identify(self, item: Item, entry: Resource, resource: Resource, kind: str) -> str:
-        """Returns a resource's name, and stores the other ways in which it can be referred to."""
+        """Returns the `Type/id` under which a resource will be imported. Also stores the other ways
+        in which the input can refer to it, such as its fullUrl and identifiers."""
         fhir_id, url = resource.get("id"), entry.get("fullUrl")
         method = it.get("method") if isinstance(it := entry.get("request"), dict) else None
         # Such an id need not be unique beyond its Bundle, unless its fullUrl confirms it.
@@ -266,8 +271,9 @@ class Spool:
             self.run("INSERT OR IGNORE INTO link VALUES (?, ?, ?, ?, ?)", *row)
 
     def ordered(self, owner: str | None) -> Iterator[list[Row]]:
-        """Queues and yields the new resources of `owner`, or of all owners, with targets before
-        their referrers. Each list is one resource, or a cycle of references (Gabow's algorithm)."""
+        """Yields the unsent resources of `owner`, or of all owners, and marks them as queued. A
+        resource comes after those that it refers to. Each list has one resource, or several that
+        refer to each other in a cycle (found with Gabow's algorithm)."""
         chosen = "?1 IS NULL" if owner is None else "owner = ?1"
         while first := self.run(f"{_ROWS} WHERE state = 'new' AND {chosen} LIMIT 1", owner):
             yield from self._reachable(Row(*first[0]), owner)
@@ -296,26 +302,29 @@ class Spool:
                 stack.append(row)
 
     def move(self, name: str, before: str, after: str, problem: str | None = None) -> bool:
-        """Changes the state of a resource. Returns False if its state is not `before`."""
+        """Changes the import state of the resource `name`, such as from `new` to `queued`. Returns
+        False if its state is not `before`."""
         update = "UPDATE resource SET state = ?, problem = ? WHERE name = ? AND +state = ?"
         return bool(self.run(f"{update} RETURNING 1", after, problem, name, before))
 
     def queued(self, rows: Sequence[Row]) -> list[Row]:
-        """Returns those `rows` that have been neither finished nor put aside."""
+        """Returns those `rows` that are still waiting to be sent."""
         select = "SELECT name FROM resource WHERE +state = 'queued' AND name IN"
         names = compact([each.name for each in rows]).decode()
         found = {it for (it,) in self.run(f"{select} (SELECT value FROM json_each(?))", names)}
         return [each for each in rows if each.name in found]
 
     def of_owner(self, owner: str) -> Iterator[Row]:
-        """Yields the unsent resources of `owner`. The caller must change the state of each."""
+        """Yields the unsent resources of `owner`. The caller must change each one's state with
+        `move`, or it is yielded again."""
         select = f"{_ROWS} WHERE state IN ('new', 'queued') AND owner = ? LIMIT 1"
         while found := self.run(select, owner):
             self.move(found[0][0], "new", "queued")
             yield Row(*found[0])
 
     def resource(self, row: Row) -> Resource:
-        """Returns a resource as it is sent, with its name, its targets' names and any tag."""
+        """Returns the resource for `row`, ready to send: its id and references use the import's
+        ids, and a Device or Medication may be tagged as private or public."""
         ((body,),) = self.run("SELECT json FROM body WHERE name = ?", row.name)
         resource: Resource = _DECODER.decode(body.decode())
         links = {text: found for text, *found in self.run(_LINKS, row.name)}
@@ -334,8 +343,9 @@ class Spool:
         return resource | {"id": row.name.partition("/")[2]}
 
     def _is_public(self, row: Row, resource: Resource) -> bool:
-        """Returns whether a Device or Medication is used for several patients, or for none. If some
-        input was unreadable, its only patient may be missing, so the gateway must reject it."""
+        """Returns whether a Device or Medication may be stored for every member to read, because
+        the import uses it for several patients or for none. An unused one does not qualify if some
+        input was unreadable, because its only patient may be in that input."""
         if not is_revealing(resource):
             return False
         ((first, last),) = self.run(_USERS, row.name)

@@ -95,8 +95,9 @@ class Index:
         return [record for (record,) in rows.all(select, (*suffixes, self._organization))]
 
     def with_identifier(self, rows: Rows, probe: Entry, owner: bytes) -> list[bytes]:
-        """Returns this organization's records that have the type and the one identifier of `probe`,
-        and whose id starts with `owner`."""
+        """Returns this organization's records with the same resource type and identifier as the
+        index entry `probe`, which must have exactly one. Only record ids that start with `owner`
+        count."""
         ((system, value),) = probe.tokens["identifier"]
         term = (self.keys.value(probe.type, "identifier", value), self.keys.word(system))
         found = rows.all(
@@ -250,8 +251,9 @@ class Index:
     def relink(
         self, rows: Rows, owner: bytes, persons: Sequence[bytes], aliases: Iterable[bytes]
     ) -> None:
-        """Makes the records of all `persons`, and all references to `aliases`, refer to the
-        Patients of `owner`, so that chains, `_has` and includes follow merges and joins."""
+        """Makes the Patient resources of `owner` the target of references to the other pseudonyms
+        in `persons` and to the Patient ids in `aliases`. Chained searches, `_has` and includes then
+        work across merges and joins."""
         others = [self.keys.compartment(each) for each in persons if each != owner]
         others += [self.keys.literal("Patient", each.hex()) for each in aliases if each != owner]
         select = "SELECT id, grp FROM names WHERE key = ? AND merged = 0"

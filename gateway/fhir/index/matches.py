@@ -42,7 +42,8 @@ class _Plan(NamedTuple):
 
 class Matches:
     """The resources that match `query` and that the reader may see. On later pages (`position`),
-    resources written since the first page are excluded, unless they were only moved."""
+    resources written since the first page are excluded, except for copies made by a join or
+    separation."""
 
     def __init__(self, statements: Statements, query: Query, position: Position | None) -> None:
         self._sql = statements
@@ -106,7 +107,7 @@ class Matches:
 
     @property
     def references(self) -> set[int]:
-        """The hashes that the references in the query stand for."""
+        """The index hashes that the query's reference parameters were resolved to."""
         return self._conditions.references
 
     def newest_ms(self) -> int:

@@ -108,12 +108,13 @@ class Search:
         return SearchResult(records, total, included, truncated, following, changed)
 
     def _stamp(self, position: Position | None, *, changed: bool) -> int:
-        """Returns the next cursor's stamp. After a change, the old one keeps the warning on."""
+        """Returns the change number (see `stamps`) for the next page's cursor. If the results have
+        `changed`, the old number is kept, so that later pages also warn about the change."""
         return position.stamp if position is not None and changed else latest_stamp(self._rows)
 
     def _has_gained(self, query: Query, position: Position) -> bool:
-        """Returns whether a match may have appeared or been updated since the previous page. An
-        update moves a match beyond `bound_ms`, where later pages do not look."""
+        """Returns whether a match may have appeared or been updated since the previous page. Later
+        pages ignore versions newer than the first page, so they would miss an updated match."""
         existed = f"r.version > 1 OR r.moved = 1 OR r.id + 0 < {first_id(position.bound_ms + 1)}"
         wanted = [(each, query.criteria, existed) for each in query.types or (query.type,)]
         # A change in a resource that a chain passes through can make older resources match.
@@ -126,8 +127,8 @@ class Search:
         return False
 
     def owners(self, query: Query, limit: int, *, reported: bool = True) -> set[bytes]:
-        """Returns up to `limit` owners of the records that match `query`. Those that the owner
-        wrote count only if `reported` is set."""
+        """Returns up to `limit` owners of the records that match `query`. Records that patients
+        wrote about themselves count only if `reported` is true."""
         sql = self._statements()
         only = "" if reported else f" WHERE r.author <> substr(r.record, 1, {OWNER_BYTES})"
         found = sql.all(
@@ -140,9 +141,12 @@ class Search:
     def compartment(
         self, wanted: Compartment, count: int, position: Position | None = None
     ) -> SearchResult:
-        """Returns `count` of a patient's visible records after the cursor `position`, whose
-        `offset` is a rank. Patient resources written by organizations come first, then the other
-        `_FIRST_TYPES`, then the rest. Records of the same rank are sorted newest first."""
+        """Returns the next `count` of a patient's visible records after the cursor `position`.
+
+        Records are sorted by rank, and then newest first. Patient resources written by
+        organizations rank first, then the other `_FIRST_TYPES`, then the rest. The cursor's
+        `offset` is the rank at which the previous page ended.
+        """
         sql = self._statements()
         conditions, ranges = Conditions(sql), map(records_of, wanted.owners)
         excluded = any_of(
@@ -253,8 +257,9 @@ def _time(number: int) -> int:
 
 
 def _counted(sql: Statements, matches: Matches) -> tuple[int, int]:
-    """Returns the number of matches and their checksum. Above `TOTAL_MAX`, the checksum covers only
-    what the query's references stand for."""
+    """Returns the number of matches, and a checksum by which later pages detect a change in them.
+    With more than `TOTAL_MAX` matches, the checksum covers only the targets of the query's
+    references."""
     limited = f"({matches.select} LIMIT {TOTAL_MAX + 1}) counted"
     ((count, checksum),) = sql.all(f"SELECT count(*), {_CHECKSUM} FROM {limited}")
     if count > TOTAL_MAX:
@@ -263,7 +268,8 @@ def _counted(sql: Statements, matches: Matches) -> tuple[int, int]:
 
 
 def _links(criteria: Iterable[Criterion]) -> Iterator[tuple[str, Criterion]]:
-    """Yields each type that `criteria` reach through references, with the criterion for it."""
+    """Yields (resource type, criterion) for each step of the chained and `_has` searches in
+    `criteria`."""
     for each in criteria:
         link = by_number(each) if isinstance(each, Filter) else each
         if isinstance(link, Chain | Has):
@@ -275,8 +281,9 @@ def _links(criteria: Iterable[Criterion]) -> Iterator[tuple[str, Criterion]]:
 def _any_stamped(
     sql: Statements, position: Position, types: Iterable[str], relevant: str, fits: str
 ) -> bool:
-    """Returns whether a visible resource of `types` was stamped after `position` and meets the SQL
-    conditions `relevant` and `fits` on `r`. Above `STAMPED_MAX` relevant ones, it assumes so."""
+    """Returns whether a visible resource of `types` has changed since the page at `position`, and
+    meets the SQL conditions `relevant` and `fits`, which call its row `r`. If more than
+    `STAMPED_MAX` changed resources meet `relevant`, returns True without checking `fits`."""
     in_group = "r.record BETWEEN g.low AND g.high AND r.category = g.category"
     sources = (
         f"resource r WHERE r.stamp > {position.stamp}",

@@ -26,9 +26,12 @@ _BOUND: Final = re.compile(r"\$(\d+)")
 
 @dataclass(frozen=True, slots=True)
 class ReaderFilter:
-    """What a reader may see. `condition` returns the SQL filter for a table alias. `same_person`
-    maps a pseudonym to all of that person's pseudonyms. `author` hides all other authors,
-    except for the records that organizations own if `with_public` is set."""
+    """Limits a search to what one reader may see.
+
+    `condition` returns the SQL filter for a table alias. `same_person` maps a pseudonym to all of
+    that person's pseudonyms. If `author` is set, only that author's records are visible, plus those
+    that organizations own if `with_public` is true.
+    """
 
     condition: Callable[[str], str]
     same_person: Callable[[bytes], Iterable[bytes]] = lambda owner: (owner,)

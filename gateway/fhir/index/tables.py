@@ -161,7 +161,8 @@ class Keys:
         return self._hash("literal", resource_type, name)
 
     def target(self, fhir_id: str) -> int:
-        """Returns the index hash that stands for a reference to a record in any element."""
+        """Returns the index hash for finding the resources that refer to the record `fhir_id`,
+        regardless of which element has the reference."""
         return self._hash("target", fhir_id)
 
     def compartment(self, owner: bytes) -> int:
@@ -266,7 +267,8 @@ def terms_of(keys: Keys, entry: Entry) -> set[Values]:
 
 
 def is_name(resource_type: str, parameter: str) -> bool:
-    """Returns whether a search parameter has a person's name, which any of its words finds."""
+    """Returns whether a search parameter is for a person's name. A search can match such a name
+    starting at any of its words."""
     is_person = resource_type in {"Patient", "Practitioner", "RelatedPerson"}
     return is_person and parameter in {"name", "family", "given"}
 

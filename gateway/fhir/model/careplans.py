@@ -39,12 +39,14 @@ def with_answer(
 
 
 def with_citation(resource: Resource, document: bytes) -> Resource:
-    """Returns a CarePlan that stands for the one which the ledger cites as `document`."""
+    """Returns the CarePlan with `document` added in an extension. That is the hash by which the
+    ledger knows an earlier encryption of the same plan, so the patient's response still applies."""
     return _with_parts(resource, part(_DOCUMENT, valueString=document.hex()))
 
 
 def citations(resource: Resource) -> set[str]:
-    """Returns the hash, in hex, that `with_citation` added to a stored CarePlan, if any."""
+    """Returns the hashes, in hex, that a stored CarePlan carries to identify its earlier encryption
+    on the ledger (see `with_citation`). The set is usually empty."""
     return {
         str(inner.get("valueString"))
         for _, outer in objects_at(resource, ("extension",))

@@ -30,7 +30,8 @@ _DRUG_CODINGS: Final = ("medicationCodeableConcept.coding", "code.coding", "cont
 
 @dataclass(frozen=True, slots=True)
 class CategoryRules:
-    """The operator's `[gateway]` settings of the same names. Codes have the form `system|code`."""
+    """The `[gateway]` settings that affect the choice of a category, under the same names. Codes
+    have the form `system|code`."""
 
     emergency_types: tuple[str, ...] = EMERGENCY_TYPES
     sensitive_drugs: tuple[str, ...] = ()
@@ -45,7 +46,8 @@ class Stored(Protocol):
         ...
 
     def summary(self, owner: bytes) -> bytes | None:
-        """Returns the emergency summary of `owner`, or None if `owner` cannot have one."""
+        """Returns the id of the emergency summary category of `owner`, or None if `owner` cannot
+        have one."""
         ...
 
     def is_organization(self, owner: bytes) -> bool: ...
@@ -85,10 +87,11 @@ def categories(
 ) -> dict[bytes, bytes | None]:
     """Returns the category for each record that a transaction creates or updates (`written`).
 
-    Binaries and Medications follow a restricted resource that mentions them, and Medications also
-    follow one in the emergency summary. Otherwise, a new, untagged Binary takes the category of its
-    securityContext, or else of the resources that attach it (422 if they differ), and a Medication
-    takes that of the resources that refer to it, if they agree.
+    Binaries and Medications depend on other resources. If a restricted resource mentions one, it is
+    restricted too, and a Medication also follows a resource into the emergency summary. Otherwise,
+    a new, untagged Binary takes the category of its securityContext, or else of the resources that
+    attach it (422 if they differ). A Medication takes the category of the resources that refer to
+    it, if they agree.
     """
     found = {record: _own_category(record, written, rules, stored) for record in written}
     parts = [
@@ -142,8 +145,9 @@ def _with_trails(
 def _trail_category(
     record: bytes, step: Step, found: Mapping[bytes, bytes | None], stored: Stored
 ) -> bytes | None:
-    """Returns a category for a Provenance or AuditEvent, such that everyone who can read it may
-    know of all its targets. The emergency summary is no secret, so it counts as general."""
+    """Chooses the category of a Provenance or AuditEvent so that it does not reveal the records
+    that it reports on to anyone who may not know of them. Records in the emergency summary count as
+    being in the general category, because their existence is no secret."""
     restricted, theirs = restricted_category(owner_of(record)), set[bytes | None]()
     for each in (*_records(step.resource, "target"), *_records(step.resource, "entity.what")):
         category = found[each] if each in found else stored.category(each)

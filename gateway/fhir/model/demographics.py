@@ -47,7 +47,7 @@ class Demographics(Redacted, frozen=True):
     elements: tuple[str, ...] = ()
 
     def values(self, detail: str) -> tuple[str, ...]:
-        """Returns the known values of one of the `DETAILS`."""
+        """Returns this person's known values for `detail`, such as `birthDate` (see `DETAILS`)."""
         values = ((self.birth_date,), (self.sex,), self.families, self.givens)
         return tuple(filter(None, values[DETAILS.index(detail)]))
 
@@ -83,8 +83,8 @@ def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | No
 
 
 def contradictions(one: Demographics, *others: Demographics) -> tuple[str, ...]:
-    """Returns the `DETAILS` in which two people differ. `others` are all Patients of the second
-    person, because each of them may lack some details."""
+    """Returns the details, such as `birthDate`, in which two people differ. `others` are all
+    Patient resources of the second person, because each of them may lack some details."""
 
     def differs(detail: str) -> bool:
         ours = one.values(detail)
@@ -96,7 +96,8 @@ def contradictions(one: Demographics, *others: Demographics) -> tuple[str, ...]:
 
 
 def changes(current: Demographics, new: Demographics) -> tuple[str, ...]:
-    """Returns the `DETAILS` of `current` that `new` contradicts, omits or makes less precise."""
+    """Returns the details, such as `birthDate`, that `new` contradicts, omits or makes less precise
+    compared with `current`."""
     return tuple(
         detail
         for detail in DETAILS
@@ -105,7 +106,8 @@ def changes(current: Demographics, new: Demographics) -> tuple[str, ...]:
 
 
 def losses(current: Demographics, new: Demographics) -> tuple[str, ...]:
-    """Returns the `changes`, and also the details in which `new` lacks one of several names."""
+    """Returns the details, such as `birthDate`, of which `new` does not preserve every value in
+    `current`. Unlike in `changes`, dropping one of several names counts."""
     return tuple(
         detail
         for detail in DETAILS
@@ -114,8 +116,9 @@ def losses(current: Demographics, new: Demographics) -> tuple[str, ...]:
 
 
 def says_less(current: Demographics, new: Demographics, systems: Collection[str]) -> bool:
-    """Returns whether replacing `current` with `new` would lose a detail, one of several names or
-    identifiers, or an element. Lost elements are ignored if only `new` has a name."""
+    """Returns whether replacing a Patient's `current` demographics with `new` would lose
+    information: a detail, a name, a patient number or a whole element. A lost element does not
+    count if `new` gives a name to a previously unnamed patient."""
     before, after = (*current.numbers, *current.former), (*new.numbers, *new.former)
     is_named_now = bool(new.families) and not current.families
     return (
@@ -135,7 +138,8 @@ def _implies(detail: str, precise: Collection[str], vague: Collection[str]) -> b
 
 
 def proof_of(resource: dict[str, Value]) -> tuple[frozenset[tuple[str, str]], str]:
-    """Returns a Patient's complete names, as family and given names, and complete birth date."""
+    """Returns the details by which Patients from two hospitals are compared: the set of normalized
+    (family, given) names that have both parts, and the full birth date or `""`."""
     names = set()
     for each in _objects(resource.get("name")):
         given = each.get("given")
@@ -146,8 +150,9 @@ def proof_of(resource: dict[str, Value]) -> tuple[frozenset[tuple[str, str]], st
 
 
 def unproven(one: dict[str, Value], other: dict[str, Value], at_ms: int) -> tuple[str, ...]:
-    """Returns the elements in which two hospitals' Patients contradict each other. They share no
-    patient number, so a name and the birth date must also be present in both, and equal."""
+    """Returns the elements that fail to show that two hospitals' Patients are the same person.
+    Hospitals share no patient number, so besides having no contradiction, both Patients must have
+    the same full name and birth date."""
     (names, born), (other_names, other_born) = proof_of(one), proof_of(other)
     first, second = demographics_of(one, at_ms), demographics_of(other, at_ms)
     found = set(contradictions(first, second) if first and second else ())

@@ -21,8 +21,9 @@ Numbered = Callable[[Resource], bool]
 def subject_of(
     bundle: Resource, where: str, mentions: Mentions, is_numbered: Numbered
 ) -> tuple[Resource, list[Resource]]:
-    """Returns the Patient in a validated document, which may be empty, and the References to that
-    patient. Raises `FhirProblem` unless it is a document about one patient."""
+    """Returns the Patient that a validated document Bundle is about, and the References to that
+    patient. The Patient is `{}` if the document gives only an identifier. Raises `FhirProblem`
+    unless `bundle` is a document about exactly one patient."""
     if bundle.get("type") != "document":
         text, fix = "only documents are stored", "post a transaction or batch to the base URL"
         raise problem(400, "bundle.unsupported_type", text, f"{where}.type", fix=fix)

@@ -43,8 +43,9 @@ def without_server_elements(resource: Resource) -> Resource:
 
 
 def with_origin(resource: Resource) -> Resource:
-    """Returns a record with the tag that distinguishes it from the ledger's Consents and
-    AuditEvents. The tag comes first, because only so many tags are indexed."""
+    """Tags a Consent or AuditEvent that a client wrote as not enforced, to distinguish it from
+    those built from the ledger. Other resources are returned unchanged. The tag is put first,
+    because only a limited number of tags are indexed."""
     if resource.get("resourceType") not in ("AuditEvent", "Consent"):
         return resource
     tags = [each for _, each in objects_at(resource, ("meta.tag",)) if each != NOT_ENFORCED]

@@ -116,8 +116,9 @@ class People(Protocol):
         ...
 
     def described(self, patient: Resource, entry: Entry) -> Collection[int | bytes]:
-        """Like `numbered`, but for the numbers of `patient`, the Patient in the document `entry`.
-        Raises `FhirProblem` (409) if a number belongs to another person."""
+        """Returns the patients who have the patient numbers of `patient`, a Patient resource nested
+        in `entry`, as bundle entry indexes or pseudonyms. Raises `FhirProblem` (409) if a number
+        belongs to a person with other details."""
         ...
 
     def duplicate_of(self, entry: Entry) -> tuple[str, bool] | None:
@@ -192,9 +193,9 @@ class Ownership:
         locate: Callable[[str, Entry], Referent],
         people: People,
     ) -> None:
-        """Takes the create and update entries (`written`) and the owner ids of existing resources
-        (`stored`), both by entry index. `kept` are the conditional creates among them that found a
-        match. `locate` resolves a reference in an entry."""
+        """`written` has the bundle's create and update entries, and `stored` the owner ids of those
+        whose resource already exists, both by entry index. `kept` are the conditional creates that
+        found a match. `locate` resolves a reference in an entry."""
         self._kept = kept
         self._persons: set[Owner | None] = set()
         """The people whom the bundle's Patients describe."""
@@ -223,8 +224,8 @@ class Ownership:
         return {index: self._owners[index] for index in self._written if index not in self._stored}
 
     def check_deleted(self, entry: Entry, owner: bytes) -> None:
-        """Raises `FhirProblem` (409) if a conditional delete found a resource whose `owner` is a
-        patient, but none of the bundle's Patients. Call `owners` first."""
+        """Raises `FhirProblem` (409) if a bundle has Patients, but its conditional delete matched a
+        resource of some other patient, `owner`. Call `owners` first."""
         person = self._person(self._stored_owner(owner))
         if self._persons and person not in {*self._persons, OwnOrganization()}:
             raise _matched_another(entry.request_expression("url"))
@@ -277,8 +278,9 @@ class Ownership:
         return ((each, where) for each in found)
 
     def _read_nested(self, entry: Entry, resource: Resource, evidence: _Evidence) -> None:
-        """Finds the known patients in a contained Bundle or Parameters. Other references in it may
-        mean its own entries, so they need not resolve."""
+        """Adds to `evidence` the known patients that a Bundle or Parameters contained in `resource`
+        refers to. Unresolvable references are ignored, because they may point within that
+        Bundle."""
         direct = {id(each) for _, each in objects_at(resource, ("contained",))}
         for inner in (each for each in _contained(resource) if id(each) not in direct):
             found = [*map(_holder, self._people.described(inner, entry))]
@@ -494,18 +496,20 @@ def _type(entry: Entry) -> str:
 
 
 def _is_local(mention: Resource) -> bool:
-    """Returns whether a Reference points within its resource, where its target is checked."""
+    """Returns whether a Reference starts with `#`, and so points within its own resource."""
     return str(mention.get("reference")).startswith("#")
 
 
 def is_revealing(resource: Resource) -> bool:
-    """Returns whether `resource` is or contains a Device or Medication."""
+    """Returns whether `resource` is or contains a Device or Medication. Even without naming a
+    patient, those can reveal something about one."""
     parts = (resource, *_contained(resource))
     return any(each.get("resourceType") in REVEALING_TYPES for each in parts)
 
 
 def has_tag(resource: Resource, code: str) -> bool:
-    """Returns whether `resource` has a tag with this `code` in the system of categories."""
+    """Returns whether `meta.tag` of `resource` has `code` in Medlock's code system for
+    categories."""
     tags = objects_at(resource, ("meta.tag",))
     return any((tag.get("system"), tag.get("code")) == (CATEGORY, code) for _, tag in tags)
 

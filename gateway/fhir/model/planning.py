@@ -240,8 +240,9 @@ class _Planning:
                 conditions.add(lookup)
 
     def name_conditions(self) -> None:
-        """Resolves each conditional reference without a stored match to the entry that will match
-        it, because FHIR resolves conditional references last."""
+        """Points each conditional reference that matches no stored resource at the bundle entry
+        whose resource will match it. FHIR resolves such references after the transaction's
+        writes."""
         deleted = {fhir_id for action, fhir_id in self.actions.values() if action == "delete"}
         unmatched = {
             text: (condition, f"{entry.resource_expression}.{path}")
@@ -263,8 +264,9 @@ class _Planning:
                 self.names.entries[text] = matches[0]
 
     def criteria_met(self, entry: Entry) -> Iterator[Pairs]:
-        """Yields the searches that are known to find what `entry` writes: those for its identifiers
-        and its own condition. Only a patient number identifies a Patient."""
+        """Yields the search criteria that will certainly match the resource that `entry` writes:
+        its identifiers, and the entry's own condition. For a Patient, only patient numbers
+        count."""
         assert entry.request is not None, "a validated bundle entry must have a request"
         for _, each in objects_at(entry.resource or {}, ("identifier",)):
             system, value = str(each.get("system", "")), str(each.get("value", ""))

@@ -46,7 +46,8 @@ _NO_RESULTS: Final = ("vital-signs", "survey", "social-history", "activity")
 
 
 def _current_first(searches: Sequence[str], status: str, *past: str) -> tuple[str, ...]:
-    """Splits `searches` by `status`, so that a long history cannot displace current entries."""
+    """Splits each of `searches` in two, by whether the parameter `status` has one of the `past`
+    values. Searches for current entries come first, so that a long history cannot displace them."""
     parts = ("&".join(f"{status}:not={each}" for each in past), f"{status}={','.join(past)}")
     return tuple(f"{search}&{part}" for part in parts for search in searches)
 
@@ -106,8 +107,9 @@ _COLUMNS: Final = {
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Summary:
-    """The content of a summary. `resources` has each one by its record id, and `sections` the ids
-    and the notes on what is missing from each section. `pseudonyms` all belong to `patient`."""
+    """The content of a patient summary. `resources` maps record ids to resources. `sections` has
+    each section's record ids, and its notes on what is missing. `pseudonyms` all belong to
+    `patient`."""
 
     patient: Resource
     pseudonyms: Sequence[bytes]

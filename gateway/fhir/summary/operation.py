@@ -122,8 +122,9 @@ def _select(context: RequestContext, persons: Sequence[bytes]) -> tuple[list[byt
 
 
 def _current(records: Sequence[bytes], read: Mapping[bytes, Opened]) -> dict[bytes, Opened]:
-    """Returns the `records` that opened and are not withdrawn. A search cannot exclude those for
-    every type, because DeviceUseStatement has no `status` parameter."""
+    """Returns those `records` that were decrypted (`read`), except any whose status marks them as
+    withdrawn. The search cannot filter these out, because DeviceUseStatement has no `status` search
+    parameter."""
     opened = {each: read[each] for each in records if each in read}
     return {key: it for key, it in opened.items() if resource_of(it).get("status") not in WITHDRAWN}
 

@@ -192,7 +192,8 @@ class _Extraction:
 
 @cache
 def _pairs(resource_type: str) -> tuple[Pair, ...]:
-    """Returns the code and value pairs of a type's composites that are in a repeated element."""
+    """Returns the (code, value) parameter pairs of those composite search parameters that apply to
+    a repeated element, such as Observation.component."""
     pairs = (pair for each in parameters_of(resource_type).values() for pair in each.pairs)
     return tuple(dict.fromkeys(pair for pair in pairs if pair.within))
 

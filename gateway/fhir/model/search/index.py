@@ -41,9 +41,11 @@ class Position(NamedTuple):
     """A paging cursor. The previous page ended with the record `after`, written at `after_ms`.
 
     If that record no longer matches, a sorted search resumes at `offset` instead. Versions newer
-    than `bound_ms` are ignored, so that pages stay consistent. `checksum` is the sum of the low 32
-    bits of the times of all original matches or, in a compartment, of those on earlier pages.
-    A list that is too long to sum relies on `stamp`, the index's latest one at the previous page.
+    than `bound_ms` are ignored, so that pages stay consistent.
+
+    Two fields detect results that change between pages. `checksum` sums the low 32 bits of the
+    times of all original matches or, for a patient's compartment, of those on earlier pages. For a
+    list that is too long to sum, `stamp` is the index's change number at the previous page.
     """
 
     bound_ms: int

@@ -30,7 +30,8 @@ def fold(text: str) -> str:
 
 
 def name_endings(name: str) -> list[str]:
-    """Returns the folded rest of a person's `name` from each word after the first."""
+    """Returns the normalized endings of a person's `name` that start at a later word, so that a
+    search for `berg` finds `van der Berg`."""
     starts = islice(_NAME_WORD.finditer(name), 1, _NAME_WORDS_MAX)
     return [fold(name[each.start() :]) for each in starts]
 
