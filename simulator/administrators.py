@@ -1,7 +1,7 @@
 """Simulated administrators, who open proposals and vote until the result is on the chain.
 
-They submit ordinary transactions to any running node and read the state of the most advanced honest
-machine. `simulator.membership` and `simulator.amendments` decide what they propose.
+They submit ordinary transactions to any running node, and read the state from the honest machine
+with the longest chain. `simulator.membership` and `simulator.amendments` decide what they propose.
 """
 
 from collections.abc import Callable, Mapping
@@ -75,7 +75,8 @@ class Administrators:
         return voters
 
     def act(self, member: str, action: Action, attempts: Attempts) -> None:
-        """Submits `action` for `member` to a random node, unless it is too soon to retry."""
+        """Submits `action` in the name of `member` to a random running node. Does nothing if the
+        member's last submission in `attempts` is too recent to retry."""
         cluster = self._cluster
         tried_s, last = attempts.get(member, (0.0, None))
         waits_s = RETRY_S if last is not None and last.state == "pending" else REJECTED_PAUSE_S
@@ -98,7 +99,8 @@ class Administrators:
         self._deliver(submission)
 
     def readiness(self, keys: Mapping[str, bytes | None]) -> tuple[SignedReadiness, ...]:
-        """Collects a readiness statement from each running node for its consensus key in `keys`."""
+        """Collects readiness statements from the running nodes. `keys` maps each member to the
+        consensus key that its statement must be for."""
         found: list[SignedReadiness] = []
         for member, key in keys.items():
             process = self._cluster.machines[member].process

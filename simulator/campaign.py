@@ -45,7 +45,8 @@ def run_all(
     real_signatures: bool = False,
     progress: Callable[[Report], None] = lambda _: None,
 ) -> Report:
-    """Executes `runs` and returns their report, which is partial if the user interrupts."""
+    """Executes the simulation `runs` in `jobs` worker processes and returns their report, which is
+    partial if the user interrupts."""
     report = Report(runs[0].seed, runs[-1].seed, current_commit())
     began_s = time.monotonic()
     try:

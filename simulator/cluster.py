@@ -68,8 +68,12 @@ class ValidatorHistory:
 
 
 class Activation(NamedTuple):
-    """A rules activation, the height of the block that decided it, and its block time. `height` is
-    the first height at which the new rules apply, or None until the time has come."""
+    """A rules activation that the members have approved.
+
+    `decided` is the height of the block with the deciding vote, and `at_ms` is the block time at
+    which the new rules are due. `height` is the first height at which they apply, or None until
+    then.
+    """
 
     subject: RulesActivate
     decided: int
@@ -82,10 +86,11 @@ class Activation(NamedTuple):
 
 
 class ParameterHistory:
-    """The parameters and rules version at each height, as the first honest node to commit it saw
-    them.
+    """The parameters and rules version at each height, taken from the first honest node to commit
+    each block.
 
-    The activation height is computed from the proposal, to stay independent of the ledger's logic.
+    This class computes the height at which new rules apply by itself, so that it can check the
+    ledger's logic.
     """
 
     def __init__(self, genesis: Genesis) -> None:
@@ -184,8 +189,9 @@ class Cluster:
         return EPOCH_MS + (self.loop.now_us + self.loop.skipped_us) // 1_000
 
     def signing_ms(self, *nodes: str) -> int:
-        """Returns the current time for a client of `nodes` to use in a transaction: the virtual
-        time, or the timestamp of their latest block if that is later (ADR 0034)."""
+        """Returns the time, in Unix milliseconds, from which a client of `nodes` calculates a
+        transaction's expiry: the virtual time, or the timestamp of those nodes' latest block if
+        that is later (ADR 0034)."""
         processes = [self.machines[name].process for name in nodes]
         tips = [process.store.tip() for process in processes if process is not None]
         return max([self.now_ms, *(tip.header.timestamp_ms for tip in tips if tip is not None)])
@@ -201,7 +207,8 @@ class Cluster:
         return self._process(name).node.engine.replica.view
 
     def primary(self, seen_by: str | None = None) -> str:
-        """Returns the primary according to node `seen_by`, by default the most advanced node."""
+        """Returns the primary according to node `seen_by`, by default the node that is furthest
+        ahead."""
         if seen_by is None:
             seen_by = max(self.running, key=self.height)
         return self._process(seen_by).node.engine.replica.primary

@@ -120,7 +120,8 @@ def node_entry(member: str, consensus_key: bytes) -> NodeEntry:
 
 
 def announce_action(ready: SignedReadiness, genesis_hash: bytes) -> NodeAnnounce:
-    """Returns the action that announces the node which signed `ready`."""
+    """Returns the ledger action that announces a node's consensus key, given the node's readiness
+    statement `ready`."""
     member = ready.readiness.member
     signature = sign_transport_owner(_transport_key(member), genesis_hash, member)
     return NodeAnnounce(node_entry(member, ready.readiness.consensus_key), ready, signature)

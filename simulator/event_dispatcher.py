@@ -11,8 +11,9 @@ from simulator.runtime.trace import Event
 
 
 class EventDispatcher(MachineListener):
-    """Passes machine events to the trace and to the invariant checkers and other listeners. Calls
-    `cut` when a planned crash occurs."""
+    """Passes what the simulated machines do, such as signing a vote or committing a block, to the
+    trace, the invariant checkers and other listeners. Calls `cut(machine)` when a scheduled crash
+    cuts a machine's power."""
 
     def __init__(
         self,

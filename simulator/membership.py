@@ -92,8 +92,8 @@ class Membership:
         return self._pending
 
     def reachable(self, *more: tuple[ChangeKind, str]) -> list[frozenset[str]]:
-        """Returns every validator set that the pending changes, plus those in `more`, could
-        yield."""
+        """Returns every validator set that could result if any of the pending admissions and
+        removals, or those in `more`, take effect."""
         sets = [frozenset(self._cluster.validators.current.members)]
         for kind, member in (*((each.kind, each.member) for each in self.pending), *more):
             if kind == "admit":
@@ -103,8 +103,8 @@ class Membership:
         return sets
 
     def allows(self, kind: ChangeKind, member: str, faulty: Collection[str]) -> bool:
-        """Returns whether every validator set that the pending changes could yield would tolerate
-        the members in `faulty`."""
+        """Returns whether it is safe to add the change `kind` for `member` to the pending changes:
+        no validator set that could result has more of the `faulty` members than it tolerates."""
         sets = self.reachable((kind, member))
         return all(len(each.intersection(faulty)) <= faults_max(len(each)) for each in sets)
 
@@ -151,8 +151,8 @@ class Membership:
 
     def _announce(self, change: Change) -> None:
         """Submits the transaction that registers the member's node and key. A validator includes a
-        readiness statement. Other nodes cannot catch up yet, so they only prove they own the key.
-        """
+        readiness statement from its node. Any other member's node may not be connected yet, so that
+        member only proves that it owns the key."""
         member = change.member
         if member in self._cluster.validators.current.members:
             ready = self._administrators.readiness({member: change.key})

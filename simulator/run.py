@@ -1,7 +1,8 @@
 """Runs one seed: injects faults under load, heals the network, and checks that it recovers.
 
-A healed quorum (the "core") must have every acknowledged transaction and commit again within f+2
-view changes. Then all honest nodes must converge on identical state, and no task may be leaked.
+First only a quorum of validators (the "core") is healed. It must have every transaction for which a
+client got a receipt, and commit again within f+2 view changes. Then all honest nodes must converge
+on identical state, and no task may be leaked.
 """
 
 import os
@@ -165,7 +166,7 @@ def heal_core(
     """Picks a quorum of honest validators (the core), ends their faults and returns their names.
 
     `prepare` is called with the names first. All other machines are stopped, except adversaries
-    that run during healing.
+    that are set to keep attacking during recovery.
     """
     simulation.membership.stop()
     simulation.amendments.stop()
@@ -201,10 +202,11 @@ def heal_core(
 
 
 def _core(simulation: Simulation) -> list[str]:
-    """Returns a random quorum of honest validators that still have their vote records.
+    """Picks the machines to heal first: a random quorum of honest validators that still have their
+    vote records.
 
-    Machines are added until the result is also a quorum of every validator set that may apply while
-    catching up or after a pending membership change.
+    The validator set can change while they catch up, or through a pending change. More machines are
+    therefore added until they form a quorum of every set that may apply.
     """
     rng, machines, history = (
         simulation.streams["healing"],
@@ -425,7 +427,8 @@ def honest_known_nodes(simulation: Simulation) -> list[str]:
 
 
 def _end_abstention(simulation: Simulation, honest: list[str]) -> None:
-    """Commits blocks until the nodes that lost their vote record vote again (two more heights)."""
+    """Commits blocks until the nodes that lost their vote record stop abstaining. Raises
+    `Violation` if one still abstains after `ABSTENTION_HEIGHTS` blocks."""
     for _ in range(ABSTENTION_HEIGHTS):
         if not any(simulation.is_abstaining(name) for name in honest):
             return

@@ -135,7 +135,8 @@ class Simulation(Cluster):
         return twin
 
     def show(self, name: str, to: Collection[str]) -> None:
-        """Connects the machines in `to` with the machine `name`, and all others with its twin."""
+        """Chooses which of two twins each other machine sees. The machines in `to` connect to the
+        machine `name`, and all others connect to its twin."""
         hidden = {frozenset((name, f"{name}2"))}
         for other in self.names:
             if other not in {name, f"{name}2"}:
@@ -199,7 +200,8 @@ class Simulation(Cluster):
             adversary.begin()
 
     def _outdated(self, machine: Machine, error: OperatorError) -> None:
-        """Marks the node as needing an upgrade, and reports a violation if it does not need one."""
+        """Handles a node that stopped with `error` because its software is too old. Reports a
+        violation if the software does support the next block's rules."""
         machine.outdated = True
         needed = self.parameters.version_at(machine.height + 1)
         is_due = needed > machine.release.rules_version or not machine.honest
@@ -327,7 +329,8 @@ class Simulation(Cluster):
         self.machines[name].back_up()
 
     def restore_backup(self, name: str, votes: OldVotes = "kept") -> None:
-        """Restores a stopped machine's backup. `votes` says how much of the vote record reverts."""
+        """Reverts a stopped machine's disk to its backup. `votes` says how much of the vote record
+        reverts with it (see `OldVotes`)."""
         self._stopped_machine(name).restore_backup(votes)
         self.fault("backup restored", name, f"votes {votes}")
 
@@ -580,7 +583,7 @@ def _causes(failure: BaseException) -> list[BaseException]:
 
 @contextmanager
 def _packets_decoded_once() -> Iterator[None]:
-    """Caches decoded consensus packets within the block, so that all nodes share the work.
+    """Caches decoded consensus packets inside the `with` block, so that all nodes share the work.
 
     This is safe because packets are immutable. Errors are not cached.
     """

@@ -172,7 +172,8 @@ def _serve(
 
 
 def _done(work: Callable[[Any], object], task: object) -> object:
-    """Calls `work`, wrapping pipe errors so that they are not mistaken for a dead parent."""
+    """Returns `work(task)`. Pipe errors from `work` become `RuntimeError`, so that the worker does
+    not take them as a sign that its parent process has died."""
     try:
         return work(task)
     except (EOFError, BrokenPipeError, ConnectionResetError) as error:

@@ -1,4 +1,5 @@
-"""Coverage goals: situations that a campaign must reach to show that its faults do occur."""
+"""Coverage goals: situations that a campaign must reach to show that the injected faults have an
+effect."""
 
 from typing import Final
 

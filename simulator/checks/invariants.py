@@ -1,4 +1,5 @@
-"""The safety invariants, including S1 to S9 of docs/simulator.md. Each one sees every event.
+"""Checkers for the safety invariants, including S1 to S9 of docs/simulator.md. Each checker is
+notified of everything that the simulated nodes do.
 
 The checkers are independent of the code under test: for example, they compute quorums themselves. A
 simulation stops at the first violation.
@@ -343,8 +344,11 @@ class ValidatorsOnly(Invariant):
 
 
 class OwnVotes(Invariant):
-    """Invariant: an honest node never wrongly concludes that another machine votes with its key. A
-    node whose vote record was rolled back notices when it sees a vote that it forgot."""
+    """Invariant: an honest node never wrongly concludes that another machine votes with its key.
+
+    A node does reach that conclusion legitimately if its vote record was rolled back and it then
+    sees a vote that it has forgotten.
+    """
 
     name = "own"
 
@@ -493,7 +497,8 @@ class AttachmentsStored(Invariant):
                     self.fail(machine.name, record.height, description)
 
     def started(self, machine: Machine, height: int, block_hash: bytes) -> None:
-        """Checks that the node has restored the attachments' commit marks that a crash lost."""
+        """Checks that a restarted node has marked the attachments of all its blocks as committed,
+        even if a crash lost those marks. Unmarked attachments would expire."""
         del block_hash
         self._check_marked(machine, range(1, height + 1))
 
@@ -537,7 +542,8 @@ INVARIANTS: Final[tuple[Callable[[], Invariant], ...]] = (
 
 
 def _covers(record: VoteRecord | None, signed: Signed) -> bool:
-    """Returns whether the vote `record` would stop a restarted node from contradicting `signed`."""
+    """Returns whether the saved vote `record` accounts for the message `signed`, so that a node
+    that restarts from this record would not send a conflicting message."""
     message = signed.message
     if record is None or record.height != message.height:
         return False

@@ -368,7 +368,7 @@ class HeightInflater(Adversary):
 
 
 class SelectiveSender(Adversary):
-    """Delivers messages selectively.
+    """An adversary that delivers messages selectively.
 
     At each height it singles out one peer. Each message type, including blocks, transactions and
     relayed messages, goes either to that peer alone or to all the others, and occasionally to all

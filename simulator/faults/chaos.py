@@ -162,7 +162,7 @@ class Chaos:
                 self._swizzle()
 
     def _filter(self) -> None:
-        """Drops one message type between random sets of sources and targets."""
+        """Starts dropping all messages of one type between random sets of senders and receivers."""
         simulation, rng = self._simulation, self._rng
         kind = rng.choice(FILTERED)
         targets = [name for name in simulation.names if rng.random() < 0.5]
@@ -190,7 +190,8 @@ class Chaos:
                 self._simulation.submit(node)
 
     def _outage(self) -> None:
-        """Breaks the quorum for minutes to days while nodes vote on a block with an attachment."""
+        """Leaves the network without a quorum for minutes to days, starting while the nodes vote on
+        a block with an attachment."""
         simulation, rng = self._simulation, self._rng
         node = self._random_running()
         if node is None:
@@ -269,7 +270,8 @@ class Chaos:
                 self._simulation.fail_syncs(name)
 
     def _fail_disk(self) -> None:
-        """Backs up, restores, wipes or corrupts a disk listed in the profile's `disk_failures`."""
+        """Injects a disk fault into one of the machines in the fault profile's `disk_failures`. It
+        wipes or corrupts the disk, or takes a backup and later reverts the disk to it."""
         name = self._rng.choice(list(self._profile.disk_failures))
         simulation, rng = self._simulation, self._rng
         machine, kind = simulation.machines[name], self._profile.disk_failures[name]

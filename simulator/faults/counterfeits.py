@@ -37,11 +37,11 @@ def altered_block(block: Block, proposer: str) -> Block:
 
 
 class Counterfeiter(Adversary):
-    """Creates a valid rival block at each height and forges certificates for it.
+    """An adversary that creates a valid rival block at each height and forges certificates for it.
 
     The certificates claim that the block was prepared, must be proposed again, or was decided. Only
-    the adversary's own signatures are genuine. It also serves the block, so a node that trusts a
-    forged certificate commits it.
+    the adversary's own signatures are genuine. The adversary also serves the block, so a node that
+    trusted a forged certificate would commit it.
     """
 
     runs_during_healing = True
@@ -106,7 +106,8 @@ class Counterfeiter(Adversary):
         return self._forges.setdefault((height, kind), self.rng.random() < FORGERY_SHARE)
 
     def _quorum(self) -> tuple[str, ...]:
-        """Returns a quorum of validators that includes this member."""
+        """Returns the validators to name as the signers of a forged certificate: a quorum that
+        includes the adversary's own member."""
         validators = self.simulation.validators.current
         others = [each for each in validators.members if each != self.me]
         return tuple(sorted((self.me, *others[: validators.quorum - 1])))

@@ -155,8 +155,9 @@ def _draw_outages(profile: FaultProfile, rng: Random) -> None:
 
 
 def _draw_load(profile: FaultProfile, rng: Random) -> None:
-    """Sometimes enables bandwidth limits, CPU costs and transaction bursts. Large networks get them
-    more often, because only they gossip transaction IDs instead of whole transactions."""
+    """Sometimes enables bandwidth limits, CPU costs and transaction bursts. Large networks get
+    these more often, because only large networks gossip transaction IDs instead of whole
+    transactions."""
     is_large = profile.n >= 10
     if rng.random() >= (LARGE_LOAD_SHARE if is_large else LOAD_SHARE):
         return

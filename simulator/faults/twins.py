@@ -1,10 +1,10 @@
 """Enumerates leader and partition schedules in which two honest machines share one key.
 
 Based on Bano et al., "Twins: BFT Systems Made Robust" (2020). Four members run five processes. Each
-of seven rounds picks a leader and splits the processes into one or two groups. Primaries are
-sticky, so a round enforces its leader by dropping all other proposals until the views rotate to it.
-A node has one connection per member; if both twins are in a group, its nodes alternate between
-them.
+of seven rounds picks a leader and splits the processes into one or two groups. A primary changes
+only with the view, so a round enforces its leader by dropping all other nodes' proposals until view
+changes make the leader the primary. A node has one connection per member; if both twins are in a
+group, its nodes alternate between them.
 
     python -m simulator.faults.twins 1..1000
 """

@@ -195,7 +195,7 @@ def _mark(event: Event, picture: _Picture) -> list[Any]:
 
 
 def _draw_bands(events: Sequence[Event], end_us: int, picture: _Picture) -> None:
-    """Adds the spans that show each node's height and view."""
+    """Adds the bars to the timeline `picture` that show each node's height and view over time."""
     at: dict[str, tuple[int, int, int]] = {}
 
     def close(node: str, at_us: int) -> None:
@@ -223,7 +223,7 @@ def _draw_bands(events: Sequence[Event], end_us: int, picture: _Picture) -> None
 
 
 def _draw_absences(events: Sequence[Event], end_us: int, picture: _Picture) -> None:
-    """Adds the spans in which a node was down or paused."""
+    """Adds the periods in which a node was down or paused to the timeline `picture`."""
     since: dict[str, tuple[int, str]] = dict.fromkeys(picture.lanes, (0, "down"))
 
     def close(node: str, at_us: int) -> None:
@@ -243,7 +243,8 @@ def _draw_absences(events: Sequence[Event], end_us: int, picture: _Picture) -> N
 
 
 def _draw_partitions(events: Sequence[Event], end_us: int, picture: _Picture) -> None:
-    """Adds the periods in which the network was partitioned, with a label for the cut links."""
+    """Adds the periods in which the network was partitioned to the timeline `picture`, each with a
+    label that names the cut links."""
     begun_us, label = 0, ""
     for event in events:
         if event.kind not in {"partition", "heal"}:

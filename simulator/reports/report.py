@@ -85,7 +85,8 @@ class Report:
 
     @property
     def unreached(self) -> list[str]:
-        """The coverage goals that no seed reached, if there were enough seeds to require them."""
+        """The coverage goals that no seed reached. Empty if the campaign had too few seeds for the
+        goals to be required."""
         if self.seeds < SEEDS_FOR_GOALS or self.scenarios:
             return []
         return [goal for goal in COVERAGE_GOALS if not self.goals[goal]]

@@ -51,13 +51,17 @@ class MachineClock:
 
 
 class InlineWorkers:
-    """A threadless `node.workers.Workers`. Virtual time passes before or after the work, so that a
-    crash or another event can occur on either side of it."""
+    """A simulated `node.workers.Workers` that runs jobs on the event loop instead of in threads.
+
+    Virtual time may pass before or after a job, so that a crash or another event can occur on
+    either side of it.
+    """
 
     def __init__(
         self, power: Power, rng: Random, slowness: Callable[[], float], processor: Processor
     ) -> None:
-        """`slowness` returns the machine's current slowdown factor, normally 1.0."""
+        """Creates a simulated worker pool. `slowness` returns the factor by which the machine is
+        currently slowed down, normally 1.0."""
         self._power = power
         self._rng = rng
         self._slowness = slowness

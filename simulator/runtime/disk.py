@@ -74,7 +74,8 @@ class SimulatedFile:
             self.pending.clear()
 
     def lose_power(self, loss: Loss, rng: Random) -> bool:
-        """Discards unsynced writes as `loss` specifies. Returns True if only some survived."""
+        """Simulates a power loss, in which the file's unsynced writes are `kept`, `lost` or `torn`
+        according to `loss`. Returns True if only some survived."""
         if not self.pending or loss == "kept":
             return False
         found = bytearray(self.synced)
@@ -168,8 +169,8 @@ class SimulatedDisk:
         return file is not None and named is file and not file.pending
 
     def lose_power(self, loss: Loss, rng: Random) -> int:
-        """Discards unsynced changes as `loss` specifies. Returns the count of half-written
-        files."""
+        """Simulates a power loss, in which unsynced changes are `kept`, `lost` or `torn` according
+        to `loss`. Returns the count of half-written files."""
         if loss == "kept":
             return 0
         for directory in sorted({*self._names, *self._durable}):
@@ -344,7 +345,8 @@ class MachineDisk:
             raise _error(errno.EISDIR, path)
 
     def _check_no_file_on(self, path: Path, number: int = errno.ENOTDIR) -> None:
-        """Raises the error `number` if `path` or one of its parents is a file."""
+        """Raises `OSError` with the errno `number` if `path` or one of its parents is a regular
+        file instead of a directory."""
         if not self.device.is_directory(path) and any(map(self.device.file, (path, *path.parents))):
             raise _error(number, path)
 

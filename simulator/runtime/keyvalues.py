@@ -30,7 +30,7 @@ class Tables:
 
     @property
     def unsynced(self) -> int:
-        """The number of batches that a power loss could undo."""
+        """The number of write batches that are not synced yet, which a power loss could undo."""
         return len(self._undo)
 
     def write(self, changes: Batch) -> None:
@@ -42,7 +42,8 @@ class Tables:
         self._undo.clear()
 
     def lose_power(self, loss: Loss, rng: Random) -> None:
-        """Undoes none, all or the last few of the unsynced batches, depending on `loss`."""
+        """Simulates a power loss, which undoes none (`kept`), all (`lost`) or the last few (`torn`)
+        of the unsynced write batches, depending on `loss`."""
         if loss == "kept":
             return
         kept = rng.randint(0, len(self._undo)) if loss == "torn" else 0

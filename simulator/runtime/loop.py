@@ -43,7 +43,8 @@ class Call(Struct, eq=False):
 
 
 def _nothing() -> None:
-    """Replaces a canceled callback so that it can be garbage collected."""
+    """Does nothing. It takes the place of a canceled callback, which can then be garbage
+    collected."""
 
 
 class Owner:

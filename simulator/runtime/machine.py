@@ -335,7 +335,8 @@ class Machine:
         return open_over(pairs, DATA, self.genesis.hash, disk, cycle_changes=CYCLE_CHANGES)
 
     def _has_keys(self) -> bool:
-        """Returns whether the database has any key; if so, a missing format key means damage."""
+        """Returns whether the ledger database has any entries. If it has some but lacks the one
+        that gives its format version, it is damaged."""
         return next(iter(self.ledger.pairs.scan(b"", None)), None) is not None
 
     def _open_attachments(self, power: Power, disk: MachineDisk) -> AttachmentStore:
@@ -367,7 +368,8 @@ class Machine:
         )
 
     def lose_power(self, loss: Loss) -> int:
-        """Discards unsynced writes as `loss` specifies. Returns the count of half-written files."""
+        """Simulates a power loss, in which unsynced writes are `kept`, `lost` or `torn` according
+        to `loss`. Returns the count of half-written files."""
         self.ledger.lose_power(loss, self._rng)
         self.index.lose_power(loss, self._rng)
         return self.device.lose_power(loss, self._rng)
@@ -394,7 +396,8 @@ class Machine:
         return self._backup is not None
 
     def restore_backup(self, votes: OldVotes) -> None:
-        """Restores the backup. `votes` says how much of the vote record to roll back."""
+        """Reverts the machine's disk to the copy that `back_up` saved. `votes` says how much of the
+        vote record reverts with it (see `OldVotes`)."""
         assert self._backup is not None, "there is no backup to restore"
         files, ledger, index = self._backup
         self.ledger, self.index = ledger.copy(), index.copy()
@@ -419,8 +422,13 @@ class Machine:
             self.device.restore(Path(path), {path: names | marks})
 
     def _marked(self, files: Files, *, load: bool) -> float:
-        """Returns the number in the vote store's mark. With `load`, it is that of the last entry.
-        An unreadable mark gives infinity, or minus infinity with `load`, as the node detects it."""
+        """Returns the number in the high-water mark of the vote store in `files`, which reveals a
+        vote record that was rolled back.
+
+        With `load`, the store is loaded first, so that the number is that of its last entry. If it
+        cannot be read, the result is infinity, or minus infinity with `load`. The node would notice
+        such damage, just as it notices a rollback.
+        """
         device = SimulatedDisk()
         device.restore(ROOT, files)
         if not load or self.vote_store(device).load().condition == "ok":

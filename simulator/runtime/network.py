@@ -2,9 +2,9 @@
 
 As in the real mesh, a connection has two ordered channels, notifies both ends when it opens or
 closes, and loses the frames in flight when it breaks. Unlike TCP it can also lose single frames,
-which the protocol must tolerate because relays and full queues cause the same. A blocked direction
-drops frames for `SILENCE_S` and then closes, like a real ping timeout. Bans and wire versions use
-the production `p2p.scores` and `p2p.versions`.
+which the protocol must tolerate because relays and full queues cause the same. If one direction is
+blocked, the connection drops those frames for `SILENCE_S` seconds and then closes, as after a real
+ping timeout. Bans and wire versions use the production `p2p.scores` and `p2p.versions`.
 
 If the network conditions set per-byte costs, queues have their real limits: a full consensus
 channel closes the connection, and a full bulk channel rejects frames.
@@ -228,7 +228,8 @@ class Network:
         self.dial_all()
 
     def trust(self, endpoint: Endpoint, members: Collection[str]) -> None:
-        """Makes `endpoint` connect to exactly the nodes of `members`."""
+        """Makes the node at `endpoint` accept and open connections only to the nodes of
+        `members`."""
         if endpoint.trusted == set(members):
             return
         endpoint.trusted = frozenset(members)
@@ -338,7 +339,8 @@ class Network:
         member: str,
         channel: Channel,
     ) -> None:
-        """Schedules `callback` in the endpoint's context, so that it waits during a pause."""
+        """Schedules `callback(member, channel)` to run in the node process at `endpoint`. If that
+        process is paused, the call waits until it resumes."""
 
         def notify() -> None:
             if endpoint.power.on:

@@ -11,7 +11,8 @@ class Power:
     """The power supply of one process. Once it is off, every side effect raises `PowerCut`."""
 
     def __init__(self, ended: Callable[[], None]) -> None:
-        """`ended` is called when a scheduled crash occurs, just before `PowerCut` is raised."""
+        """Creates a power supply that is on. `ended` is called when a scheduled crash occurs, just
+        before `PowerCut` is raised."""
         self.on = True
         self._ended = ended
         self._left: int | None = None

@@ -32,7 +32,8 @@ class Processor:
     def __init__(
         self, loop: VirtualLoop, owner: Owner, context: Context, ms_per_mb: Callable[[], float]
     ) -> None:
-        """`ms_per_mb` returns the current CPU time per megabyte; 0 makes all work instant."""
+        """Creates a simulated CPU. `ms_per_mb` returns the current CPU time per megabyte handled; 0
+        makes all work instant."""
         self._loop = loop
         self._owner = owner
         self._context = context
@@ -46,7 +47,8 @@ class Processor:
         return not (self._is_busy or self._ms_per_mb())
 
     def take(self, queue: Hashable, job: Callable[[], Finish | None]) -> None:
-        """Adds `job` to `queue`. The callback that `job` returns runs after the job's CPU time."""
+        """Runs `job` on the simulated CPU, or adds it to `queue` if the CPU is busy. If `job`
+        returns a callback, that is called once the job's CPU time has passed."""
         if self._is_busy:
             self._waiting.put(queue, job)
         else:

@@ -50,8 +50,8 @@ _CHATTER: Final = frozenset({"status"})
 
 
 class Event(Value, frozen=True, array_like=True):
-    """One event. `what` is the message type, `block` the first 8 hex digits of a block hash, and a
-    height or view of -1 means none."""
+    """One event in a simulation's trace. `what` is the message type, `block` the first 8 hex digits
+    of a block hash, and a height or view of -1 means none."""
 
     at_us: int
     kind: EventKind
@@ -74,7 +74,8 @@ class Event(Value, frozen=True, array_like=True):
 
 class Trace:
     def __init__(self, *, keep_all: bool = False) -> None:
-        """Stores only the latest events unless `keep_all` is true. The hash covers all events."""
+        """Creates an empty trace, which stores only the latest events unless `keep_all` is true.
+        Its hash always covers all events."""
         self._keep_all = keep_all
         self.events: list[Event] | deque[Event] = [] if keep_all else deque(maxlen=LAST_EVENTS)
         self.faults: Counter[str] = Counter()

@@ -85,7 +85,8 @@ class ScenarioRecorder(Observer):
         return watched
 
     def _is_in_callback(self) -> bool:
-        """Returns whether the simulation was called from its event loop, not by fault injection."""
+        """Returns whether the current call comes from a callback on the simulation's event loop, as
+        opposed to the fault injection code that drives the simulation."""
         try:
             return asyncio.get_running_loop() is self.simulation.loop
         except RuntimeError:

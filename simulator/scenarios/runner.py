@@ -226,8 +226,11 @@ class ScenarioActions(Observer):
                 self.do(event, machine.name)
 
     def do(self, event: ScenarioEvent, context_node: str | None = None) -> None:
-        """Performs `event`. `context_node`, the node that triggered the event or that the preceding
-        event acted on, is used to resolve the node names `same` and `any`."""
+        """Performs a scenario's `event`.
+
+        An event can name its node as `same` or `any`. Those names are resolved with `context_node`:
+        the node that triggered the event, or the one that the preceding event acted on.
+        """
         simulation, arguments = self.simulation, dict(event.arguments)
         self._left.remove(event)
         wanted = arguments.pop("node", None)

@@ -512,7 +512,8 @@ class _Reader:
         return When(step, node, height, view)
 
     def _check_reachable(self, step: str, node: str, view: int | None, line: int) -> None:
-        """Rejects triggers that the protocol can never reach."""
+        """Rejects a scenario event whose trigger, the consensus `step` at `node` in `view`, can
+        never occur."""
         if step in {"view_change", "new_view"} and view == 0:
             raise self.fault(line, f"when: this can never fire because view 0 has no {step}")
         if step in {"proposed", "new_view"} and node == "backup":

@@ -110,8 +110,8 @@ class _Search:
         self._report_progress()
 
     def descend(self, smaller: Callable[[Scenario], Iterator[Scenario]]) -> None:
-        """Repeatedly replaces the smallest failing scenario so far with a smaller one that still
-        fails."""
+        """Repeatedly replaces the smallest failing scenario so far with one of the variants from
+        `smaller` that still fails."""
         while any(self.accepts(each) for each in smaller(self.best)):
             pass
 
@@ -129,7 +129,8 @@ class _Search:
         self.accepts(recorded)
 
     def remove_events(self) -> None:
-        """Removes events that the failure does not need: by action, then in ever smaller chunks."""
+        """Removes the scenario events that the failure does not need. Tries all events with the
+        same action first, and then ever smaller chunks of events."""
         if not self.best.events:
             return
         for action in sorted({each.action for each in self.best.events}):

@@ -71,8 +71,8 @@ class UpgradeChaos(Chaos):
             machine.release = self._releases.old
 
     def _wait(self, seconds: float) -> None:
-        """Waits `seconds`. If a block commits just before new rules apply, adds load and a
-        fault."""
+        """Lets up to `seconds` of virtual time pass. If a block is committed while approved rules
+        are waiting to take effect, stops early to submit transactions and often inject a fault."""
         simulation, rng = self._simulation, self._upgrades
         before = simulation.validators.decided
         with suppress(NotReached):

@@ -43,7 +43,8 @@ class ActivatedWhenReady(Invariant):
             self.fail(machine.name, height, description)
 
     def _validators_within(self, height: int) -> list[set[str]]:
-        """Returns each validator set that could exist partway through the block at `height`."""
+        """Returns each validator set that could exist partway through the block at `height`, when
+        only some of that block's admissions and removals have been applied."""
         before, after = (
             set(self.simulation.validators.at(height + each).members) for each in (0, 1)
         )
@@ -135,7 +136,8 @@ class ActiveParametersApply(Invariant):
                 self.fail(machine.name, header.height, description)
 
     def signed(self, machine: Machine, message: Message) -> None:
-        """Checks that the primary changes in view 0 only when its term ends or it is removed."""
+        """Checks that a proposal in view 0 comes from the right primary: the previous block's
+        proposer, or the next validator if that proposer's term has ended or it was removed."""
         height = message.height
         last = self._proposers.get(height - 1)
         if not machine.honest or not isinstance(message, PrePrepare) or message.view or not last:
@@ -151,7 +153,7 @@ class ActiveParametersApply(Invariant):
 
 
 def is_converted(machine: Machine) -> bool:
-    """Returns whether the machine's store has been converted from the initial format."""
+    """Returns whether a software upgrade has converted the machine's database to a newer format."""
     return machine.ledger.pairs.get(keyspace.FORMAT) != bytes([keyspace.FORMAT_VERSION])
 
 
