@@ -154,7 +154,8 @@ def _restore_passphrase(directory: Directory, config: NodeConfig, passphrase: by
 
 
 def restore_entries(database: Database, backup: Backup) -> None:
-    """Atomically adds the backup's entries that the database lacks."""
+    """Copies the gateway data in `backup` to `database` in one transaction, keeping any entries
+    that the database already has."""
     maps = {namespace: EncryptedMap(database, namespace) for namespace in backup.entries}
     with database.writing():
         for namespace, stored in maps.items():
@@ -172,7 +173,8 @@ def vault_key(directory: Directory, config: NodeConfig) -> bytes:
 def gateway_database(
     directory: Directory, config: NodeConfig, new_key: bytes | None = None
 ) -> Iterator[Database]:
-    """Opens the gateway's database for a command, which gets its problems as `OperatorError`."""
+    """Opens the gateway's database for a command-line tool, with `new_key` as the vault key if
+    given. Database errors are raised as `OperatorError`."""
     key, folder = new_key or vault_key(directory, config), directory.path / GATEWAY_FOLDER
     url = None if config.gateway_database is None else config.gateway_database.whole
     folder.mkdir(mode=0o700, exist_ok=True)

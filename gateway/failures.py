@@ -1,7 +1,7 @@
 """Stores the actions that block consumers failed to process until a retry succeeds.
 
-A failure records only a position on the chain, never personal data or content. When the table is
-full, the sender with the most failures loses its oldest entry.
+A failure records only a position on the chain, never personal data or content. At the size limit,
+one entry is dropped: the oldest of the transaction sender who has caused the most failures.
 """
 
 import asyncio

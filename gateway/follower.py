@@ -113,8 +113,8 @@ class _ConsumerState:
         return self.done if self.busy or self.queue.qsize() else self.offered
 
     def batches(self, first: FollowedBlock) -> Iterator[list[FollowedBlock]]:
-        """Yields the block `first`, together with the queued blocks if the consumer accepts
-        batches."""
+        """Yields lists of blocks to process together. They start with `first` and, if the consumer
+        accepts batches, continue with the queued blocks."""
         batch, size = [first], len(first.actions)
         for _ in range(self.queue.qsize() if self.batch_actions else 0):
             block = self.queue.get_nowait()
@@ -202,7 +202,8 @@ class Follower:
         self._blocks = BlockReader(backend, kinds)
 
     def expedite(self, height: int) -> None:
-        """Delivers the blocks up to `height` without a pause, because a request needs them."""
+        """Delivers the blocks up to `height` without the usual delay of `lag_s`, because a request
+        is waiting for them."""
         self._awaited = max(self._awaited, height)
         self._expedited.set()
 
@@ -289,7 +290,8 @@ class Follower:
                 await self._retry(state, failure[1], failure[2])
 
     async def _pause(self, height: int) -> None:
-        """Lets more blocks arrive before the latest one is processed, unless a request waits."""
+        """Waits briefly before processing the newest block, so that several blocks can be processed
+        together. Does not wait if a request needs the block at `height`."""
         if self._lag_s and self._awaited < height >= tip_height(self._backend):
             self._expedited.clear()
             with suppress(TimeoutError):

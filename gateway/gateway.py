@@ -279,8 +279,9 @@ class Gateway:
         return epoch is not None and patient_queries.is_erased(state, epoch.seals)
 
     async def _update_wallet(self) -> None:
-        """Applies the erasures and key changes that the service wallet has missed. It has no cursor
-        of its own, and may be older than the database."""
+        """Removes erased category keys from the service wallet, and switches to the keys that the
+        ledger lists. The wallet file may be older than the database, so block consumers may not
+        repeat this work."""
 
         def forget_erased() -> None:
             for key in self.submitter.wallet.category_keys:
@@ -302,7 +303,8 @@ class Gateway:
         return IndexStatus(self.submitter.backend, self.database, indexed, first_live)
 
     def _expedited_height(self, names: Sequence[str], needed: int) -> int:
-        """Returns the consumers' lowest height, and ends their pause if that is below `needed`."""
+        """Returns the lowest height that the block consumers `names` have processed. If that is
+        below `needed`, tells the followers to deliver blocks without their usual delay."""
         height = min(map(self._height, names))
         if height < needed:
             for each in self._followers:
@@ -354,7 +356,8 @@ class Gateway:
         }
 
     def warnings(self) -> Iterator[NodeWarning]:
-        """Yields a warning for each problem in `document` that leaves the node ready."""
+        """Yields a warning for each gateway problem that needs the operator's attention but does
+        not stop the node from being ready."""
         if len(self.failures):
             cause = "the gateway has failed to process some actions on the chain and keeps retrying"
             yield NodeWarning("gateway.failures", cause, "see gateway.failures in medlock status")

@@ -58,8 +58,12 @@ class GatewayPlugin:
             self.extension = replace(own, routes=routes, reindex=self._serving(own.reindex))
 
     def _serving(self, work: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
-        """Makes `work` use the request threads, and raise `Busy` until `run` is called. Before its
-        checkpoint, a node may have forged staff and consents, for which no key may be used."""
+        """Wraps the request handler `work` so that it uses the request threads, and raises `Busy`
+        until `run` is called.
+
+        Until the node has reached its trusted checkpoint block, its chain may be forged, so the
+        gateway must not use its keys for the staff and consents in it.
+        """
 
         async def serve(*arguments: P.args, **options: P.kwargs) -> T:
             if not self._has_started:
@@ -173,7 +177,8 @@ def time_zone_of(config: NodeConfig) -> tzinfo:
 
 
 def category_rules_of(config: NodeConfig) -> CategoryRules:
-    """Returns the settings that choose categories. Raises `OperatorError` (E004)."""
+    """Returns the settings that decide in which category a FHIR resource is stored. Raises
+    `OperatorError` (E004)."""
     if unknown := sorted(set(config.gateway_emergency_types) - SUPPORTED.keys()):
         raise InvalidSetting(
             f"gateway.emergency_types has unsupported resource types: {', '.join(unknown)}",

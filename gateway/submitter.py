@@ -71,15 +71,17 @@ class Submitter:
 
     @property
     def recipient(self) -> Recipient:
-        """The organization as a recipient of sealed keys. Raises `Busy` if the gateway does not
-        have the key that the ledger names, because someone else would open what is sealed to it."""
+        """The organization as a recipient of sealed keys. Raises `Busy` if the gateway lacks the
+        organization key that is registered on the ledger, because that key may belong to an
+        attacker."""
         key = self._registered_key()
         if key is None:
             raise Busy(FOREIGN_KEY.code, FOREIGN_KEY.cause)
         return Recipient(self.owner, key)
 
     def has_organization_key(self) -> bool:
-        """Returns whether the wallet has the organization key that the ledger names."""
+        """Returns whether the service wallet has the organization key that is registered on the
+        ledger."""
         return self._registered_key() is not None
 
     def _registered_key(self) -> EncryptionKey | None:
@@ -162,7 +164,8 @@ class Submitter:
         return committed
 
     async def _inline(self, built: BuiltTransaction) -> tuple[bytes, ...]:
-        """Returns the attachments to send with the transaction, or uploads them if too large."""
+        """Returns the attachments of `built` if they are small enough to send with the transaction.
+        Otherwise, stores them on the node for peers to fetch, and returns none."""
         if not built.attachments:
             return ()
         backend = self.backend

@@ -1,7 +1,7 @@
 """Time limits for waiting behind other requests.
 
-Each holder of a lock finishes within its own deadline. Without a limit, the last of a hundred
-waiters would still sit through a hundred of those deadlines.
+Each holder of a lock finishes within its own deadline. Without a limit on waiting, the last of a
+hundred waiters could still wait a hundred times that long.
 """
 
 import asyncio
@@ -34,7 +34,8 @@ class Turns(asyncio.Semaphore):
 
 
 class Claims:
-    """Locks on individual keys, so that only requests for the same key wait for each other."""
+    """A set of locks, one for each value such as a patient number, so that only requests for the
+    same value wait for each other."""
 
     def __init__(self) -> None:
         self._claimed: set[Hashable] = set()

@@ -102,7 +102,8 @@ def stop_all(testnet: Testnet) -> list[str]:
 
 
 def take_down(testnet: Testnet) -> list[str]:
-    """Stops all nodes like `stop_all`, and records that for `is_down`."""
+    """Stops all nodes like `stop_all`, and marks the network as stopped on purpose (see
+    `is_down`)."""
     stopped = stop_all(testnet)
     nodes = tuple(dataclasses.replace(node, pid=None) for node in testnet.nodes)
     save_testnet(dataclasses.replace(testnet, nodes=nodes))

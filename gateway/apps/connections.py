@@ -1,8 +1,9 @@
 """The connections between patients and apps, with their codes and refresh tokens.
 
-A connection has at most one valid secret: first its code, then its latest refresh token. Each
-secret starts with the connection's random ID. An invalid request with that ID therefore shows that
-a secret has leaked, and ends the connection (RFC 9700 §4.14).
+An app exchanges an OAuth authorization code, and later refresh tokens, for access tokens. A
+connection has at most one valid secret: first its code, then its latest refresh token. Each secret
+starts with the connection's random ID. An invalid request with that ID therefore shows that a
+secret has leaked, and ends the connection (RFC 9700 §4.14).
 """
 
 import hmac
@@ -48,7 +49,8 @@ _SECRET: Final = re.compile("[0-9a-f]{96}")
 
 
 class Code(msgspec.Struct, frozen=True):
-    """The values that a request must match to redeem a code. `challenge` is for PKCE (RFC 7636)."""
+    """An OAuth authorization code's conditions: the app must present the same redirect URI and the
+    verifier for the PKCE `challenge` (RFC 7636) before the code expires."""
 
     redirect_uri: str
     challenge: str
@@ -56,7 +58,8 @@ class Code(msgspec.Struct, frozen=True):
 
 
 class _Connection(msgspec.Struct, frozen=True):
-    """`digest` is the hash of the valid secret, which is a refresh token once `code` is None."""
+    """A patient's connection to an app. `digest` is the hash of the one secret that the app may use
+    next: its authorization code at first, and a refresh token once `code` is None."""
 
     approval: Approval
     digest: bytes
@@ -64,7 +67,8 @@ class _Connection(msgspec.Struct, frozen=True):
 
 
 class Connections:
-    """Stores one connection per consent. Methods block, and raise `DatabaseProblem`."""
+    """Stores the connections between patients and apps, one for each consent. Methods block, and
+    raise `DatabaseProblem`."""
 
     def __init__(self, database: Database, submitter: Submitter, directory: Path) -> None:
         database.declare(SCHEMA)
@@ -78,8 +82,9 @@ class Connections:
         self.apps = OperatorFile(directory / APPS_FILE, read_apps)
 
     def open(self, approval: Approval, redirect_uri: str, challenge: str) -> str | None:
-        """Returns the code for a new connection, which replaces any other under the same consent.
-        Returns None if the approval is not valid."""
+        """Connects the app that a patient has approved, and returns its OAuth authorization code.
+        Any earlier connection under the same consent ends. Returns None if the approval is no
+        longer valid."""
         code = Code(redirect_uri, challenge, self._submitter.clock.wall_ms() + CODE_LIFE_MS)
         # Checked inside the transaction, so that an erasure cannot miss the new row.
         with self._changing() as rows:
@@ -88,8 +93,12 @@ class Connections:
             return self._renew(rows, secrets.token_bytes(_ID_BYTES), approval, code)
 
     def redeem(self, form: Mapping[str, str]) -> tuple[bytes, Approval, str | None] | None:
-        """Uses up the code or refresh token in a token request. Returns the connection's ID, its
-        approval and the next refresh token, if any, or None if the request is denied."""
+        """Checks the authorization code or refresh token in an app's token request, and invalidates
+        it.
+
+        Returns the connection's ID, the patient's approval and the next refresh token (None without
+        offline access). Returns None if the request is denied.
+        """
         is_code = form["grant_type"] == "authorization_code"
         secret = form.get("code" if is_code else "refresh_token", "")
         if not _SECRET.fullmatch(secret):
@@ -114,25 +123,31 @@ class Connections:
         return connection, approval, following if OFFLINE_SCOPE in approval.scopes else None
 
     def approval(self, connection: bytes) -> Approval | None:
-        """Returns the approval behind a connection, or None if either has ended."""
+        """Returns the patient's approval of the app with this connection ID, or None if the
+        connection has ended or the approval is no longer valid."""
         with self._database.reading() as rows:
             found = self._find(rows, connection)
         return found.approval if found is not None and self._is_valid(found.approval) else None
 
     def has_origin(self, origin: str) -> bool:
-        """Returns whether a listed app runs at the web origin `origin`."""
+        """Returns whether an app in `apps.toml` runs at the web origin `origin`."""
         return any(each.has_origin(origin) for each in self.apps.current().values())
 
     def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:
-        """Deletes the connections of a patient whose whole record is erased."""
+        """Deletes the app connections of the erased patient `owner`. Does nothing if only a
+        `category` or a `record` is erased."""
         if category is None and record is None:
             with self._database.writing() as rows:
                 rows.run("DELETE FROM app_connection WHERE owner = ?", (self._tag(owner),))
 
     @contextmanager
     def _changing(self) -> Iterator[Rows]:
-        """Opens a write transaction, and counts it in the database and in a file. A lower count in
-        the database reveals a restore, which ends all connections so that no secret is reused."""
+        """Opens a database transaction that changes app connections.
+
+        These transactions are counted both in the database and in a file. If the database has the
+        lower count, it was restored from a backup. All connections then end, so that no used secret
+        works again.
+        """
         with self._database.writing() as rows:
             count = cursors.height(rows, SCHEMA.name)
             if count < self._count:
@@ -156,8 +171,8 @@ class Connections:
         return is_fresh and sent == (client_id, code.redirect_uri, code.challenge)
 
     def _is_valid(self, approval: Approval) -> bool:
-        """Returns whether the app is listed, the consent permits it, and the person who granted the
-        consent still has the same key and may read what it covers."""
+        """Returns whether the app is still in `apps.toml`, the patient's consent permits it, and
+        the person who granted that consent still has the same key and may read what it covers."""
         consent, person, at_ms = approval.consent, approval.person, self._submitter.next_block_ms()
         patient = owner_of(consent)
         with self._submitter.backend.store.snapshot() as snapshot:
@@ -190,7 +205,7 @@ class Connections:
         return msgspec.msgpack.decode(self._keys.open(row[0], "app", tag), type=_Connection)
 
     def _renew(self, rows: Rows, connection: bytes, approval: Approval, code: Code | None) -> str:
-        """Stores the connection with a new secret, and returns that secret."""
+        """Stores the connection with a new authorization code or refresh token, and returns it."""
         secret, tag = connection.hex() + secrets.token_hex(32), self._tag(connection)
         plain = msgspec.msgpack.encode(_Connection(approval, _digest(secret), code))
         consent, owner = self._tag(approval.consent), self._tag(owner_of(approval.consent))

@@ -16,7 +16,8 @@ _REDIRECT: Final = re.compile(
 
 
 class App(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """An app's name as patients see it, and the only addresses that may receive its codes."""
+    """A patient app: its name as patients see it, and the only URIs to which the node may redirect
+    a browser with an OAuth authorization code."""
 
     name: Annotated[str, Meta(min_length=1, max_length=200)]
     redirect_uris: Annotated[tuple[str, ...], Meta(min_length=1)]

@@ -131,7 +131,8 @@ class Database(ABC):
         assert known == schema, "two different schemas have the same name"
 
     def follow(self, store: Store) -> None:
-        """Ties the database to the chain in `store`, from the next transaction on."""
+        """Makes later transactions check that the database was built from the chain in `store`, and
+        makes each write record that chain's tip."""
         self.declare(SCHEMA)
         self.position = ChainPosition(store)
 
@@ -179,8 +180,8 @@ class Database(ABC):
 
     @contextmanager
     def _sole_writer(self) -> Iterator[None]:
-        """Waits for the other writers, but not while the database is failing, because each of them
-        would wait for the server in turn."""
+        """Takes the write lock. While the database is failing, it raises `DatabaseProblem` instead
+        of waiting, because each queued writer would wait for its own timeout in turn."""
         while not self._write_lock.acquire(timeout=WRITER_POLL_S):
             if (problem := self.problem) is not None:
                 raise DatabaseProblem(problem.code)

@@ -21,7 +21,8 @@ SCHEMA: Final = Schema(
 
 
 class ChainPosition:
-    """The block that a database has reached. It is unusable until `store` has the same block."""
+    """Tracks the latest block that the gateway's database reflects. The database may be used only
+    once the node's `store` has that same block."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -30,7 +31,8 @@ class ChainPosition:
         """Whether the node's peers have no further blocks."""
 
     def verify(self, rows: "Rows") -> None:
-        """Raises `DatabaseProblem` unless the chain contains the database's block."""
+        """Raises `DatabaseProblem` unless the block that the database last recorded is on this
+        node's chain."""
         position = Position(*rows.one("SELECT height, block_hash FROM chain_position") or ())
         header = self._store.header(position.height)
         if header is None and not self.is_caught_up:
@@ -41,7 +43,7 @@ class ChainPosition:
         self.is_verified = True
 
     def advance(self, rows: "Rows") -> None:
-        """Stores the chain's tip, as the last statement of a write."""
+        """Records the chain's tip in the database. Call it at the end of each write transaction."""
         if self.is_verified and (tip := self._store.tip()) is not None:
             rows.run(
                 "INSERT INTO chain_position VALUES (1, ?, ?) ON CONFLICT (id) DO UPDATE "

@@ -45,7 +45,9 @@ class EpcisProblem(Problem):
 
 
 class Recorded(Exception):  # noqa: N818 - named after the condition, like `Rejected`
-    """An event was refused with the error `rejection`, and then recorded or held."""
+    """Raised when the ledger rejected an event with the error `rejection`, but the gateway
+    committed a substitute: a recording that recalls can find, or a report that puts the goods on
+    hold."""
 
     def __init__(self, rejection: Exception) -> None:
         super().__init__()

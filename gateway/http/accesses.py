@@ -87,7 +87,7 @@ class FlaggedAccess(Record, frozen=True):
 
 
 class NamedChange(ListedChange, frozen=True):
-    """An identity change, with the `name` of its proposer if known."""
+    """An identity change, with the `name` of the staff member who proposed it, if known."""
 
     name: str | None
 
@@ -131,8 +131,10 @@ async def list_flagged_accesses(call: Call) -> web.Response:
     *paginated(CHANGE_CURSOR_BYTES),
 )
 async def list_named_changes(call: Call) -> web.Response:
-    """Lists the first keys, key recoveries, merges, separations and joins that this organization's
-    staff proposed, oldest first."""
+    """Lists the identity changes that this organization's staff proposed, oldest first.
+
+    These are patients' first keys, key recoveries, merges, separations and joins.
+    """
     owner = organization_owner(_own_organization(call))
     names = await call.backend.in_thread(gateway_of(call).staff_names.current)
     from_ms, until_ms = call.arguments["from"], call.arguments["until"]

@@ -57,8 +57,9 @@ class AppList(Record, frozen=True):
 
 
 class AppRequest(Record, frozen=True):
-    """What an app asks for. `types` are FHIR resource types, or only `*` for all. `offline` is true
-    if the app stays connected. The browser navigates to `denial` if the patient declines."""
+    """The access that an app asks a patient for. `types` are FHIR resource types, or only `*` for
+    all. `offline` is true if the app wants to stay connected. `denial` is the URL to which the
+    browser navigates if the patient declines."""
 
     app: PrincipalId
     name: str
@@ -68,13 +69,15 @@ class AppRequest(Record, frozen=True):
 
 
 class ApproveApp(Record, frozen=True):
-    """The committed consent with which the caller has permitted the app."""
+    """A request to approve an app. `consent` is the ID of the committed consent that the caller has
+    granted to the app."""
 
     consent: ConsentId
 
 
 class ApprovedApp(Record, frozen=True):
-    """The app's redirect URI with its code. The browser must navigate there within a minute."""
+    """The URI that returns the browser to an approved app, with an OAuth authorization code. The
+    browser must navigate there within a minute."""
 
     redirect: str
 
@@ -103,7 +106,8 @@ class _Request:
         return self.fields.get("scope", "").split()[:SCOPES_MAX]
 
     def fault(self, call: Call) -> tuple[str, str] | None:
-        """Returns the OAuth error code and description if the request is invalid."""
+        """Returns the OAuth error code and description for an invalid request, or None if it is
+        valid."""
         get = self.fields.get
         if get("response_type") != "code":
             return "unsupported_response_type", "response_type must be code"
@@ -119,7 +123,8 @@ class _Request:
         return None
 
     def redirect(self, **result: str) -> str:
-        """Returns the redirect URI with `result` and the app's `state`."""
+        """Returns the app's redirect URI, with `result` and the OAuth `state` as query
+        parameters."""
         uri = self.fields["redirect_uri"]
         state = {"state": self.fields["state"]} if "state" in self.fields else {}
         return f"{uri}{'&' if '?' in uri else '?'}{urlencode(result | state, quote_via=quote)}"
@@ -157,7 +162,7 @@ async def list_apps(call: Call) -> web.Response:
 
 @APP_ROUTES.route("GET /v1/app-requests/{request}", _PEOPLE, responds_with(AppRequest), _REQUEST)
 async def get_app_request(call: Call) -> web.Response:
-    """Describes an app's request, for the approval page."""
+    """Describes the access that an app asks for, so that the patient can approve or decline it."""
     request = await _valid_request(call)
     types = set(request.types.values())
     shown = (ANY_TYPE,) if ANY_TYPE in types else tuple(sorted(types))
@@ -201,7 +206,8 @@ async def _valid_request(call: Call) -> _Request:
 
 
 async def _parse(call: Call, query: str) -> _Request:
-    """Raises `Problem` unless the redirect URI can be trusted, so that no error redirects there."""
+    """Parses an app's authorization request. Raises `Problem` if the app or its redirect URI is not
+    registered, because even an error must not be redirected to an untrusted address."""
     pairs = parse_qsl(query)
     fields = dict(pairs)
     if len(query) > QUERY_BYTES_MAX or len(fields) != len(pairs):

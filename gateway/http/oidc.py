@@ -1,7 +1,8 @@
 """Routes for browser sign-in through the organization's OpenID Connect provider.
 
-A ticket or session token in the request body replaces the access token. No cookies are used, so
-these routes are not exposed to cross-site request forgery.
+Instead of an access token, a request has a secret in its body: a ticket during sign-in, and a
+session token afterward. No cookies are used, so these routes are not exposed to cross-site request
+forgery.
 """
 
 import logging

@@ -46,8 +46,9 @@ class DuplicateDocument(Record, frozen=True):
 
 
 class CorrectionDocument(Record, frozen=True):
-    """A `version` of the Patient `record` that changed several details at once, and so may have
-    replaced one person with another. In `elements`, `name` stands for the family name."""
+    """An update of a Patient `record` that changed several personal details at once, and so may
+    have replaced one person with another. `version` is the new version. `elements` lists the
+    changed details, with `name` for the family name."""
 
     patient: PrincipalId
     record: RecordId
@@ -69,8 +70,9 @@ class Merge(Record, frozen=True):
 
 
 class Separate(Record, frozen=True):
-    """A request to separate `patient` from `other` (null registers a new patient). `records` move
-    to the other patient, along with all records that refer to a Patient among them."""
+    """A request to separate two people who share the pseudonym `patient`. `other` is the second
+    person's pseudonym, or null to register a new one. `records` move to `other`. If they include a
+    Patient resource, so do all records that refer to it."""
 
     patient: PrincipalId
     other: PrincipalId | None
@@ -78,15 +80,17 @@ class Separate(Record, frozen=True):
 
 
 class ProposedMerge(Record, frozen=True):
-    """The identity change for a merge or a join. An `unconfirmed` merge is already in effect."""
+    """The ID and status of a proposed merge or join. The status `unconfirmed` means that the merge
+    is already in effect, although no privacy officer has confirmed it yet."""
 
     change: CaseId
     status: ChangeStatus
 
 
 class ProposedSeparation(Record, frozen=True):
-    """The identity change for a separation, the other patient's pseudonym, the records that move
-    when the change is complete, and those that could not be attributed to either patient."""
+    """A proposed separation of two people who share a pseudonym. It has the identity change's ID,
+    the second person's pseudonym, the records that will move there, and the records that could not
+    be attributed to either person."""
 
     change: CaseId
     other: PrincipalId
@@ -114,8 +118,9 @@ def _identity_conflict(other: AnotherPerson) -> Problem:
 async def list_duplicates(call: Call) -> web.Response:
     """Lists possible duplicate patients, matched by identifier or by name, birth date and sex.
 
-    The response also lists corrections of more than one detail, the latest first, to be checked.
-    Staff must name a patient, because the full list would amount to a patient directory.
+    The response also lists, newest first, the Patient updates that changed more than one personal
+    detail, because they may have mixed up two people. Staff must name a patient, because the full
+    list would amount to a patient directory.
     """
     patient: bytes = call.arguments["patient"]
     if not patient and call.authenticated.kind != "service":
@@ -183,10 +188,11 @@ async def merge_patients(call: Call) -> web.Response:
     problems=(400, 404, 409, 410, 413, 415, 422, 503),
 )
 async def join_patients(call: Call) -> web.Response:
-    """Proposes to move this hospital's records about a patient to the pseudonym on their card.
+    """Proposes to move this hospital's records about a patient to another hospital's pseudonym.
 
-    The card's owner must permit the caller to read, and both Patients must have the same name and
-    birth date. A privacy officer must approve, and the patient agrees or has time to object.
+    The patient presents that pseudonym on their card. The patient must have permitted the caller to
+    read its records, and both hospitals' Patient resources must have the same name and birth date.
+    A privacy officer must approve, and the patient agrees or has time to object.
     """
     body = from_document(Merge, await read_document(call.request))
     repairs, caller = gateway_of(call).repairs, call.authenticated.principal
@@ -221,8 +227,8 @@ async def separate_patients(call: Call) -> web.Response:
 
 
 def _readable_patients(call: Call, *patients: bytes) -> list[bytes] | None:
-    """Returns the IDs of these patients' Patient records, or None if the caller may not read one of
-    them. Blocking."""
+    """Returns the IDs of this organization's Patient records for `patients`, or None if the caller
+    is denied any of them. Blocking."""
     gateway = gateway_of(call)
     records = [record for each in patients for record, _ in gateway.vault.patients_of(each)]
     with gateway.reader.permissions_for(Requester(call.authenticated.principal, "TREAT")) as rules:

@@ -37,8 +37,8 @@ RECALL_ROUTES: Final = Router()
 
 
 class Candidates(Redacted, frozen=True):
-    """A pharmacy's own IDs of the patients to check for recalled goods, as given when
-    dispensing."""
+    """The patients to check in a recall, by the IDs that the pharmacy gave when it dispensed
+    goods."""
 
     patients: Annotated[
         tuple[Annotated[str, Meta(min_length=1, max_length=256)], ...],
@@ -47,8 +47,9 @@ class Candidates(Redacted, frozen=True):
 
 
 class MatchDocument(Redacted, frozen=True):
-    """A dispensing and the candidate `patient` who received it. `patient` is null if no candidate
-    matches or if the event is not `readable` by this gateway."""
+    """A dispensing of recalled goods. `patient` is the one who received them, out of the patient
+    IDs in the request. It is null if none of those matches, or if this gateway cannot decrypt the
+    event, in which case `readable` is false."""
 
     dispensing: Dispensing
     patient: str | None
@@ -74,7 +75,7 @@ class MatchDocument(Redacted, frozen=True):
 async def find_recall_patients(call: Call) -> web.Response:
     """Finds which of the given patients received recalled goods from this organization.
 
-    The names are not stored.
+    The patient IDs in the request are not stored.
     """
     gateway = gateway_of(call)
     body = await read_bounded(call.request, (JSON,), _BODY_BYTES_MAX)

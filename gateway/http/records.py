@@ -53,7 +53,8 @@ class NoteDocument(Record, frozen=True):
 
 
 class ReferenceDocument(Record, frozen=True):
-    """The value that `careplan.propose` and `goal.report` use as `document` to cite a record."""
+    """A keyed hash that identifies a record. The actions `careplan.propose` and `goal.report` cite
+    a record by putting this value in their `document` field."""
 
     reference: Reference
 

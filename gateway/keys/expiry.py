@@ -99,8 +99,8 @@ class ConsentExpiry:
         self._is_resumed = True
 
     def _assigned(self, height: int, failed: int) -> list[ConsentEnd]:
-        """Returns a page of the consent expiries to process at `height`, skipping the first
-        `failed` ones."""
+        """Returns a page of the consent expiries that became due in the block at `height`. `failed`
+        is the number to skip, because they have already been tried."""
         with self._database.reading() as rows:
             found = []
             for at_ms, sealed, *tags in rows.all(

@@ -42,7 +42,8 @@ over."""
 
 
 class PendingGrant(NamedTuple):
-    """A key to grant for a logged `access`. `predecessor` is the former member it came from."""
+    """A category key to grant to `reader` for a logged `access`. If the key was inherited from a
+    former member, `predecessor` is that member."""
 
     access: bytes
     name: CategoryName
@@ -217,8 +218,8 @@ async def run_standby(
     """Keeps granting keys while the database is unavailable or being rebuilt.
 
     Other hospitals depend on these keys, even in emergencies. A temporary in-memory follower runs
-    `granter` on the newest blocks until the normal follower, whose height is `regular()`, has
-    caught up. If both grant the same key, the ledger rejects the second grant.
+    `granter` on the newest blocks until the normal follower has caught up. `regular()` returns the
+    normal follower's height. If both grant the same key, the ledger rejects the second grant.
     """
 
     async def until(*, needed: bool) -> None:

@@ -47,8 +47,8 @@ CHANGES_MAX: Final = 16
 
 
 def principals_with_new_keys(state: DecodedState, block: FollowedBlock) -> list[bytes]:
-    """Returns the principals whose encryption key last changed, or was extended to all authors, in
-    `block`."""
+    """Returns the principals who got their current encryption key in `block`, or whose provisional
+    keys became valid for all authors' records in it."""
     named = [each.patients[0] for each in changes_in(state, block).values()]
     named += [each.action.principal for each in block.actions if isinstance(each.action, KeyRotate)]
     return [
@@ -59,7 +59,8 @@ def principals_with_new_keys(state: DecodedState, block: FollowedBlock) -> list[
 
 
 class _PendingReseal(NamedTuple):
-    """The category keys to seal again because a patient's key changed at `changed_ms`."""
+    """The category keys to seal to a patient's new encryption key, which they got at
+    `changed_ms`."""
 
     patient: Recipient
     changed_ms: int
@@ -168,8 +169,9 @@ class KeyResealer:
             )
 
     def _needs_rotation(self, patient: bytes, current: Sequence[CategoryName]) -> bool:
-        """Returns whether the `current` category keys still need rotating after a patient's key
-        change, which is so until one of them has been sealed to the new key."""
+        """Returns whether the patient's `current` category keys must still be rotated after the
+        patient got a new encryption key. That is the case until the patient has been granted one of
+        them since."""
         state = decoded(self._submitter.backend.store.state)
         changed_ms = key_changes.changed_ms(state, patient)
         return not any(

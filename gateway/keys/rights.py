@@ -145,7 +145,7 @@ def has_epoch_ended(state: DecodedState, name: CategoryName, at_ms: int) -> bool
 
 
 def is_opened_by(state: DecodedState, name: CategoryName, principal: bytes) -> bool:
-    """Returns whether `principal` chose the key of a category's latest epoch."""
+    """Returns whether `principal` generated the latest epoch's key of the category in `name`."""
     entry = CATEGORY.get(state, name.owner, name.category, name.author)
     return entry is not None and entry.opened_by == principal
 
@@ -220,7 +220,8 @@ def has_lapsed(state: DecodedState, name: CategoryName, at_ms: int) -> bool:
 
 
 def standing_readers(state: DecodedState, name: CategoryName, at_ms: int) -> list[bytes]:
-    """Returns the readers whose active consent entitles them to every new key of the category."""
+    """Returns the readers with a standing key: an active consent entitles them to each new epoch of
+    the category key `name`."""
     found = dict.fromkeys(
         grant.reader
         for grant in reader_grants(state, name)
@@ -261,8 +262,8 @@ def _is_basis_valid(state: DecodedState, name: CategoryName, grant: GrantedKey, 
 def _is_standing_consent_valid(
     state: DecodedState, name: CategoryName, consent: bytes, reader: bytes, at_ms: int
 ) -> bool:
-    """Returns whether a consent that came with a category key still lets its grantee read the whole
-    category for at least one purpose."""
+    """Returns whether `consent`, which gave `reader` a standing key, still permits reading the
+    whole category for at least one purpose."""
     member = queries.organization_of_owner(state, reader)
     entry = _consent(state, consent)
     if member is None or not entry.is_active(at_ms):

@@ -110,7 +110,8 @@ class KeyRotator:
             await self._seal_to_patient(await self._own_keys(patient))
 
     def _relinked(self, block: FollowedBlock) -> list[bytes]:
-        """Returns the patients of the merges and separations that `block` advances."""
+        """Returns the patients affected by the merges and separations that `block` proposes or
+        advances."""
         changes = changes_in(decoded(self._submitter.backend.store.state), block).values()
         return [it for each in changes if each.signing_key is None for it in each.patients]
 
@@ -283,8 +284,8 @@ def _current(state: DecodedState, names: Iterable[CategoryName]) -> list[Categor
 def _recipients(
     state: DecodedState, name: CategoryName, author: Submitter, at_ms: int
 ) -> tuple[Recipient, ...]:
-    """Returns who gets a rotated key: the patient, the author, and readers whose consent included
-    it."""
+    """Returns the recipients of a rotated category key: the patient, the author, and the readers
+    whose consent gives them a standing key."""
     patient = queries.principal(state, name.owner)
     assert patient is not None, "only a patient's category keys can be rotated"
     key = patient.key_for(queries.organization_of_owner(state, name.author))

@@ -37,7 +37,8 @@ UpdateWallet: TypeAlias = Callable[[Callable[[Wallet], Wallet]], Wallet]
 
 class KeysDocument(Record, frozen=True):
     """The status of the gateway's keys: whether it has those that the ledger lists, and when the
-    organization key was last replaced. `overlap` is true while the old key can decrypt new data."""
+    organization key was last replaced. `overlap` is true during the transition in which new data
+    may still be sealed to the old organization key."""
 
     service: PrincipalId
     has_service_key: bool
@@ -65,7 +66,8 @@ class ServiceKeys:
 
     async def prepare_organization_key(self, administrator: bytes) -> EncryptionKey:
         """Generates and saves a new organization key. Raises `Busy`, `WalletError`, or `Rejected`
-        if the last replacement is too recent for `administrator` to make another."""
+        if the key was replaced so recently that the ledger would not let `administrator` replace it
+        again."""
         submitter = self._submitter
 
         def add(wallet: Wallet) -> Wallet:

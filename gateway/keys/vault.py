@@ -63,8 +63,8 @@ _WALLET_BYTES_MAX: Final = 64 << 20
 
 
 class Correction(Redacted, frozen=True):
-    """A version of a Patient record, written at `time_ms`, that changed or removed the details in
-    `elements`."""
+    """An update of a Patient record, written at `time_ms`, that changed or removed personal details
+    such as the birth date. `elements` names those details."""
 
     record: RecordId
     version: Version
@@ -105,8 +105,9 @@ class Vault(Cursors):
         return next((key for key in found if key.name == name), None)
 
     def current_key(self, owner: bytes) -> CategoryKey | None:
-        """Returns this organization's newest key for the general category of `owner`, or None. In a
-        rebuilt vault, that is the category of this organization's Patient records."""
+        """Returns this organization's newest key for the general category of `owner`, or None. If
+        the vault was rebuilt and no longer knows which category is the general one, it uses the
+        category of this organization's Patient records for `owner`."""
         with self.database.reading():
             first = self._category_keys("owner = ? AND general = 1", self._tag(owner))[:1]
             categories = {key.name.category for key in first} or {
@@ -225,7 +226,8 @@ class Vault(Cursors):
         )
 
     def patients_who_had(self, number: str) -> list[PatientEntry]:
-        """Returns this organization's Patient records in which `number` is no longer valid."""
+        """Returns this organization's Patient records that list `number` as a former patient
+        number."""
         found = self._with_term(_RETIRED, number)
         return [each for each in found if each.is_ours and number in each.person.former]
 
@@ -236,7 +238,8 @@ class Vault(Cursors):
         return {owner_of(each.record) for entries in found for each in entries}
 
     def corrections(self, owner: bytes | None) -> list[Correction]:
-        """Returns the corrections of this organization's Patient records of `owner`, or of all."""
+        """Returns the changes of personal details in this organization's Patient records for
+        `owner`, or for all patients if `owner` is None."""
         found = self._with_term(_CORRECTED, "") if owner is None else self._own_entries(owner)
         return [correction for each in found for correction in each.corrections]
 
@@ -352,7 +355,8 @@ def open_vault(
 def open_vault_key(keys_path: Path, passphrase: bytes, random: Random, *, create: bool) -> bytes:
     """Returns the vault key in `keys_path`, creating it if it is missing and `create` is true.
 
-    A new key file uses the service wallet's KDF limits. Raises `OperatorError` (E009, E010).
+    A new key file uses the service wallet's key derivation settings. Raises `OperatorError` (E009,
+    E010).
     """
     path = keys_path / VAULT_KEY
     if not path.exists():

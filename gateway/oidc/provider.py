@@ -43,8 +43,8 @@ AUTHENTICATION_AGE_S_MAX: Final = 120.0
 @dataclass(frozen=True, slots=True)
 class OidcSettings:
     """The [oidc] table of node.toml. `roles` maps each kind of staff to the provider's role names
-    that grant it. If `acr_values` is not empty, a sign-in needs one of these authentication
-    classes."""
+    that grant it. If `acr_values` is not empty, the provider must report one of these
+    authentication levels, such as one for two-factor sign-in."""
 
     issuer: str
     client_id: str

@@ -177,7 +177,8 @@ class StaffSessions:
         return session
 
     def _evict(self, owner: bytes, now_ms: int) -> None:
-        """Removes expired sessions, and the oldest one of user `owner` if at their limit."""
+        """Removes expired staff sessions. If the user `owner` has the maximum number of sessions,
+        also removes their oldest."""
         for user in self._sessions.owners():
             for digest, session in list(self._sessions.entries(user)):
                 if session.ends_ms <= now_ms:

@@ -79,9 +79,11 @@ class DeferredAccesses:
             await asyncio.sleep(pause_s)
 
     async def commit_all(self, gather_ms: int = 0) -> None:
-        """Commits all locally logged reads to the chain, unless they are only a few repeated reads
-        of the last `gather_ms`. Raises `LineRejectedError`, `NoQuorum`, `Busy`, or the local log's
-        own exception if it was tampered with."""
+        """Commits all locally logged reads to the chain.
+
+        If only a few are waiting, and all are repeated reads from the last `gather_ms`, they are
+        left for a later batch. Raises `LineRejectedError`, `NoQuorum`, `Busy`, or `LocalLogBroken`.
+        """
         known: LocalLogEntry | None = None
         parameters = await self._submitter.backend.in_thread(self._submitter.parameters)
         while True:
@@ -133,7 +135,8 @@ def _deferred(line: AccessLog) -> Deferred:
 
 
 def _merged(part: Sequence[AccessLog]) -> Iterator[AccessLog]:
-    """Merges the repeated reads among the lines of one transaction into as few actions as fit."""
+    """Yields the `access.log` actions for one transaction's local log lines, combining repeated
+    reads into as few actions as possible."""
     for is_repeated, lines in groupby(part, lambda line: bool(_deferred(line).repeats)):
         run = list(lines)
         if not is_repeated:
@@ -152,7 +155,8 @@ def _merged(part: Sequence[AccessLog]) -> Iterator[AccessLog]:
 
 
 def _groups(run: Sequence[AccessLog]) -> Iterator[tuple[list[AccessLog], set[bytes]]]:
-    """Yields the lines that can share an action, with all of their records."""
+    """Groups the local log lines in `run` that can be committed as one action. Yields each group
+    with the IDs of the records that its lines read."""
     groups: dict[object, tuple[list[AccessLog], set[bytes]]] = {}
     for line in run:
         key = (_deferred(line).repeats, line.category, line.author)

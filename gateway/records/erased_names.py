@@ -35,7 +35,8 @@ def is_erased_record(state: DecodedState, record: bytes) -> bool:
 
 
 def remember(rows: Rows, state: DecodedState, erased: Iterable[bytes]) -> None:
-    """Stores the names of `erased` records, and whether all of their patient's data is erased."""
+    """Stores the hashed client-assigned ids of the `erased` records, each with whether all of its
+    patient's data is erased."""
     rows.many(
         "INSERT INTO erased_names VALUES (?, ?)"
         " ON CONFLICT (suffix) DO UPDATE SET patient = excluded.patient",
@@ -44,7 +45,8 @@ def remember(rows: Rows, state: DecodedState, erased: Iterable[bytes]) -> None:
 
 
 def among(rows: Rows, suffixes: Sequence[bytes]) -> dict[bytes, bool]:
-    """Returns the `suffixes` of erased records, each with whether its patient was erased."""
+    """Returns those `suffixes` (hashed client-assigned ids) that belong to erased records. Each
+    maps to whether all of the patient's data was erased."""
     marks = ", ".join("?" * len(suffixes))
     select = f"SELECT suffix, patient FROM erased_names WHERE suffix IN ({marks})"  # noqa: S608
     return {suffix: bool(patient) for suffix, patient in rows.all(select, suffixes)}

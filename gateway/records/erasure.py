@@ -32,8 +32,11 @@ Forget = Callable[[bytes, bytes | None, bytes | None], None]
 
 
 async def declare_object_store(submitter: Submitter) -> None:
-    """Declares the node's object store whenever its member has none on the chain. Documents move
-    there only afterward, so that a node restored from a backup still learns of the store."""
+    """Registers the node's object store on the chain whenever its member has none registered.
+
+    The node moves attachments to the store only after that, so that a node restored from an older
+    backup can learn from the chain that the store exists.
+    """
     backend = submitter.backend
     while backend.objects_url is not None:
         if declared_store(backend.store, submitter.member) is None:
@@ -45,8 +48,8 @@ async def declare_object_store(submitter: Submitter) -> None:
 
 
 class Eraser:
-    """A block consumer that executes erasures. It calls `forget` callbacks to clear the vault and
-    the index."""
+    """A block consumer that deletes the gateway's copies of erased data. It does so by calling
+    `forget` callbacks, which clear the vault and the record index."""
 
     name = "erasure"
     kinds: frozenset[type[Action]] = frozenset({ErasureApprove, RecordMove})
@@ -59,9 +62,9 @@ class Eraser:
         has_former_database: Callable[[], bool],
         indexed: Callable[[], Awaitable[None]],
     ) -> None:
-        """`submitter` confirms erasures on the chain, but not while `has_former_database` reports a
-        copy that they do not reach. `database` is purged after each erasure. `indexed` waits
-        for the record index."""
+        """`submitter` attests erasures on the chain. It holds back while `has_former_database()` is
+        true, because an old database file then still has the data. `database` is purged after each
+        erasure. `indexed()` waits for the record index to catch up."""
         self._indexed = indexed
         self._has_former_database = has_former_database
         self._database = database

@@ -28,8 +28,9 @@ class IndexStatus:
     def __init__(
         self, backend: Backend, database: Database, indexed: Callable[[int], int], first_live: str
     ) -> None:
-        """`indexed(needed)` returns the index's height, and signals that `needed` is awaited.
-        `first_live` is the database key of the height from which the index followed new blocks."""
+        """`indexed(needed)` returns the height that the index has reached, and asks it to hurry to
+        the height `needed`. `first_live` names the database cursor that stores the first height
+        after the index's initial build."""
         self._backend = backend
         self._database = database
         self._cursors = Cursors(database)
@@ -70,8 +71,11 @@ class IndexStatus:
         await self._wait_for(self._missed_at)
 
     async def wait_until_resumed(self) -> None:
-        """Waits until the index is complete, including writes from before the last restart. Without
-        a quorum, it waits only for writes that are known to be missing from the index."""
+        """Waits until the index is complete, including the writes from before the last restart.
+
+        Without a quorum, the node cannot tell whether it has all of those writes, so this waits
+        only for the ones that are known to be missing from the index.
+        """
         started_at = self._or_tip(self._started_at) if self._backend.can_commit() else 0
         await self._wait_for(max(self._missed_at, started_at))
 

@@ -1,4 +1,4 @@
-"""Remembers which of a patient's records the index lacks, so that a search need not list them all.
+"""Caches which of a patient's records are not indexed, so that searches need not check each one.
 
 The first request for a patient lists their records. Later requests examine only those that blocks
 have changed since. The inventory is a cache in memory and grants no access: `Permissions` still
@@ -36,7 +36,8 @@ _WRITES: Final = (RecordPut, RecordAmend, RecordRetract, RecordMove)
 
 @dataclass(slots=True, repr=False)
 class _Holdings:
-    """One owner's records: one of each category and author, and those that may not be indexed."""
+    """What is cached about one owner's records: a sample record for each category and author, and
+    the records that may be missing from the index."""
 
     samples: dict[GroupKey, bytes] | None = None
     unindexed: dict[GroupKey, set[bytes]] = field(default_factory=dict)
@@ -60,14 +61,16 @@ class Inventory:
         self._lock = threading.Lock()
 
     def missing(self, permissions: Permissions, owner: bytes) -> tuple[bytes, ...]:
-        """Returns the permitted records of `owner` whose current version is not indexed."""
+        """Returns the records of `owner` that the requester may read, but whose current version is
+        not in the record index."""
         groups = permissions.readable_groups(owner)
         _, unindexed = self._look(owner, [GroupKey(owner, *each) for each in groups])
         return tuple(each.record for each in permissions.plans_of(owner, sorted(unindexed)))
 
     def covering(self, permissions: Permissions, owner: bytes) -> list[ReadPlan]:
-        """Returns reads whose log entries cover every permitted record of `owner`. One read is
-        enough for a category and author that is permitted as a whole."""
+        """Returns the reads to log so that the access log covers every record of `owner` that the
+        requester may read. If all records of a category and author are permitted, one read stands
+        for them all."""
         groups = permissions.readable_groups(owner)
         if all(each.permit for each in groups.values()):
             samples, _ = self._look(owner, ())
@@ -89,7 +92,7 @@ class Inventory:
             self._owners.pop(owner, None)
 
     async def run(self) -> None:
-        """Notes the changes in each new block, until canceled."""
+        """Notes which records each new block changes, until canceled."""
         async for height in self._backend.heights(tip_height(self._backend)):
             if not self._owners or height <= self._height:
                 continue
@@ -127,7 +130,8 @@ class Inventory:
     def _look(
         self, owner: bytes, groups: Sequence[GroupKey]
     ) -> tuple[dict[GroupKey, bytes], list[bytes]]:
-        """Returns one record of each category and author, and the unindexed ones in `groups`."""
+        """Updates the cache for `owner`. Returns a sample record for each category and author, and
+        the records in `groups` that are not indexed."""
         self._catch_up()
         with self._lock:
             if owner not in self._owners:

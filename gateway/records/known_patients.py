@@ -32,7 +32,8 @@ CONTRADICTED: Final = "patient.another_person"
 
 
 class AnotherPerson(Exception):  # noqa: N818 - what it is
-    """Raised if two people would share a pseudonym. `elements` are the fields that differ."""
+    """Raised if a write would put two different people under one pseudonym. `elements` are the
+    Patient fields in which they differ."""
 
     def __init__(self, elements: Sequence[str]) -> None:
         super().__init__(CONTRADICTED)
@@ -60,7 +61,8 @@ class KnownPatients:
         systems: Iterable[str],
         moved_height: Callable[[], int],
     ) -> None:
-        """`moved_height` returns the height of the last block whose moves have been done."""
+        """`moved_height()` returns the height up to which the gateway has moved the records that
+        completed joins and separations assign to another pseudonym."""
         self._moved_height = moved_height
         self._backend = backend
         self._vault = vault
@@ -86,7 +88,7 @@ class KnownPatients:
     ) -> bytes | None:
         """Returns the pseudonym of the known patient who matches `person`, or None.
 
-        `more` adds patients who are being registered in the current transaction. Raises
+        The patients in `more`, whom the current transaction registers, also count as known. Raises
         `AnotherPerson` if an identifier matches only patients with conflicting demographics.
         """
         numbers, state = self.numbers(person), self._state()
@@ -114,9 +116,12 @@ class KnownPatients:
         return same[0]
 
     def records_of(self, person: Demographics) -> list[bytes]:
-        """Returns the sorted IDs of the Patient records of the known patient who matches
-        `person`. Records under a merged pseudonym come last, and count only if `person` lacks known
-        details, so that no incomplete Patient is created under the surviving pseudonym."""
+        """Returns the IDs of the Patient records of the known patient who matches `person`.
+
+        If `person` lacks details that are already known, the records under the patient's merged
+        pseudonyms are appended. The caller then finds one of those, instead of creating an
+        incomplete Patient under the pseudonym that is still in use.
+        """
         patient, state = self.recognize(person), self._state()
         if patient is None:
             return []
@@ -131,15 +136,16 @@ class KnownPatients:
         return sorted(found, key=lambda each: (owner_of(each) != patient, each))
 
     def holders(self, number: str) -> set[bytes] | None:
-        """Returns the pseudonyms with this patient number, or None if its issuer is not
-        configured."""
+        """Returns the pseudonyms with this patient number, or None if the number's identifier
+        system is not configured for matching patients."""
         if not issued_by((number,), self._systems):
             return None
         return {patient for patient, _ in self._with_number(self._state(), number)}
 
     def check_moved(self, state: DecodedState, record: bytes) -> None:
-        """Raises `Busy` while a join is moving `record` or other records of its patient, because a
-        write would find only some of them. A move that has failed does not hold up any writes."""
+        """Raises `Busy` while a join is moving the records of the patient of `record` to another
+        pseudonym, because a write would find only some of them. A failed move does not block
+        writes."""
         link = join_of(state, owner_of(record))
         if link is not None:
             done = self._backend.store.header(self._moved_height())
@@ -155,8 +161,9 @@ class KnownPatients:
     def check_matches_record(
         self, record: bytes, person: Demographics, changes_max: int | None = None
     ) -> None:
-        """Raises `AnotherPerson` if `person` does not match the Patient in `record`. If `person`
-        replaces that Patient, `changes_max` is the number of details that it may change or lose."""
+        """Raises `AnotherPerson` if `person` does not match the Patient in `record`. For an update
+        of that Patient, `changes_max` is how many personal details the update may change or
+        remove."""
         current = self._stored(record)
         if changes_max is not None:
             elements = identity_conflicts(current, person, self._systems, changes_max=changes_max)
@@ -183,8 +190,9 @@ class KnownPatients:
         *,
         is_correction: bool,
     ) -> None:
-        """Raises `AnotherPerson` if replacing `stored` with `person` would take the number or the
-        details of another known patient, or of one of `more`, the transaction's other people."""
+        """Raises `AnotherPerson` if updating the Patient `stored` to `person` would give it the
+        patient number or personal details of someone else. That can be a known patient, or one of
+        `more`, the other people in the same transaction."""
         current, state, numbers = stored.person, self._state(), self.numbers(person)
         own = survivor(state, owner_of(stored.record))
         # If a correction removed the name or birth date, the update that adds them completes it.
@@ -206,14 +214,16 @@ class KnownPatients:
             raise AnotherPerson(changed)
 
     def corrections(self, patient: bytes | None = None) -> list[Correction]:
-        """Returns the corrections of this organization's Patients, the latest first. If `patient`
-        is given, returns only those of that person, under any of their pseudonyms."""
+        """Returns the changes of personal details in this organization's Patient records, newest
+        first. If `patient` is given, returns only those of that person, under any of their
+        pseudonyms."""
         owners = (None,) if patient is None else same_person(self._state(), patient)
         found = (each for owner in owners for each in self._vault.corrections(owner))
         return sorted(found, key=lambda each: (each.time_ms, each.version), reverse=True)
 
     def says_less(self, record: bytes, person: Demographics) -> bool:
-        """Returns whether replacing the Patient in `record` with `person` would lose anything."""
+        """Returns whether replacing the Patient in `record` with `person` would lose information,
+        such as a name, an identifier or the birth date."""
         return says_less(self._stored(record), person, self._systems)
 
     def identifies(self, record: bytes, person: Demographics) -> bool:
@@ -225,7 +235,8 @@ class KnownPatients:
         )
 
     def has_number(self, record: bytes, number: str) -> bool:
-        """Returns whether Patient `record` has this patient number of a configured issuer."""
+        """Returns whether the Patient in `record` has the patient number `number`, in an identifier
+        system that is configured for matching patients."""
         entry = self._vault.entry(record)
         return entry is not None and number in self.numbers(entry.person)
 
@@ -263,8 +274,9 @@ class KnownPatients:
             yield survivor(state, owner_of(record)), person
 
     def _retired(self, state: DecodedState, person: Demographics) -> Iterator[bytes]:
-        """Yields the Patient records that once had a number of `person`, as late data uses it.
-        Numbers are also reassigned, so a Patient whose details differ is left out."""
+        """Yields the Patient records that list a patient number of `person` as a former one, since
+        data that arrives late may still use it. A Patient with conflicting personal details is left
+        out, because the number may have been reassigned."""
         for number in self.numbers(person):
             for each in self._vault.patients_who_had(number):
                 self.check_moved(state, each.record)
@@ -287,8 +299,9 @@ class KnownPatients:
 
 
 def _differences(ones: Sequence[Demographics], others: Sequence[Demographics]) -> tuple[str, ...]:
-    """Returns the details in which two people differ, given the Patients of each. A detail counts
-    only if all of `ones` that have it contradict `others`."""
+    """Returns the personal details, such as the birth date, in which two people differ. `ones` and
+    `others` are their Patient records. A detail counts only if every record in `ones` that has it
+    contradicts `others`."""
     return tuple(
         detail
         for detail in DETAILS

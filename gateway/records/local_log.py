@@ -3,11 +3,11 @@
  file = magic ‖ version ‖ previous entry count ‖ previous head ‖ line …
  line = size ‖ access ‖ new head
 
-The heads form a hash chain (`ledger.access.local_log`), so the ledger accepts lines only in order.
-A separate mark file records how many lines are durable, authenticated with a key that someone
-editing the files does not have. Changed, removed or truncated lines are detected at startup and
-before each commit, and no more accesses are deferred until an operator intervenes. An incomplete
-line after the mark is a torn write that no reader relied on.
+A head is the hash of a line and the head before it (`ledger.access.local_log`), so the ledger
+accepts lines only in order. A separate mark file records how many lines are durable, authenticated
+with a key that someone editing the files does not have. Changed, removed or truncated lines are
+detected at startup and before each commit, and no more accesses are deferred until an operator
+intervenes. An incomplete line after the mark is a torn write that no reader relied on.
 
 Lines contain only pseudonyms, like the chain. All methods block.
 """
@@ -83,8 +83,12 @@ def _size(line: _Line) -> int:
 
 
 def set_aside(folder: Path, disk: Disk) -> None:
-    """Sets aside the closed log in `folder`, which may be an old copy or missing. The gateway logs
-    its lines again once it has caught up, and until then does not expect to match the chain."""
+    """Renames the local log in `folder`, which must not be open, so that the gateway starts a new
+    one.
+
+    Use it after a restore, when the log may be outdated or missing and so may not match the chain.
+    Once the node has caught up, the gateway copies the uncommitted lines into the new log.
+    """
     disk.make_directory(folder)
     disk.open(folder / LOG_FILE, create=True).close()
     earlier = _salvage_files(folder, disk)
@@ -93,7 +97,7 @@ def set_aside(folder: Path, disk: Disk) -> None:
 
 
 def _salvage_files(folder: Path, disk: Disk) -> list[str]:
-    """Returns the names of the logs that were set aside, oldest first."""
+    """Returns the file names of the old local logs that `set_aside` has renamed, oldest first."""
     return [name for name in disk.names(folder) if name.startswith(SALVAGE_FILE)]
 
 
@@ -133,8 +137,8 @@ class LocalLog:
     def append(
         self, actions: Sequence[AccessLog], accessed_ms: int, repeats: bytes | None = None
     ) -> None:
-        """Durably logs accesses that were authorized at `accessed_ms` and are about to happen.
-        `repeats` is the access on the chain that they rely on, if any.
+        """Durably logs accesses that were authorized at `accessed_ms` and are about to happen. For
+        repeated reads, `repeats` is the ID of the earlier access on the chain.
 
         Raises `LocalLogBroken`, `LocalLogFull` or `OSError`.
         """
@@ -179,7 +183,8 @@ class LocalLog:
 
     def pending(self, known: LocalLogEntry) -> tuple[AccessLog, ...]:
         """Returns the logged reads that are not yet on the chain, which must be committed unchanged
-        and in order. `known` is the chain's position in this log. Raises `LocalLogBroken`."""
+        and in order. `known` identifies the last line that the chain has. Raises
+        `LocalLogBroken`."""
         with self._changing:
             if self.problem is None:
                 self._check_file()
@@ -197,13 +202,18 @@ class LocalLog:
             return tuple(line.action for line in self._lines[self._committed :])
 
     def _has(self, known: LocalLogEntry) -> bool:
-        """Returns whether the log contains or can continue from the chain's last line."""
+        """Returns whether this log is empty or includes `known`, the last line committed to the
+        chain."""
         heads = (self._base.head, *(line.head for line in self._lines))
         return self._entries == 0 or known.head in heads
 
     def _salvage(self, known: LocalLogEntry) -> None:
-        """Appends the intact lines of the oldest log that was set aside: those after the chain's
-        last line, or all if it lacks that line. A read is better logged twice than never."""
+        """Copies the intact lines of the oldest file from `set_aside` into this log, and deletes
+        the file.
+
+        Lines up to `known`, the last one on the chain, are skipped. If the file lacks that line,
+        all are copied, because logging a read twice is better than not logging it.
+        """
         raw, start = self._raw_file(self._set_aside[0]), 0
         found: list[_Line] = []
         while start < len(raw):
@@ -222,7 +232,8 @@ class LocalLog:
         _LOG.warning("recovered %d lines from a local log that was set aside", len(found))
 
     def follow(self, known: LocalLogEntry) -> None:
-        """Checks the local log against the last line on the chain, and marks committed lines."""
+        """Checks the local log against `known`, its last line on the chain, and marks the lines up
+        to that one as committed."""
         with self._changing:
             if self.problem is not None and not self._is_file_damaged:
                 return

@@ -1,4 +1,4 @@
-"""Proposes merges, separations and joins of patients, and moves the records of completed ones.
+"""Proposes merges, separations and joins of patients, and moves records once they take effect.
 
 The ledger decides when a change takes effect (`ledger.identity.changes`). The records that a
 separation lists are then copied to the other person's pseudonym, with all versions, and the
@@ -151,8 +151,11 @@ class PatientRepairs:
         return change
 
     async def join(self, patient: bytes, into: bytes, actor: bytes) -> bytes:
-        """Proposes to join `patient` to the card's pseudonym `into`, and returns the ID of the
-        change. Raises `AnotherPerson`, `Rejected`, `NoQuorum`, `Busy` or `ReadError`."""
+        """Proposes to move this hospital's records about `patient` to `into`, the same person's
+        pseudonym from another hospital. Returns the ID of the identity change.
+
+        Raises `AnotherPerson`, `Rejected`, `NoQuorum`, `Busy` or `ReadError`.
+        """
         in_thread, member = self._backend.in_thread, self._submitter.member
         now_ms = self._submitter.next_block_ms()
 
@@ -238,8 +241,9 @@ class PatientRepairs:
     async def _propose(
         self, patient: bytes, other: bytes | None, records: tuple[bytes, ...], actor: bytes
     ) -> tuple[bytes, bytes]:
-        """Returns the IDs of the change and the other patient. A client that repeats its request
-        gets the pending change, so that no further patient is registered."""
+        """Proposes a separation that moves `records` to `other`, or to a new patient if that is
+        None. Returns the IDs of the identity change and of that patient. If the same proposal is
+        already pending, returns its IDs instead."""
         for change, entry in await self._backend.in_thread(
             lambda: self._changes(patient, "separation")
         ):
@@ -257,7 +261,8 @@ class PatientRepairs:
         return is_change or bool(self._late_joins(block))
 
     def _late_joins(self, block: FollowedBlock) -> set[bytes]:
-        """Returns the joins of the patients whom this gateway has written about in `block`."""
+        """Returns the IDs of the joins that must move more records, because this gateway wrote to
+        an already joined pseudonym in `block`."""
         state, own = decoded(self._backend.store.state), self._submitter.wallet.principal
         owners = {
             owner_of(each.action.record)
@@ -267,7 +272,8 @@ class PatientRepairs:
         return {link.change for each in owners if (link := join_of(state, each))}
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Moves the records that remain of the completed changes that `block` concerns."""
+        """Moves records to their new pseudonym for each completed separation or join that `block`
+        affects."""
         in_thread, state = self._backend.in_thread, decoded(self._backend.store.state)
         changes = await in_thread(lambda: {*changes_in(state, block), *self._late_joins(block)})
         for change in sorted(changes):
@@ -287,8 +293,9 @@ class PatientRepairs:
                     raise Busy(unavailable.code, unavailable.cause) from None
 
     def _remaining(self, entry: IdentityChangeEntry) -> tuple[list[_Record], dict[bytes, bytes]]:
-        """Returns the records that a separation still has to move, and the new ID of each record
-        that any separation assigns to the same patient."""
+        """Returns the records that the separation `entry` still has to move, and a map from old to
+        new IDs for rewriting references. The map covers all separations between the same two
+        people."""
         patient, other = entry.patients[:2]
         listed = set(entry.records)
         records = [each for each in self._records(patient) if each.id in listed]
@@ -301,8 +308,11 @@ class PatientRepairs:
         return records, {each: self._moved_id(each, other) for each in listed} | {patient: other}
 
     def _moved_id(self, record: bytes, owner: bytes) -> bytes:
-        """Returns the ID of `record` under `owner`. It keeps the hash of the client-assigned id at
-        its end, or the client's next PUT would store the resource again where it was."""
+        """Returns the ID that `record` gets when it moves to the pseudonym `owner`.
+
+        The new ID ends with the same hash of the client-assigned id. Otherwise, the client's next
+        PUT would create the resource again under the old pseudonym.
+        """
         digest = hmac.digest(self._vault.derive_for_ids(IDS_KEY), owner + record, "sha256")
         return new_record_id(owner, digest[: 16 - SUFFIX_BYTES] + record[-SUFFIX_BYTES:])
 
@@ -339,7 +349,8 @@ class PatientRepairs:
             raise Rejected("erasure.on_hold", "records")
 
     def _records(self, patient: bytes, authors: Collection[str] = ()) -> list[_Record]:
-        """Returns the records about `patient` by `authors` or else by us, except erased ones."""
+        """Returns the unerased records about `patient` that `authors` (default: this organization)
+        wrote."""
         with self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
             return [
@@ -399,7 +410,8 @@ class PatientRepairs:
         await self._writer.write(list(dict.fromkeys(destinations.values())), compose, actor=actor)
 
     def _destination(self, new: bytes, old: bytes, category: bytes) -> Destination:
-        """Returns the category into which records from `category` move."""
+        """Returns the owner and category to write to when the record `old` in `category` moves to
+        the ID `new`."""
         patient, other = owner_of(old), owner_of(new)
         general = self._vault.current_key(patient)
         if general is not None and general.name.category == category:

@@ -1,10 +1,11 @@
-"""Delays a write while an earlier one with an unknown outcome could change its lookups.
+"""Delays a write while an earlier write with an unknown outcome could still create the same data.
 
-A transaction that has timed out stays in other nodes' mempools. If its repeat found nothing and
-created the same patient or resource under other IDs, the ledger would accept both.
+Some writes first look up whether a patient or resource exists. If such a transaction times out, it
+stays in other nodes' mempools. A retry would find nothing and create the same patient or resource
+under other IDs, and the ledger would accept both.
 
-Each such transaction is saved before it is sent, in a file that outlives the gateway's database.
-The file has no attachments, and so only what every member can see in a block.
+Each such transaction is therefore saved before it is sent, in a file outside the gateway's
+database. The file has no attachments, so it contains only what every member can see in a block.
 """
 
 from collections.abc import Callable
@@ -26,12 +27,14 @@ _UNREADABLE: Final = (AttachmentMissing, AttachmentErased, AttachmentDamaged)
 
 
 class PendingWrites:
-    """The transactions that depend on a lookup, from before they are sent until their outcome is
-    known. Use it from the event loop."""
+    """Tracks transactions that create a patient or resource because a lookup found none, until
+    their outcome is known. Use it from the event loop."""
 
     def __init__(self, submitter: Submitter, folder: Path, on_settled: Callable[[], None]) -> None:
-        """Loads what the last run has left in `folder`, and so blocks. `on_settled` is called
-        whenever a transaction that nobody awaited may have been committed."""
+        """Loads the pending transactions that were saved in `folder` before a restart. Blocking.
+
+        `on_settled` is called whenever one that no request is waiting for may have been committed.
+        """
         self._submitter = submitter
         self._folder = folder
         self._on_settled = on_settled
@@ -61,8 +64,11 @@ class PendingWrites:
         return committed
 
     async def settle(self) -> None:
-        """Returns once no transaction of unknown outcome can be committed anymore. Call it before
-        a lookup, and then wait for the index. Raises `NoQuorum` or `Busy`."""
+        """Waits until each pending transaction is either committed or can no longer be committed.
+
+        Call it before looking up whether a patient or resource exists, and then wait for the record
+        index. Raises `NoQuorum` or `Busy`.
+        """
         for signed in list(self._unconfirmed.values()):
             if not await self._is_decided(signed):
                 # Even a rejected transaction may be in a mempool, so only the chain counts.
@@ -74,8 +80,9 @@ class PendingWrites:
             await self._forget(signed.id)
 
     async def _is_decided(self, signed: SignedTransaction) -> bool:
-        """Returns whether the transaction is in a block or cannot get into one. The clock does not
-        show expiry: a block that was proposed before an outage keeps its time."""
+        """Returns whether the transaction is in a block or can never get into one. Expiry is judged
+        by block time, not the clock, because a block proposed before an outage can commit long
+        afterward."""
         submitter, backend = self._submitter, self._submitter.backend
         is_in_mempool = backend.pending(signed.id)
 
@@ -89,7 +96,8 @@ class PendingWrites:
         return await backend.in_thread(look)
 
     async def _hasten(self, signed: SignedTransaction) -> None:
-        """Sends the transaction again or, if it is too old, makes block time advance."""
+        """Forces an outcome for a pending transaction by sending it again. If it has expired,
+        commits a trivial transaction instead, so that block time passes its expiry."""
         submitter, body = self._submitter, BODY.decode(signed.body)
         if submitter.next_block_ms() >= body.valid_until_ms:
             await submitter.commit_actions(GatewayMark(submitter.random(MARK_BYTES)))

@@ -45,8 +45,9 @@ _PATIENT: Final[PrincipalKind] = "patient"
 class Requester:
     """A reader from the gateway's organization and the purpose of the read.
 
-    An app reads under one `consent`, whose ID names the patient. The ledger's decision is not
-    enough for an app, because other patients and proxies have permitted the same app.
+    For an app, `consent` is the one consent under which it was connected. The app is limited to
+    that consent, although the ledger would also permit it to read other patients who use the same
+    app.
     """
 
     principal: bytes
@@ -58,7 +59,8 @@ class Requester:
         return self.consent is not None
 
     def may_ask_about(self, patient: bytes) -> bool:
-        """Returns False if the requester is an app that was connected by another patient."""
+        """Returns whether the requester may ask for records of `patient`. Only apps are limited:
+        each connection is for one patient."""
         return self.consent is None or owner_of(self.consent) == patient
 
 
@@ -66,9 +68,9 @@ class Requester:
 class Group:
     """All records of one owner with the same category and author.
 
-    `decision` covers the whole group. It is None for an organization's own records, which every
-    member may read. `per_record` is true if the group is denied as a whole, but a consent limited
-    to a period may permit some of its records.
+    `decision` covers the whole group. It is None for records that belong to an organization rather
+    than a patient, which every member may read. `per_record` is true if the group is denied as a
+    whole, but a consent limited to a period may permit some of its records.
     """
 
     owner: bytes
@@ -95,8 +97,9 @@ class Basis:
 class ReadPlan:
     """A permitted read of the record version `entry`.
 
-    `basis` is None for an organization's own records, which are not logged. If `whole_group` is
-    true, the access is logged for the whole category and author instead of this record.
+    `basis` is None if the record belongs to an organization rather than a patient, because such
+    reads are not logged. If `whole_group` is true, the access is logged for the whole category and
+    author instead of this record.
     """
 
     record: bytes
@@ -133,7 +136,9 @@ class Permissions:
         return tuple(self._groups[owner].values())
 
     def searchable(self, only: Collection[GroupKey] | None) -> Collection[GroupKey] | None:
-        """Narrows the groups that a search may see (None for all) to those of an app's consent."""
+        """Returns the (owner, category, author) groups that a search may see, where None means all.
+        For an app, that is the part of `only` that its consent covers. For anyone else, it is
+        `only`."""
         if self._requester.consent is None:
             return only
         groups = self.groups(owner_of(self._requester.consent))
@@ -219,8 +224,9 @@ class Permissions:
                 yield entry
 
     def hides(self, record: bytes) -> bool:
-        """Returns whether `record` is restricted, or about someone other than an app's patient, so
-        that the requester must get no sign of it."""
+        """Returns whether even the existence of `record` must be hidden from the requester. That
+        applies to a restricted record that they may not read, and for an app, to other patients'
+        records."""
         owner = owner_of(record)
         if not self._requester.may_ask_about(owner) and not self._is_organization(owner):
             return True
@@ -254,10 +260,9 @@ class Permissions:
         )
 
     def readable_groups(self, owner: bytes) -> dict[tuple[bytes, bytes], Group]:
-        """Returns the groups of `owner` that may have permitted records, by category and author.
-
-        Raises `Erased`, `Unknown`, or `Denied` if there are records but none is permitted.
-        """
+        """Returns the groups of records of `owner` that the requester may read fully or in part,
+        keyed by (category, author). Raises `Erased`, `Unknown`, or `Denied` if there are records
+        but none is permitted."""
         groups = self.groups(owner)
         readable = {(it.category, it.author): it for it in groups if it.permit or it.per_record}
         if groups and not readable:
@@ -301,7 +306,8 @@ class Permissions:
         return self._state
 
     def names_purpose(self, patient: bytes) -> bool:
-        """Returns whether `patient` has an active permission that names the requester's purpose."""
+        """Returns whether an active consent of `patient` permits the requester and explicitly lists
+        their purpose of use."""
         return any(
             each.effect == "permit"
             and self._requester.purpose in each.purposes
@@ -310,7 +316,9 @@ class Permissions:
         )
 
     def widened_ms(self, patient: bytes) -> int:
-        """Returns when a permission for the requester last began or a denial ended, or else -1."""
+        """Returns the latest time at which the requester's access to `patient` grew, because a
+        permitting consent began or a denying one ended. The result is in Unix milliseconds, or -1
+        if it never did."""
         times, grantees = [-1], (self._actor.principal, organization_owner(self._member))
         for owner, grantee in product(same_person(self._state, patient), grantees):
             for _, each in CONSENT.scan(self._state, owner + grantee):
@@ -323,10 +331,12 @@ class Permissions:
         return max(each for each in times if each <= self._at_ms)
 
     def export_plan(self, record: bytes, version: int) -> ReadPlan | None:
-        """Authorizes exporting `version` of `record`, or returns None. For a retraction, the plan
-        reads the version before it. Raises `Denied` if the requester may not read at all.
+        """Returns the plan for reading `version` of `record` in a bulk export, or None if not
+        permitted.
 
-        Another author's record needs a permission that names the purpose, which is not treatment.
+        For a retraction, the plan reads the version before it. A record that another organization
+        wrote needs a consent that explicitly lists the purpose of use, and cannot be exported for
+        treatment. Raises `Denied` if the requester is blocked from all reads.
         """
         if (why := reader_blocking_reason(self._state, self._actor)) is not None:
             raise Denied(Decision(False, None, None, why, ()))
@@ -365,8 +375,8 @@ class Permissions:
     # Decisions.
 
     def decision(self, record: bytes) -> Decision | None:
-        """Returns the access decision for `record`, or None for an organization's own record, which
-        every member may read. Raises `Unknown`."""
+        """Returns the access decision for `record`. Returns None if it belongs to an organization
+        rather than a patient, because every member may read it. Raises `Unknown`."""
         target = target_of(self._state, record)
         if target is None or self.hides(record):
             raise Unknown

@@ -1,9 +1,9 @@
 """Reads records by checking access, logging it on the chain, and only then decrypting.
 
 This is the only path from a requester to plaintext. Two kinds of reads are written to a local log
-and committed later. A repeated read relies on the reader's recent access to the same category.
-Without a quorum, staff can read only their organization's own records and, during break-glass
-access, emergency summaries.
+and committed later. The first is a repeated read, which follows the reader's recent on-chain access
+to the same category. The second is a read while there is no quorum, when staff can read only the
+records that their organization wrote and, during break-glass access, emergency summaries.
 """
 
 import hashlib
@@ -57,9 +57,9 @@ RECENT_MAX: Final = 32_768
 class Opened:
     """A decrypted record version.
 
-    `access` and `transaction` identify the on-chain access, which for a repeated read is the first
-    one. They are None for an organization's own record and for a read without a quorum. `header` is
-    the encrypted start of the attachment.
+    `access` and `transaction` identify the on-chain access, which for a repeated read is that of
+    the original read. They are None for a record that belongs to an organization, and for a read
+    without a quorum. `header` is the encrypted start of the attachment.
     """
 
     record: bytes
@@ -85,8 +85,9 @@ class OpenedStream:
 
 @dataclass(frozen=True, slots=True)
 class _Permitted:
-    """A permitted read and the access log entry that it relies on, which is None if it is logged
-    later or not at all. A repeated read already has its `key`."""
+    """A permitted read and the on-chain access that covers it, which is None if the read is logged
+    later or not at all. For a repeated read, `key` is the category key, which is already
+    available."""
 
     plan: ReadPlan
     logged: Logged | None
@@ -96,8 +97,8 @@ class _Permitted:
 
 
 class Listed(NamedTuple):
-    """A record version in an export, and the id of the access that covers it. An organization's own
-    record needs none."""
+    """A record version in a bulk export. `access` is the ID of the access log entry for reading it,
+    or empty if there is none."""
 
     record: bytes
     version: int
@@ -151,8 +152,8 @@ class AuditedReader:
         return await self._evaluate(requester, lambda permissions: permissions.groups(owner))
 
     async def decision(self, requester: Requester, record: bytes) -> Decision | None:
-        """Returns the access decision for `record`, or None for an organization's own record, which
-        every member may read. Raises `Unknown`."""
+        """Returns the access decision for `record`. Returns None if it belongs to an organization
+        rather than a patient, because every member may read it. Raises `Unknown`."""
         return await self._evaluate(requester, lambda permissions: permissions.decision(record))
 
     # Reads.
@@ -170,8 +171,9 @@ class AuditedReader:
     async def continue_groups(
         self, requester: Requester, records: Sequence[bytes]
     ) -> tuple[_Outcome, ...]:
-        """Reads a page of what `open_groups` logged. It is authorized like any read, but is not
-        counted again while a recent access covers the whole category and author."""
+        """Reads `records` as a later page of a result that `open_groups` has logged. Each read is
+        authorized again, but gets no new log entry if a recent one covers its whole category and
+        author."""
         owners = set(map(owner_of, records))
         logged = await self._log(
             requester,
@@ -190,8 +192,11 @@ class AuditedReader:
         to_move: bool = False,
     ) -> tuple[_Outcome, ...]:
         """Reads each (record, version), with None for the latest. Failures are returned, not
-        raised. `to_move` lifts the limit on their total size, and logs every read on the chain,
-        because a move must cite it."""
+        raised.
+
+        Set `to_move` when moving records to another pseudonym. It lifts the limit on their total
+        size, and logs every read on the chain at once, because the move must cite that access.
+        """
         wanted = tuple(dict.fromkeys(versions))
         limit: Callable[[list[ReadPlan | ReadError]], list[ReadPlan | ReadError]]
         limit = list if to_move else self._apply_size_limit
@@ -229,8 +234,8 @@ class AuditedReader:
         covering: _Covering = Permissions.plans_of,
     ) -> dict[bytes, _Outcome]:
         """Reads every record of `owner` that `requester` may see, except retracted and erased ones,
-        logging one access per category and author. With `only`, it decrypts only those records,
-        and `covering` returns the reads to log for the rest.
+        logging one access per category and author. If `only` is given, just those records are
+        decrypted, and the callback `covering` chooses the reads to log for the others.
 
         Maps each record to its current version or its `ReadError`. Raises `Unknown`, `Erased`, or
         `Denied` if there are records but none is permitted.
@@ -257,10 +262,12 @@ class AuditedReader:
         patients: Collection[bytes],
         covering: _Covering = Permissions.plans_of,
     ) -> tuple[frozenset[GroupKey], dict[bytes, ReadError]]:
-        """Logs the accesses that `open_groups` would for `patients`, unless they were just logged.
+        """Logs that a search reads the records of `patients`, with one access per category and
+        author, unless the same access was just logged. The callback `covering` chooses the reads to
+        log.
 
-        Returns the groups of records that may now be searched, and the error for each read from
-        `covering` that could not be logged.
+        Returns the (owner, category, author) groups that may now be searched, and an error for each
+        record whose read could not be logged.
         """
         groups: set[GroupKey] = set()
         due: list[ReadPlan] = []
@@ -290,8 +297,12 @@ class AuditedReader:
     async def log_export(
         self, requester: Requester, select: Callable[[Permissions], Sequence[tuple[ReadPlan, int]]]
     ) -> tuple[list[Listed], dict[Listed, Unavailable]]:
-        """Logs on the chain the reads from `Permissions.export_plan` that `select` returns with
-        their versions. Returns what `reopen` may open, and what could not be logged."""
+        """Logs the reads of a bulk export on the chain. The callback `select` returns them as
+        (plan, version) pairs, with plans from `Permissions.export_plan`.
+
+        Returns the logged versions, to pass to `reopen`, and an error for each one that was not
+        logged.
+        """
         selected: list[tuple[ReadPlan, int]] = []
 
         def plan(permissions: Permissions) -> list[ReadPlan]:
@@ -314,10 +325,12 @@ class AuditedReader:
         listed: Sequence[Listed],
         includes: Callable[[Permissions, bytes], bool],
     ) -> tuple[int, dict[Listed, _Outcome]]:
-        """Authorizes the first records of `listed` again, and decrypts about 1 MiB of them.
+        """Decrypts the next 1 MiB or so of a bulk export from the start of `listed`, checking
+        access again.
 
-        Returns how many it has dealt with, and the outcome of those that may still be exported and
-        whose owner passes `includes`. Raises `Denied` if the requester may not read at all.
+        Returns how many items of `listed` it consumed, and the content or error of each. Records
+        that may no longer be exported, or whose owner the callback `includes` rejects, are left
+        out. Raises `Denied` if the requester is blocked from all reads.
         """
 
         def decide(permissions: Permissions) -> list[ReadPlan | None]:
@@ -397,8 +410,9 @@ class AuditedReader:
         *,
         may_repeat: bool = True,
     ) -> T:
-        """Plans, logs and decrypts reads, and returns the result of `use`. Raises `Busy` if content
-        is unavailable, so that a result never depends on where content is stored."""
+        """Authorizes, logs and decrypts the reads that `planner` chooses, and returns the result of
+        calling `use` on them. Raises `Busy` if content cannot be fetched, rather than leaving it
+        out."""
         is_current = may_repeat and await self._may_repeat(requester, owners)
         logged = await self._log(requester, owners, planner, may_repeat=is_current)
         return await self._open(logged, use, is_limited=may_repeat)
@@ -506,8 +520,9 @@ class AuditedReader:
         return [_unsettled() if isinstance(each, ReadPlan) else each for each in outcomes]
 
     async def _may_repeat(self, requester: Requester, owners: Iterable[bytes]) -> bool:
-        """Returns whether an earlier access to the records of `owners` may be relied on. Decide the
-        read only afterward, so that it sees every revocation that was committed before it came."""
+        """Returns whether reads may be logged locally as repeats: the requester has recently
+        accessed one of `owners`, and this node is up to date. Call it before checking permissions,
+        so that the check sees every revocation committed before the request arrived."""
         since_ms = self._submitter.clock.wall_ms() - REPEAT_MS
         found = (self._recent.get(requester.principal, (it, requester.purpose)) for it in owners)
         # A first read needs no confirmation, because the ledger decides it.
@@ -528,8 +543,9 @@ class AuditedReader:
     def _repeat(
         self, requester: Requester, plans: Sequence[ReadPlan], *, is_continued: bool
     ) -> dict[ReadPlan, _Permitted]:
-        """Logs locally, and returns, the reads that can rely on a recent access. A read whose key
-        is missing cannot, because keys are granted only for accesses on the chain. Blocking."""
+        """Writes those of `plans` that repeat a recent on-chain access to the local log, and
+        returns them. Reads whose key is missing are left out, because only an on-chain access
+        triggers a key grant. Blocking."""
         groups: dict[tuple[Logged, Basis | None], list[ReadPlan]] = {}
         for plan in plans:
             recent = self._recent.get(requester.principal, (_group_of(plan), requester.purpose))
@@ -554,8 +570,9 @@ class AuditedReader:
     def _not_covered(
         self, requester: Requester, plans: Sequence[ReadPlan], first: Logged
     ) -> list[ReadPlan]:
-        """Returns the reads that need a log entry of their own. A recent entry for a whole category
-        and author covers only the versions that existed before the access `first`."""
+        """Returns those of `plans` that need a new log entry. A read needs none if a recent entry
+        covers its whole category and author, and its version is older than the on-chain access
+        `first`."""
         header = self._backend.store.header(first.height)
         since_ms = header.timestamp_ms if header else 0
         whole = [replace(each, whole_group=True) for each in plans]
@@ -670,7 +687,8 @@ def _wanted(permitted: _Permitted) -> WantedKey:
 
 
 def _plan_under(permissions: Permissions, requester: Requester, line: Listed) -> ReadPlan | None:
-    """Authorizes exporting `line`, if its access shows that `requester` has logged this read."""
+    """Returns the plan for exporting the record version `line`, or None unless the export is
+    permitted and the access that `line` cites is this requester's logged read of it."""
     plan = permissions.export_plan(line.record, line.version)
     if plan is None or plan.basis is None:
         return plan
@@ -695,8 +713,9 @@ def _plan_or_error(
 
 
 def _again(permissions: Permissions, plan: ReadPlan) -> ReadPlan | ReadError:
-    """Authorizes a read again. A read that represented its whole category and author keeps doing so
-    if those are still permitted as a whole."""
+    """Authorizes the read in `plan` again under new `permissions`. If it was to be logged as a read
+    of its whole category and author, it stays that way as long as all of those records are
+    permitted."""
     if plan.whole_group and plan.version is None:
         with suppress(ReadError):
             for each in permissions.plans_of(owner_of(plan.record), [plan.record]):
@@ -707,8 +726,9 @@ def _again(permissions: Permissions, plan: ReadPlan) -> ReadPlan | ReadError:
 def _claims(
     requester: Requester, plans: Sequence[ReadPlan]
 ) -> list[tuple[AccessClaim, Sequence[ReadPlan]]]:
-    """Groups the permitted reads in `plans` into access log entries: one per patient and basis for
-    up to 128 records, and one per category and author that is read as a whole."""
+    """Groups the permitted reads in `plans` into access log entries. A category and author that is
+    read as a whole gets one entry. Other reads share one entry per patient and legal basis, with up
+    to 128 records each."""
     grouped: dict[tuple[object, ...], list[ReadPlan]] = {}
     for plan in plans:
         assert plan.basis is not None, "a read that is logged must have a basis"

@@ -207,7 +207,8 @@ class RecordIndex:
         return known.type if known is not None and known.type else None
 
     def with_suffix(self, suffixes: Sequence[bytes]) -> list[bytes]:
-        """Returns the indexed record IDs with any of `suffixes`, without checking permissions."""
+        """Returns the indexed record IDs that end with one of `suffixes`, which are hashes of
+        client-assigned ids. Does not check permissions."""
         with self._reading() as rows:
             return self._index.with_suffix(rows, suffixes)
 
@@ -217,7 +218,8 @@ class RecordIndex:
             return self._index.own_patients(rows)
 
     def erased_among(self, suffixes: Sequence[bytes]) -> dict[bytes, bool]:
-        """Returns the `suffixes` of erased records, each with whether its patient was erased."""
+        """Returns those `suffixes` (hashed client-assigned ids) that belong to erased records. Each
+        maps to whether all of the patient's data was erased."""
         with self._reading() as rows:
             return erased_names.among(rows, suffixes)
 
@@ -340,8 +342,8 @@ class RecordIndex:
             )
 
     def _withdraw_replaced(self, rows: Rows, records: Sequence[bytes]) -> None:
-        """Hides the replaced versions of `records` from searches, except for records that this
-        gateway is about to reindex, which would otherwise vanish from searches for a moment."""
+        """Hides the outdated versions of `records` from searches. Skips records that this gateway
+        is about to reindex, because they would vanish from searches for a moment."""
 
         def is_being_updated(record: bytes) -> bool:
             if record not in self._being_written:
@@ -386,7 +388,8 @@ class RecordIndex:
         self.inventory.forget(owner)
 
     def _note_erased(self, state: DecodedState, records: Iterable[bytes]) -> None:
-        """Remembers the names of those `records` that this organization wrote and are erased."""
+        """Remembers the client-assigned ids of this organization's erased records among `records`,
+        so that no import brings them back."""
         erased = [
             each
             for each in records
@@ -414,9 +417,9 @@ class RecordIndex:
     async def index(
         self, records: Sequence[bytes], height: int = 0, *, force: bool = False
     ) -> None:
-        """Indexes those of `records` that this organization wrote or that an organization owns, and
-        hides replaced versions. `force` also reindexes current entries. `height` is saved as the
-        last indexed block.
+        """Indexes those of `records` that this organization wrote or that belong to an organization
+        rather than a patient, and hides replaced versions. `force` also reindexes current entries.
+        `height` is saved as the last indexed block.
 
         Raises `Busy` if this node has not downloaded a record's content or key yet.
         """
@@ -555,8 +558,8 @@ def _listing(state: DecodedState, item: IndexItem, entry: Entry | None) -> Searc
 
 
 def _history(state: DecodedState, record: bytes, category: bytes, last: int) -> list[PastVersion]:
-    """Returns a record's versions up to `last`, starting when it entered `category`. A reader of
-    that category may not be permitted to see earlier ones."""
+    """Returns a record's versions up to number `last`, starting with the one that moved it into
+    `category`. A reader of that category may not be permitted to see earlier ones."""
     count = min(last, HISTORY_VERSIONS_MAX)
     versions: list[PastVersion] = []
     for each in reversed(queries.record_versions(state, record, count, last - count)):

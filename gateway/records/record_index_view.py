@@ -25,7 +25,8 @@ class View:
     """Searches a snapshot of the record index with one requester's permissions. Use it from one
     thread. Methods raise `TooCostly` after the search time limit.
 
-    If `only` is set, the view has just these groups of patients' records, and organizations' own.
+    If `only` is set, patients' records are limited to those (owner, category, author) groups.
+    Records that organizations own are not affected.
     """
 
     def __init__(
@@ -70,7 +71,8 @@ class View:
         return self._search().history(types, since_ms, count, position)
 
     def owners(self, query: Query, limit: int, *, reported: bool = True) -> set[bytes]:
-        """Returns up to `limit` owners of the visible records that match `query`."""
+        """Returns up to `limit` owners of the visible records that match `query`. Records that
+        patients wrote about themselves count only if `reported` is true."""
         return self._search().owners(query, limit, reported=reported)
 
     def referrers(self, fhir_id: str, author: bytes, limit: int) -> list[bytes]:
@@ -85,13 +87,15 @@ class View:
     def everything(
         self, owner: bytes, since_ms: int | None, types: Sequence[str]
     ) -> tuple[bytes, ...]:
-        """Returns the visible records in the FHIR compartment of the patient `owner`."""
+        """Returns the visible records that belong to the patient `owner`, for FHIR's
+        `$everything`."""
         return self.compartment(Compartment((owner,), since_ms, types), 1 << 61).matches
 
     def compartment(
         self, wanted: Compartment, count: int, position: Position | None = None
     ) -> SearchResult:
-        """Returns a page of the visible records in `wanted`, starting at the cursor `position`."""
+        """Returns a page of the visible records of the patients that `wanted` selects, starting at
+        the cursor `position`."""
         return self._search().compartment(wanted, count, position)
 
     def visible_type(self, record: bytes) -> str | None:
@@ -123,7 +127,8 @@ class View:
 
     @cached_property
     def _listed(self) -> str:
-        """The SQL condition that the resource `own` is in one of the groups in `only`."""
+        """Returns an SQL condition that the row aliased `own` has one of the (owner, category,
+        author) combinations to which this view is limited."""
         numbers = one_of("og.id + 0", group_numbers(self._rows, self._only or ()))
         same = "og.category = own.category AND og.author = own.author"
         owner = f"og.owner = substr(own.record, 1, {OWNER_BYTES})"

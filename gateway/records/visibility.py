@@ -178,8 +178,9 @@ class RowFilter:
 
 @dataclass(slots=True)
 class _Decisions:
-    """The access decisions for one patient's records, as bit masks of purposes. `permitted` is
-    keyed by (record group, reader, period start, period end), and `undecided` by reader."""
+    """The access decisions for one patient's records. Each value is a bit mask of purposes of use.
+    `permitted` is keyed by (record group, reader, period start, period end). `undecided` has, for
+    each reader, the purposes that have not been evaluated yet."""
 
     undecided: dict[bytes, int]
     permitted: dict[tuple[GroupKey, bytes, int, int], int] = field(default_factory=dict)
@@ -188,7 +189,9 @@ class _Decisions:
     failed: bool = False
 
     def shared_groups(self, author: bytes) -> dict[GroupKey, int]:
-        """Maps each of `author`'s groups to a shared group with the same permissions, if any."""
+        """Finds the groups of `author`'s records that all staff may read, and which therefore need
+        no permission rows. Maps each to permission group 0 (any purpose) or -1 (any but
+        research)."""
         masks: defaultdict[GroupKey, list[int]] = defaultdict(list)
         for (group, *_), purposes in self.permitted.items():
             masks[group].append(purposes)
@@ -537,8 +540,8 @@ def _single_records(state: DecodedState, actions: Sequence[Action]) -> Iterator[
 
 
 def _groups_of(rows: Rows, owner: bytes) -> dict[GroupKey, tuple[int, int]]:
-    """Maps each of a patient's (category, author) pairs to two permission group IDs: its own, and
-    the one that its index rows currently have."""
+    """Maps each (owner, category, author) of a patient's records to two permission group IDs: the
+    one reserved for it, and the one that its index rows have now, which may be a shared group."""
     found = rows.all("SELECT category, author, id, carried FROM grp WHERE owner = ?", (owner,))
     return {GroupKey(owner, each[0], each[1]): (each[2], each[3]) for each in found}
 

@@ -43,8 +43,8 @@ T = TypeVar("T")
 
 class Destination(NamedTuple):
     """The owner and category to write a record to. A `category` of None is the owner's general
-    category. For the organization's own categories, `readers` lists the members that get the key
-    (None: all)."""
+    category. If the owner is this organization rather than a patient, `readers` lists the members
+    that get the key (None: all)."""
 
     owner: bytes
     category: bytes | None = None
@@ -117,7 +117,8 @@ class Draft:
         self.builder.amend(record, version, content, self.key(destination))
 
     def retract(self, record: bytes, version: int) -> None:
-        """Marks `record` as entered in error, making `version` its final version."""
+        """Marks `record` as entered in error by adding a final version, numbered `version`, with no
+        content."""
         self.builder.retract(record, version)
 
 
@@ -260,10 +261,10 @@ class RecordWriter:
         `actor`, who is by default the gateway's service.
 
         The callback `compose` adds the records to a `Draft` that has the keys for `destinations`.
-        It runs in a thread, and again if a key is rotated meanwhile. If the transaction `has_room`
-        for one more action per destination, it creates patients' new categories itself, which
-        saves a block. Raises `Rejected`, `InvalidMessage`, `Busy` or `NoQuorum` (after which the
-        write may still be committed).
+        It runs in a thread, and again if a key is rotated meanwhile. Set `has_room` if one more
+        action per destination fits: patients' missing categories are then created in the same
+        transaction instead of an earlier one. Raises `Rejected`, `InvalidMessage`, `Busy` or
+        `NoQuorum` (after which the write may still be committed).
         """
 
         def attributed(draft: Draft) -> T:
@@ -319,8 +320,9 @@ class RecordWriter:
     def _unopened(
         self, destinations: Sequence[Destination]
     ) -> dict[Destination, tuple[Recipient, ...]]:
-        """Returns the key recipients of each derived category, such as the emergency summary, to
-        which this organization has not written yet."""
+        """Finds the `destinations` that are a patient's special categories, such as the emergency
+        summary, and for which this organization has no usable key yet. Maps each to who must
+        receive the new key."""
         found = {
             each: self._resolve(each)
             for each in dict.fromkeys(destinations)
@@ -469,7 +471,8 @@ class _PendingOpen(NamedTuple):
 def _recipients(
     state: DecodedState, destination: Destination, submitter: Submitter
 ) -> tuple[Recipient, ...]:
-    """Returns who gets a new key: the patient and this organization, or a category's `readers`."""
+    """Returns the recipients of a new category key for `destination`: the patient and this
+    organization or, if the organization is the owner, the members in `destination.readers`."""
     owner = destination.owner
     if owner == submitter.owner:
         return tuple(

@@ -20,7 +20,8 @@ def allow_export(testnet: Testnet, member: str) -> None:
 
 
 async def exported_per_s(testnet: Testnet, member: str) -> float:
-    """Returns the resources per second at which `member` exports its registered patients."""
+    """Runs a bulk export of the patients of `member`, and returns the resources exported per
+    second."""
     async with operating(testnet, member, WAIT_S) as transport:
         headers = {"Authorization": f"Bearer {(await transport.token()).text}"}
     async with aiohttp.ClientSession(headers=headers, raise_for_status=True) as session:

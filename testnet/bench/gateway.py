@@ -54,8 +54,8 @@ async def resources_per_s(testnet: Testnet, member: str, bundles: int) -> float:
 
 
 async def imported_per_s(testnet: Testnet, member: str, patients: int) -> float:
-    """Returns the resources per second at which `member` imports the data of `resources_per_s`
-    from NDJSON files, including the time to read and sort them."""
+    """Imports NDJSON files with generated data for `patients` patients at `member`. Returns the
+    resources imported per second, including the time to read and sort the files."""
     spool = Spool("bench", lambda *_: None)
     with tempfile.TemporaryDirectory(prefix="medlock-bench-") as folder, closing(spool):
         _write_export(Path(folder), patients)
@@ -71,10 +71,11 @@ async def imported_per_s(testnet: Testnet, member: str, patients: int) -> float:
 async def consented_read_ms(
     testnet: Testnet, home: str, away: str, count: int
 ) -> tuple[float, float]:
-    """Returns the median times, in ms, of a first and a repeated read of a record at `home` by
-    `count` readers at hospital `away`.
+    """Measures how long `count` readers at hospital `away` take to read a record from hospital
+    `home`.
 
-    A first read waits for its entry in the access log. A warm-up read obtains the key grant.
+    Returns the median times, in ms, of each reader's first read, which waits for its access log
+    entry to commit, and of their second. The key grant is obtained beforehand and is not timed.
     """
     read = await _permitted(testnet, home, away)
     async with operating(testnet, away, WAIT_S) as transport:

@@ -33,7 +33,7 @@ _LENGTH_BYTES: Final = 4
 
 @dataclass(frozen=True, slots=True)
 class Author:
-    """A benchmark hospital that writes records, all under one category key."""
+    """A member that writes records as benchmark load, all under one category key."""
 
     network: Network
     wallet: Wallet

@@ -45,7 +45,8 @@ class VerificationMeter:
         return ms * 1_000 / self.us
 
     def per_kv(self, per_s: float) -> float:
-        """Divides a rate by the thousands of verifications per second that one core achieves."""
+        """Returns the rate `per_s` relative to this machine's speed: per thousand signature
+        verifications that one core can do in a second."""
         return per_s * self.us / 1_000
 
     def _measure(self) -> None:

@@ -121,8 +121,8 @@ async def measure(
     """Runs the benchmarks and returns the report. `scale` multiplies the load (1 takes a few
     minutes).
 
-    `grow_to` repeats the cost measurement after that many transactions (a million take ten
-    minutes). `items_to` also measures events and traces with that many supply chain items.
+    `grow_to` measures the CPU time per transaction again once the chain has that many (a million
+    take ten minutes). `items_to` also measures events and traces with that many supply chain items.
     """
     curves: dict[str, list[tuple[float, float]]] = {}
     with tempfile.TemporaryDirectory(prefix="medlock-bench-") as directory_name:
@@ -320,7 +320,7 @@ def stock_list() -> Figure:
 
 
 async def patient_search(path: Path, scale: float, progress: Progress) -> list[Figure]:
-    """Measures a search by patient on a network of its own in `path`."""
+    """Measures a FHIR search for one patient's records, on a separate test network in `path`."""
     few, many = PATIENT_RECORDS[0], max(PATIENT_RECORDS[0], int(PATIENT_RECORDS[1] * scale))
     progress(f"measuring a search by patient at {few:,} and {many:,} records")
     short, long = await search_cpu_ms(path, (few, many), max(10, int(60 * scale)))

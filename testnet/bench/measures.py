@@ -157,8 +157,8 @@ async def latency_ms(testnet: Testnet, author: Author, count: int) -> list[float
 async def under_load(
     testnet: Testnet, author: Author, clients: int, each: int
 ) -> tuple[float, float]:
-    """Returns the transactions per second and their median latency in ms, while `clients` callers
-    send `each` transactions one after another."""
+    """Returns the transactions per second and their median latency in ms, with `clients` concurrent
+    callers. Every caller sends `each` transactions, one after another."""
     signed, taken = author.transactions(clients * each, 1), []
 
     async def call(api: Client, number: int) -> None:
@@ -237,8 +237,11 @@ async def catch_up(testnet: Testnet, author: Author, count: int) -> tuple[float,
 
 
 async def join_s(testnet: Testnet, *, by_import: bool) -> float:
-    """Deletes one node's chain, and returns the seconds until the node has it again. The time
-    includes the start of each process. The node keeps its attachments."""
+    """Deletes one node's blocks and state, and returns the seconds until it has them again: from
+    its peers, or with `medlock chain import` if `by_import` is true.
+
+    The time includes starting the processes. The node keeps its attachments.
+    """
     source, joining = testnet.nodes[0], testnet.nodes[-1]
     directory, height = testnet.directory(joining.name), await height_of(testnet, source.name)
     processes.stop(directory)

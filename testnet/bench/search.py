@@ -22,9 +22,12 @@ ROUNDS: Final = 5
 
 
 async def search_cpu_ms(path: Path, sizes: tuple[int, ...], searches: int) -> list[float]:
-    """Returns the node's CPU time, in ms, for a search over HTTP that finds the one allergy of a
-    patient with each of `sizes` records. The patients take turns, in `ROUNDS` rounds of `searches`
-    searches. Uses a network of one node in `path`."""
+    """Measures how the cost of a FHIR search depends on the size of a patient's record.
+
+    For each number in `sizes`, it creates a patient with that many records, and returns the node's
+    CPU time in ms to find their one allergy. The patients take turns, in `ROUNDS` rounds of
+    `searches` searches. Uses a network of one node in `path`.
+    """
     testnet = make_testnet(path, Settings(1))
     name = testnet.nodes[0].name
     node = start(testnet, [name])[name]

@@ -18,9 +18,11 @@ from testnet.state import Testnet
 
 
 async def bytes_per_record(path: Path, bundles: int) -> tuple[float, float, float]:
-    """Returns the growth in bytes of blocks, state and attachments for each record of a patient: at
-    its author, and at another member that keeps only its own content. The third figure is the
-    growth for the first access log entry of a search. Uses a network in `path`."""
+    """Measures disk usage on a new network in `path`, and returns three sizes in bytes.
+
+    They are the space per record at its author, the space per record at a member that stores only
+    its own attachments, and the space that logging a first search takes.
+    """
     testnet = make_testnet(path, Settings(2))
     author, other = names = [node.name for node in testnet.nodes]
     try:

@@ -52,7 +52,8 @@ _EXPIRY: Final = "2031-12-31"
 
 @dataclass(frozen=True, slots=True)
 class Goods:
-    """The supply chain members of a benchmark, each with the key that seals its events."""
+    """The members that take part in a supply chain benchmark, each with the key that encrypts its
+    events, and the product that they trade."""
 
     testnet: Testnet
     authors: dict[str, Author]
@@ -88,7 +89,8 @@ class Goods:
         return events.commissioning(MANUFACTURER, packs, lot, _EXPIRY, _now_ms())
 
     def capture(self, member: str, event: Event, tag: bytes | None = None) -> TransactionBuilder:
-        """Builds a transaction in which `member` records `event`. `tag` is a patient's hash."""
+        """Builds a transaction in which `member` captures `event`. `tag` is the patient tag of a
+        dispensing event."""
         builder = self.builder(member)
         raw = msgspec.json.encode(events.document([event], _now_ms()))
         (read,) = parse_document(raw).events

@@ -44,7 +44,8 @@ class Capture:
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """The transactions of one supply chain `step`. They can be submitted in parallel."""
+    """The generated transactions for one supply chain `step`, such as shipping. They can be
+    submitted in parallel."""
 
     step: str
     captures: tuple[Capture, ...]

@@ -134,7 +134,8 @@ class RequestContext:
         return cast("Behaviour", requested)
 
     def capture_options(self) -> CaptureOptions:
-        """Parses the headers that name a capture's patient and who may decrypt its events."""
+        """Parses the request headers that set capture options, such as the patient to whom goods
+        are dispensed and who may decrypt the events."""
         patient, no_patient = self._patient(), self._flag(NO_PATIENT_HEADER)
         if no_patient and patient is not None:
             raise _wrong_header(NO_PATIENT_HEADER, f"false, because {PATIENT_HEADER} is given")

@@ -58,8 +58,8 @@ async def shipment_file(context: RequestContext) -> web.Response:
 
 
 def paged(query: Query, context: RequestContext) -> Query:
-    """Returns the stored query that the URL names, with the page size and token from the request
-    URL applied."""
+    """Returns a copy of the named query `query` with the page size and page token of the
+    request."""
     token = dict(context.query).get("nextPageToken")
     return replace(query, per_page=per_page(context), token=token)
 
@@ -106,8 +106,9 @@ def _page(
 
 
 class _Cursor:
-    """A position in a list of events. The next page starts after `position`, and ignores events
-    newer than number `bound`. `left` is how many more results the query's limit allows, or None."""
+    """The paging state of an event query. The next page starts after `position`, and ignores events
+    numbered above `bound`. `left` is how many more results the query allows, or None for no
+    limit."""
 
     def __init__(self, bound: int, position: Position | None, left: int | None) -> None:
         self.bound = bound

@@ -81,7 +81,8 @@ def listing(top: TopLevel) -> Handler:
 def _listed(
     context: RequestContext, found: Sequence[str], following: tokens.Numbers | None
 ) -> web.Response:
-    """Responds with a page of a list, using the client's EPC format and prefixes."""
+    """Responds with the values in `found`, using the client's EPC format and prefixes. `following`
+    is the position of the next page, or None on the last page."""
     shown, used = list[str](), dict[str, str]()
     for each in found:
         text, prefix = names.shortened(

@@ -131,7 +131,8 @@ async def _send_new(
     sent: int,
     controls: Controls,
 ) -> int:
-    """Sends the query's results after event number `sent`. Returns the last number searched."""
+    """Sends the query's results after event number `sent` over the WebSocket. Returns the number of
+    the last event searched."""
     supply = context.gateway.supply
     bound, empty = supply.indexer.progress.settled, True
     while True:
@@ -156,7 +157,8 @@ async def _listen(socket: web.WebSocketResponse) -> None:
 
 
 async def _watch(context: RequestContext, name: str) -> None:
-    """Waits until the subscribed query is deleted. Raises `Problem` if the caller loses access."""
+    """Waits until the named query `name` is deleted, which ends its WebSocket subscription. Raises
+    `Problem` if the caller loses access first."""
     queries = context.gateway.supply.queries
     wanted = queries.find(name)
     while queries.find(name) is wanted:

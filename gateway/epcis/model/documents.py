@@ -48,8 +48,9 @@ _TYPED: Final = {
 
 @dataclass(frozen=True, slots=True)
 class ResultEvent:
-    """An event in a response. `differs` is true if its document contradicts the ledger.
-    `vouched_by` is the member that took it in from outside the consortium."""
+    """An event in a query response. `differs` is true if its decrypted document contradicts its
+    plaintext facts on the ledger. If the event describes goods from outside the consortium,
+    `vouched_by` is the member that captured it."""
 
     event: Mapping[str, Value]
     recorded_ms: int
@@ -105,7 +106,7 @@ def query_document(
 
 
 def single_event(shown: ResultEvent) -> Document:
-    """Returns one event as a standalone document with its original context."""
+    """Returns one event as a standalone document with its original JSON-LD `@context`."""
     return {**shown.event, "recordTime": instant(shown.recorded_ms)}
 
 
@@ -126,8 +127,8 @@ class _Contexts:
         self._terms[prefix] = iri
 
     def add_event(self, shown: ResultEvent, epc_format: EpcFormat) -> Document:
-        """Moves an event's `@context` to the response's top level unless they conflict. Returns the
-        event."""
+        """Returns the event as it appears in a response. Its `@context` moves to the response's top
+        level, unless it conflicts with that of an earlier event."""
         event: Document = {name: value for name, value in shown.event.items() if name != "@context"}
         event["recordTime"] = instant(shown.recorded_ms)
         own = shown.event.get("@context")

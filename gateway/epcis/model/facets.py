@@ -118,8 +118,8 @@ def facets_of(event: Event) -> Facets:
 
 
 def list_members(event: Event) -> Iterator[tuple[str, str, str]]:
-    """Yields (field, canonical name, original text) for the values that an event adds to lists such
-    as `/bizSteps` and `/readPoints`."""
+    """Yields (field, canonical name, original text) for each value in `event` that routes such as
+    `GET /bizSteps` and `GET /readPoints` list."""
     prefixes = names.prefixes_of(event.get("@context"))
     for facet, member in (
         ("eventType", event.get("type")),

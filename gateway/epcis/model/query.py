@@ -398,7 +398,8 @@ class _QueryParser:
         return OneOf((facet,), self._identifiers(values, field, any_uri=facet in _ANY_URI))
 
     def _composed(self, name: str, values: list[str], field: str) -> Criterion:
-        """Parses a parameter that embeds a type, unit or field in its name."""
+        """Parses a query parameter whose name includes a type, unit or user-defined field, such as
+        `EQ_source_owning_party`."""
         if found := _TYPED.match(name):
             kind = self._listed(VOCABULARIES[found[1]], found[2], field)
             return OneOf((f"{found[1]}_{kind}",), self._identifiers(values, field))

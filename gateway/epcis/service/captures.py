@@ -93,8 +93,8 @@ class Captures:
     # Single events.
 
     async def capture(self, raw: bytes, options: CaptureOptions) -> tuple[ResultEvent, bool]:
-        """Captures the single event in `raw` and returns it as committed, with its own context,
-        and whether it is an export.
+        """Captures the single event in `raw`. Returns the committed event, and whether it ships
+        goods out of the consortium.
 
         Raises `EpcisProblem`, `Rejected`, `InvalidMessage`, `Recorded`, `NoQuorum` or `Busy`.
         """
@@ -183,7 +183,8 @@ class Captures:
         return captured, errors
 
     async def _is_kept(self, event: PlannedEvent) -> bool:
-        """Returns whether the supplier's file that `event` carries is on the chain."""
+        """Returns whether `event` came with an outside supplier's file, and that file has been
+        committed as a record."""
         record, state = event.record, decoded(self._backend.store.state)
         if record is None:
             return False
@@ -197,7 +198,8 @@ class Captures:
 
     @asynccontextmanager
     async def _recording_if_refused(self, events: Sequence[PlannedEvent]) -> AsyncIterator[None]:
-        """Turns a rejection of `events` into `Recorded` if any of them could be recorded."""
+        """If the ledger rejects `events` in this context, tries to commit substitutes for them (see
+        `_record`). Raises `Recorded` if that succeeds, and the original error otherwise."""
         try:
             yield
         except _REJECTIONS as error:
@@ -206,8 +208,9 @@ class Captures:
             raise
 
     async def _record(self, events: Sequence[PlannedEvent], code: str) -> bool:
-        """Records those of the refused `events` that a recall must find. Returns whether there
-        were any."""
+        """Commits substitutes for `events`, which the ledger rejected with `code`, and returns
+        whether any was committed. A recall must find goods that were handed out even if their event
+        was rejected."""
         recorded = False
         for event in events:
             candidates = await self._backend.in_thread(
@@ -267,7 +270,8 @@ class Captures:
         await self._indexer.add([Committed(sender, it.key, each.binding) for each, it in captured])
 
     async def _check_returns(self, events: Sequence[PlannedEvent]) -> None:
-        """Raises `InvalidMessage` if a return does not match this organization's exports."""
+        """Raises `InvalidMessage` if one of `events` takes goods back from an outside customer, but
+        does not match what this organization shipped to that customer."""
         in_thread, store = self._backend.in_thread, self._backend.store
 
         async def exports(name: str) -> AsyncIterator[tuple[Event | None, Amount | None]]:
@@ -288,8 +292,11 @@ class Captures:
 
     async def _corrected(self, events: Sequence[PlannedEvent]) -> dict[PlannedEvent, bytes]:
         """Maps each error declaration in `events` to the ledger key of the event that it corrects.
-        Only events restricted to their parties need this, because their ledger keys change with
-        each epoch."""
+
+        This is needed only for events that just their trading parties can decrypt, because the
+        ledger key of such an event depends on the encryption key that was current when it was
+        captured.
+        """
 
         async def declares(document: bytes) -> bool:
             identity = await self._backend.in_thread(lambda: event_identity(document))
@@ -414,8 +421,8 @@ def _event_at(field: str, events: Sequence[PlannedEvent]) -> tuple[int | None, s
 def _renumbered(
     error: Rejected | InvalidMessage, events: Sequence[PlannedEvent]
 ) -> Rejected | InvalidMessage:
-    """Rewrites an error's field from a path such as `actions[2].items` to its position in the
-    request."""
+    """Rewrites an error's field from a path in the transaction, such as `actions[2].items`, to the
+    position of the same event in the client's request."""
     found = _ACTION.match(error.field)
     if found is None or int(found[1]) >= len(events):
         return error

@@ -58,7 +58,7 @@ class Composer:
     def read(
         self, raw: bytes, options: CaptureOptions, *, single: bool = False
     ) -> tuple[PlannedEvent, ...]:
-        """Parses `raw` and returns the plan for capturing its events.
+        """Parses `raw` and returns its events, ready for capture.
 
         Raises `EpcisProblem`: 400 with all validation errors, or 413 if the document is too large.
         """
@@ -87,7 +87,8 @@ class Composer:
         return planned
 
     def check_fits(self, events: Sequence[PlannedEvent]) -> None:
-        """Raises `EpcisProblem` if `events` overflow a transaction or a product key is missing."""
+        """Raises `EpcisProblem` if `events` do not fit in one transaction, or if they name hidden
+        serial numbers whose product key this organization lacks."""
         if len(events) > TRANSACTION_EVENTS_MAX:
             raise too_many_events(TRANSACTION_EVENTS_MAX)
         weights = [self._weight(each) for each in events]
@@ -113,7 +114,8 @@ class Composer:
             return 0
 
     def destination(self, event: PlannedEvent) -> Destination:
-        """Returns the category whose key encrypts the event's document, based on its visibility."""
+        """Returns the category whose key encrypts the event's document. The choice depends on which
+        members may read the event."""
         owner = self._submitter.owner
         if event.visibility == "consortium":
             return Destination(owner, event_category())
@@ -151,12 +153,14 @@ class Composer:
         return captured
 
     def action_of(self, event: PlannedEvent) -> SupplyCapture:
-        """Returns the capture action for `event`, without its key and document."""
+        """Returns the `supply.capture` action for `event`, with placeholders for its ledger key and
+        encrypted document. Use it to inspect the action, not to submit it."""
         return self.facts(event, _NO_KEY, NO_CONTENT)
 
     def facts(self, event: PlannedEvent, named: bytes, content: EventContent) -> SupplyCapture:
-        """Returns the capture action for `event`. Raises `EpcisProblem` (422) if it names packs
-        with hidden serial numbers and this organization does not have the product key."""
+        """Returns the `supply.capture` action for `event`, with the ledger key `named` and the
+        encrypted document that `content` describes. Raises `EpcisProblem` (422) if the event names
+        packs with hidden serial numbers and this organization does not have the product key."""
         parsed = event.parsed()
         parties = parties_of(self._submitter.backend.store.state, parsed)
         hidden: dict[str, bytes] = {}
@@ -167,7 +171,8 @@ class Composer:
         return event.action(parsed, named, content, parties, hidden)
 
     def recordings(self, event: PlannedEvent, code: str) -> tuple[PlannedEvent, ...]:
-        """Returns the recordings that can stand in for an event that was refused with `code`."""
+        """Returns the substitutes that can be committed for an event that the ledger rejected with
+        `code`, so that a recall still finds its goods."""
         parties = parties_of(self._submitter.backend.store.state, event.parsed())
         return recordings(event, code, parties, self._submitter.clock.wall_ms())
 

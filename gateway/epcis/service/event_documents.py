@@ -38,7 +38,8 @@ class Opened:
     event: dict[str, Value]
 
     def as_result(self, *, differs: bool) -> ResultEvent:
-        """Returns the event in the form used for responses."""
+        """Returns the event in the form used for responses. `differs` is true if its document
+        contradicts its facts on the ledger."""
         vouched_by = self.entry.organization if self.entry.vouched else None
         return ResultEvent(self.event, self.entry.recorded_ms, differs, vouched_by)
 
@@ -102,7 +103,8 @@ class EventDocuments:
     def _entries(
         self, numbers: Iterable[int]
     ) -> tuple[dict[int, EventEntry | None], dict[CategoryName, bool]]:
-        """Returns the events' ledger entries, and whether each category key has been downloaded."""
+        """Returns the ledger entries of the events with these `numbers`, and whether this node has
+        downloaded each category key that encrypts their documents."""
         with self._backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             entries = {number: EVENT.get(state, number) for number in numbers}

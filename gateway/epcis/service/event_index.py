@@ -82,8 +82,9 @@ class Candidate(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """The progress of event indexing. `seen` is the last event number examined. Up to `settled`, no
-    event is still waiting for its document or key. `indexed` counts the indexed events."""
+    """The progress of event indexing. `seen` is the last event number examined. `settled` is the
+    event number up to which no event is waiting for its document or key to be downloaded. `indexed`
+    is the number of indexed events."""
 
     seen: int = 0
     settled: int = 0
@@ -113,8 +114,8 @@ class EventIndex:
     def add(
         self, listings: Sequence[Listing], seen: Sequence[int] = (), awaited: Collection[int] = ()
     ) -> Progress:
-        """Stores the index rows `listings`, and records the events up to `seen` as examined.
-        `awaited` lists the events that cannot be decrypted yet."""
+        """Stores the index rows `listings`, and marks the event numbers in `seen` as examined.
+        `awaited` has the numbers of the events to retry, because they cannot be decrypted yet."""
         with self._database.writing() as rows:
             new = len(self.absent([each.number for each in listings]))
             rows.many(
@@ -182,7 +183,8 @@ class EventIndex:
     def known(
         self, facets: Sequence[str], names: Iterable[str], bound: int = _LAST_NUMBER
     ) -> set[str]:
-        """Returns those of `names` that occur in the fields `facets` of any event up to `bound`."""
+        """Returns those of the values `names` that occur in the fields `facets` of any event
+        numbered `bound` or lower."""
         terms = [(facet, name) for name in names for facet in facets]
         by_key = dict(zip(self._keys(terms), terms, strict=True))
         with self._database.reading() as rows:

@@ -66,9 +66,11 @@ class Events:
         )
 
     async def existing(self, event_id: str, key: CategoryKey | None = None) -> list[Opened]:
-        """Returns the readable events and error declarations with this eventID. The organization's
-        own events are found even if not yet indexed, if all members can read them or they are
-        encrypted under `key`."""
+        """Returns the readable events and error declarations with this eventID.
+
+        An event that this gateway captured is found even before it is indexed, provided that all
+        members can read it or that it is encrypted with `key`.
+        """
         names = [sha256(event_id.encode()).digest()]
         if key is not None:
             names.append(named_under(event_id, key))
@@ -167,7 +169,8 @@ class Events:
         return tuple(shown for _, shown in found[:events_max])
 
     async def check_count(self, caller: bytes, query: Query, maximum: int) -> None:
-        """Raises `EpcisProblem` if more than `maximum` events match (`maxEventCount`)."""
+        """Raises `EpcisProblem` if more than `maximum` events match `query`. This enforces the
+        query parameter `maxEventCount`."""
         page = await self.page(caller, query, None, None, maximum)
         if page.next is None:
             return

@@ -76,8 +76,8 @@ class EventIndexer:
         return self.progress.indexed
 
     async def wait_until_settled_past(self, number: int) -> int:
-        """Waits until indexing is complete beyond event `number`, and returns the number it
-        reached."""
+        """Waits until all events up to some number above `number` have been processed, and returns
+        that higher number."""
         async with self._progressed:
             await self._progressed.wait_for(lambda: self.progress.settled > number)
         return self.progress.settled
@@ -103,8 +103,8 @@ class EventIndexer:
         await self._add(await self._backend.in_thread(lambda: self._index.absent(numbers)), seen)
 
     async def _add(self, numbers: Sequence[int], seen: Sequence[int]) -> None:
-        """Indexes the events with these `numbers`, and saves indexing progress up to those in
-        `seen`."""
+        """Indexes the events with these `numbers`, and marks the event numbers in `seen` as
+        examined."""
         listings: dict[int, Listing] = {}
         awaited: set[int] = set()
 

@@ -43,8 +43,8 @@ _CONTEXT: Final = "capture job"
 
 class JobError(Redacted, frozen=True):
     """The reason that an event was not captured. `index` is its position in the request, or None if
-    the error applies to all events, and `field` points to the cause. `recorded` says that
-    the refused events were recorded for recalls, or their goods held."""
+    the error applies to all events, and `field` points to the cause. `recorded` is true if the
+    gateway committed substitutes, which let recalls find the goods or put the goods on hold."""
 
     exception: str
     code: str
@@ -75,8 +75,10 @@ class JobError(Redacted, frozen=True):
 
 
 class Job(Redacted, frozen=True):
-    """A capture job. `to_do` lists its pending events; `captured` counts committed ones, and
-    `exported` those among them that left the consortium. `record` keeps the file of an intake."""
+    """A background job that captures the events of one request. `to_do` lists its pending events.
+    `captured` counts the committed ones, and `exported` those that ship goods out of the
+    consortium. If the events came in an outside supplier's file, `record` is the ID of the record
+    with that file."""
 
     id: JobId
     caller: PrincipalId

@@ -41,7 +41,9 @@ class ProductKeys:
         return self._hidden(serials_named(event))
 
     def readable(self, event: Event) -> dict[str, bytes | None]:
-        """Maps each GTIN in `event` with hidden serial numbers to its key, or None. Never waits."""
+        """Maps each GTIN in `event` with hidden serial numbers to its product key. Unlike
+        `hidden_in`, it gives None for a key that is not downloaded yet, instead of raising
+        `Busy`."""
         found: dict[str, bytes | None] = {}
         for gtin in serials_named(event):
             try:

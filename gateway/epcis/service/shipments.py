@@ -1,4 +1,4 @@
-"""Collects the contents of a shipment file.
+"""Collects the contents of a shipment file, the EPCIS XML that tells a customer what was shipped.
 
 The ledger says which goods were shipped. Event documents add only what it lacks: locations, hidden
 serial numbers and the lengths of company prefixes.
@@ -45,7 +45,9 @@ _ADDRESSES: Final = msgspec.json.Decoder(dict[str, dict[_Attribute, str]])
 
 @dataclass(frozen=True, slots=True)
 class Shipments:
-    """Writes shipment files. `parties_file` and `affirms` are the operator's settings."""
+    """Writes the EPCIS XML files that describe shipments to customers. `parties_file` has the names
+    and addresses of the trading partners. `affirms` adds the statement of compliance that US law
+    (DSCSA) requires."""
 
     submitter: Submitter
     events: Events
@@ -162,7 +164,8 @@ def _names(load: Load) -> Iterator[str]:
 
 
 class _Documents:
-    """The readable `events` by number, and the company `prefixes` of the URNs in them."""
+    """The decrypted events behind a shipment file. `events` has them by event number, and
+    `prefixes` has the GS1 company prefixes that their URNs reveal."""
 
     def __init__(self, opened: Sequence[Opened], products: ProductKeys) -> None:
         self.events = dict[int, Event]()
@@ -193,7 +196,8 @@ class _Documents:
             ) from None
 
     def event(self, load: Load, time_ms: int) -> FileEvent:
-        """Returns the event that packs `load`, without an ID."""
+        """Returns a packing event, without an ID, that puts the contents of `load` into its
+        container."""
         items = [self.identifier(each) for each in load.items]
         quantities = [
             Quantity(

@@ -48,10 +48,12 @@ class NamedQuery(Redacted, frozen=True):
 
 
 class Subscription(Redacted, frozen=True):
-    """A stored webhook subscription. An empty `schedule` means immediate delivery. `sent` is the
-    last event number handled, and `sent_ms` that event's record time, which distinguishes it from
-    an event with the same number in another history. Events recorded before `initial_ms` are
-    skipped. `notified_ms` is the time of the last confirmed delivery, or None."""
+    """A stored webhook subscription. An empty `schedule` means immediate delivery.
+
+    `sent` is the number of the last event handled. `sent_ms` is that event's record time, which
+    reveals if the number was reused after the network lost blocks. Events recorded before
+    `initial_ms` are skipped. `notified_ms` is the time of the last confirmed delivery, or None.
+    """
 
     id: Annotated[bytes, Meta(min_length=SUBSCRIPTION_ID_BYTES, max_length=SUBSCRIPTION_ID_BYTES)]
     query: Name

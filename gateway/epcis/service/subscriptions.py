@@ -290,8 +290,9 @@ class Subscriptions:
                 await asyncio.sleep(RETRY_S_MAX)
 
     async def _rewind_other_history(self, subscription: Subscription) -> None:
-        """Starts a subscription over if the chain lacks its last event. A backup can be from blocks
-        that the members have lost, and their event numbers have then been assigned again."""
+        """Restarts a subscription from the first event if the last event that it handled is not on
+        the chain. This happens if it was restored from a backup after the network lost blocks, so
+        that event numbers were reused."""
 
         def chain_ms() -> int:
             with self._backend.store.snapshot() as state:
@@ -429,7 +430,8 @@ def signature(token: str, body: bytes) -> str:
 
 
 def controls(document: Mapping[str, Value]) -> dict[str, str]:
-    """Returns a subscription request's validated schedule, or `{}` for immediate delivery."""
+    """Validates the delivery options in a subscription request. Returns its schedule, or `{}` for
+    immediate delivery."""
     schedule, stream = document.get("schedule"), document.get("stream")
     if (schedule is None) == (stream is None):
         raise invalid_controls("either a schedule or stream: true", "schedule")
