@@ -120,7 +120,7 @@ BUGS: Final = (
         "rule 14: nested signatures are verified",
         _prepares_inside_unchecked,
         "S6",
-        0,
+        3,
         with_profile(
             FaultProfile(4, chaos_s=8, transactions=5, outages=30, byzantine={"a": "counterfeiter"})
         ),
