@@ -23,6 +23,9 @@ theme:
       scheme: slate
       primary: teal
 
+extra_css:
+  - site.css
+
 markdown_extensions:
   - pymdownx.highlight
   - pymdownx.superfences
