@@ -124,7 +124,7 @@ class Client:
     async def pages(
         self, endpoint: Endpoint[P], cursor: str, *path: Argument, **query: Argument | None
     ) -> AsyncIterator[P]:
-        """Yields every page of `endpoint`. `cursor` names the query argument for paging."""
+        """Yields every page of `endpoint`. `cursor` names the query argument that picks a page."""
         previous: Any = query.pop(cursor, None)
         while True:
             page = await self.get(endpoint, *path, **query, **{cursor: previous})
@@ -233,7 +233,7 @@ class Client:
         return ProvenValue(key, found.value, found.header, found.certificate, found.lineage)
 
     async def member_list(self, genesis: Genesis, known: Checkpoint | None = None) -> MemberList:
-        """Returns the current members, with the node's latest block as a checkpoint.
+        """Returns the current members, together with the node's latest block as a new checkpoint.
 
         Raises `NotVerified` unless that block follows from `genesis` and the `known` checkpoint.
         """
@@ -334,8 +334,8 @@ class Client:
     async def supply_alerts(
         self, from_height: int | None = None, organization: str | None = None
     ) -> SupplyAlerts:
-        """Returns an organization's open alerts (by default the caller's), and all members'
-        rejected supply chain transactions since block `from_height`."""
+        """Returns an organization's open supply chain alerts (by default the caller's), and all
+        members' rejected supply chain transactions since block `from_height`."""
         if from_height is None:
             from_height = max(1, (await self.get(endpoints.TIME)).height - ALERT_BLOCKS + 1)
         found = self.pages(

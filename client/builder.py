@@ -75,7 +75,7 @@ CATEGORY_BYTES: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class Network:
-    """The identity of a ledger. Signatures and ciphertexts are bound to it."""
+    """The chain ID and genesis hash that tie signatures and ciphertexts to one Medlock network."""
 
     chain_id: str
     genesis_hash: bytes
@@ -204,8 +204,8 @@ class TransactionBuilder:
         )
 
     def register_product(self, action: ProductRegister, recipients: tuple[Recipient, ...]) -> bytes:
-        """Registers a product with hidden serial numbers, and returns the new key that hides them.
-        The key is sealed to `recipients`, who act for the manufacturer."""
+        """Registers a product with hidden serial numbers, and returns its new product key. The key
+        is sealed to `recipients`, who act for the manufacturer."""
         secret = self.random(KEY_BYTES)
         sealed = seal_product_key(secret, action.gtin, self.network.chain_id, recipients)
         self._actions.append(replace(action, seals=self._attach_sealed(sealed)))
@@ -319,8 +319,8 @@ class TransactionBuilder:
     def appoint_proxy(
         self, proxy: GenesisPrincipal, proxy_key: SigningKey, scope: ProxyScope, *, new: bool
     ) -> None:
-        """Appoints `proxy`, who co-signs with `proxy_key`. Set `new` if they are not on the
-        ledger."""
+        """Appoints `proxy` to act for the patient, and has the proxy co-sign with `proxy_key`. Set
+        `new` if the proxy is not on the ledger yet."""
         self._actions.append(scope.appointment(proxy, new=new))
         self.approve_by(proxy.id, proxy_key)
 
@@ -408,8 +408,8 @@ class TransactionBuilder:
         return emergency
 
     def propose_plan(self, patient: bytes, document: bytes) -> bytes:
-        """Proposes a care plan and returns its ID. `document` is the `reference()` of its
-        record."""
+        """Proposes a care plan and returns its ID. `document` is the keyed hash, from `reference`,
+        that cites the record with the plan's content."""
         plan = self.new_case(patient)
         self._actions.append(CarePlanPropose(plan, document))
         return plan

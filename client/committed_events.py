@@ -29,7 +29,8 @@ async def find_event(
     api: Client, event: Event, keys: Iterable[CategoryKey], author: bytes, *, binding: bool
 ) -> EventEntry | None:
     """Returns the ledger entry of an event with the same ID that `author` already captured, or
-    None. Searches events that all members can read and those encrypted under one of `keys`."""
+    None. Searches events that all members can read and those encrypted under one of the category
+    `keys`. `binding` says whether the new `event` is a binding event."""
     for name in event_names(event, keys):
         for each in comparable(binding=binding):
             number = await api.value(EVENT_NUMBER.key(name, author, each), EVENT_NUMBER)
@@ -65,7 +66,8 @@ def comparable(*, binding: bool) -> tuple[bool, ...]:
 async def difference(
     reader: RecordReader, api: Client, chain_id: str, event: PlannedEvent, entry: EventEntry
 ) -> str:
-    """Describes how a new event differs from a committed one, or returns `""` if it does not."""
+    """Decrypts the committed event `entry` and describes how the new `event` differs from it.
+    Returns `""` if they are the same."""
     try:
         key = await reader.category_key(document_name(entry))
         attachment = await api.attachment(entry.content.ciphertext)
@@ -80,8 +82,8 @@ async def difference(
 
 
 def compared(event: PlannedEvent, entry: EventEntry, identity: EventIdentity) -> str:
-    """Describes how a new event differs from the committed event whose content hashes are
-    `identity`, or returns `""` if they are the same."""
+    """Describes how the new `event` differs from the committed event `entry`, whose content hashes
+    are `identity`. Returns `""` if they are the same."""
     if identity != event_identity(event.document):
         return "the event on the chain has different content"
     if entry.binding != event.binding:

@@ -52,7 +52,7 @@ class OpenedEvent:
 
 
 def document_name(entry: EventEntry) -> CategoryName:
-    """Returns the key name of the category key that an event's document is sealed under."""
+    """Returns the owner, category, author and epoch of the key to an event's document."""
     owner = organization_owner(entry.organization)
     return CategoryName(owner, entry.content.category, owner, entry.content.epoch)
 
@@ -77,7 +77,7 @@ def compare(
     parties: Mapping[str, str],
     hidden: Mapping[str, bytes | None] = NO_KEYS,
 ) -> OpenedEvent:
-    """Parses the event in `document` and reports how it differs from the chain.
+    """Parses the decrypted event `document` and reports how it differs from its ledger `entry`.
 
     `hidden` maps the GTINs of products with hidden serial numbers to their keys, or to None if the
     reader lacks the key. Raises `InvalidMessage` if the document is not an event.

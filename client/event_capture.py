@@ -63,8 +63,8 @@ class CapturedEvent(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class CaptureSubmission:
-    """A signed transaction that captures events. Save `wallet`, which may have new keys, once the
-    transaction has succeeded."""
+    """A signed transaction that captures events, and the sender's `wallet` with any category keys
+    that the transaction creates. Save the wallet once the transaction has succeeded."""
 
     transaction: BuiltTransaction
     events: tuple[CapturedEvent, ...]
@@ -119,7 +119,7 @@ def add_event(
 ) -> CapturedEvent:
     """Adds the capture of `event` to `builder`, with its document encrypted under `key`.
 
-    Exceptions raised by `event.facts` propagate.
+    Raises the errors of `event.facts`, which builds the event's `supply.capture` action.
     """
     facts = event.facts(event_key(event.id, key), NO_CONTENT)
     named = own_key(facts)

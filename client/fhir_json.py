@@ -59,7 +59,7 @@ Value: TypeAlias = "dict[str, Value] | list[Value] | str | Number | bool | None"
 
 
 class _RepeatedKey:
-    """Stands in for a JSON object with a duplicate key, so that `_check` can report its path."""
+    """A marker for a parsed JSON object with a duplicate key, so that its path can be reported."""
 
 
 class _ConstantFound(Exception):  # noqa: N818 - internal control flow

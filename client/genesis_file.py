@@ -22,9 +22,9 @@ T = TypeVar("T")
 
 
 class MemberList(Record, frozen=True):
-    """The members and their nodes at `checkpoint` or later, as reported by a node. A recovery
-    statement has the same format. There, `adopted` is an encoded block that a surviving validator
-    had prepared but not committed, and that the recovered chain keeps."""
+    """The consortium's members and their nodes as of the block `checkpoint` or later, as reported
+    by a node. A recovery statement has the same format. There, `adopted` is an encoded block that a
+    surviving validator had prepared but not committed, and that the recovered chain keeps."""
 
     checkpoint: Checkpoint
     members: tuple[OrganizationEntry, ...]
@@ -63,7 +63,7 @@ def load_members(path: Path, genesis: Genesis) -> MemberList:
 
 
 def load_draft(path: Path) -> MemberList:
-    """Reads a member list without verifying it, such as a statement that is still being signed."""
+    """Reads a member list or a partly signed recovery statement, without verifying it."""
     return _load(path, MemberList, PROOF_BYTES_MAX * 2)  # The file is indented.
 
 

@@ -57,7 +57,7 @@ class Intent(Redacted, frozen=True):
         return BODY.decode(self.transactions[0].body).valid_until_ms
 
     def renewed(self, key: SigningKey, genesis_hash: bytes, valid_until_ms: int) -> "Intent":
-        """Returns a copy in which the transaction is also signed with a new expiry time."""
+        """Returns a copy of this intent with its transaction signed again for a new expiry time."""
         last = BODY.decode(self.transactions[0].body)
         body = msgspec.structs.replace(last, valid_until_ms=valid_until_ms)
         fresh = SIGNED.encode(sign_transaction(body, key, genesis_hash))
@@ -75,8 +75,8 @@ _INTENT: Final = Codec[Intent](Intent, name="intent", bytes_max=PLAIN_BYTES_MAX)
 
 
 def capture_intent(submission: CaptureSubmission, document: bytes, wallet: Wallet) -> Intent:
-    """Returns the `Intent` to save before EPCIS events are submitted, so that a crash cannot lose
-    keys."""
+    """Returns the `Intent` to save before `submission` is sent, so that a crash cannot lose its new
+    keys. `document` is the hash of the EPCIS document that it captures."""
     return Intent(
         document,
         (submission.transaction.raw,),
@@ -96,7 +96,8 @@ class IntentFile:
 
     @staticmethod
     def for_transaction(wallet: Path, passphrase: bytes, first: bytes) -> "IntentFile":
-        """Returns the file for a pending transaction that was first signed with the ID `first`."""
+        """Returns the file for a pending transaction. `first` is the transaction's original ID,
+        from before any renewal of its expiry."""
         path = wallet.with_name(f".{wallet.name}.intent-{first.hex()}")
         return IntentFile(path, wallet, passphrase)
 

@@ -117,7 +117,7 @@ class RecordReader:
 
 
 def category_name(record: bytes, entry: RecordEntry, content: RecordContent) -> CategoryName:
-    """Returns the key name of the category key that a record version is sealed under."""
+    """Returns the owner, category, author and epoch of the key that encrypts a record version."""
     owner = owner_of(record)
     organization = entry.organization
     author = owner if organization is None else organization_owner(organization)

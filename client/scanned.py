@@ -29,7 +29,7 @@ class Scanned:
 
     @property
     def name(self) -> str:
-        """The item's name on the ledger, unless its serial number is hidden there."""
+        """The canonical name of the scanned goods, with any serial number in plaintext."""
         return self.identifier.text
 
     @property

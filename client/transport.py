@@ -160,7 +160,7 @@ class Transport:
         self._signing_in = asyncio.Lock()
 
     async def call(self, call: Request) -> Response:
-        """Sends a request and returns a 2xx response. Otherwise raises the node's `ApiError`.
+        """Sends a request and returns its 2xx response. Raises `ApiError` for an error response.
 
         Retries until the deadline if the connection is lost or the node is busy.
         """
@@ -273,8 +273,8 @@ class Transport:
             raise failure if call.once else _Retry(failure) from None
 
     async def _valid_token(self, deadline_s: float, rejected: Token | None = None) -> Token | None:
-        """Returns an access token other than the `rejected` one, or None for an anonymous client.
-        Concurrent callers share one sign-in."""
+        """Returns the cached access token, first signing in again if it is about to expire or is
+        the one that the node `rejected`. Returns None for an anonymous client."""
         if self._identity is None:
             return None
         try:

@@ -131,7 +131,8 @@ def contents(raw: bytes) -> tuple[Transaction, tuple[Action, ...]]:
 
 
 def parse_trusted(text: str) -> tuple[int, bytes]:
-    """Parses the `HEIGHT:HASH` of `--trusted`. Raises `InvalidMessage` if it is malformed."""
+    """Parses the `--trusted HEIGHT:HASH` option, which names a block that the user knows to be on
+    the chain. Raises `InvalidMessage` if it is malformed."""
     height, colon, block_hash = text.partition(":")
     if not colon or not (height.isascii() and height.isdigit()) or len(height) > 18:
         raise InvalidMessage("trusted.malformed", "trusted", "expected HEIGHT:HASH")

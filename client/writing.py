@@ -63,8 +63,8 @@ class CategoryTarget:
 async def category_target(
     api: Client, reader: RecordReader, owner: bytes, category: bytes | None
 ) -> CategoryTarget:
-    """Looks up the key and the recipients for writing records about the patient `owner` in
-    `category`, using the wallet of `reader`.
+    """Looks up the category key for writing the patient `owner`'s records in `category`, and the
+    recipients to whom a new key would be sealed. The author is the holder of `reader.wallet`.
 
     Raises `ApiError` (404 `principal.unknown`) if the patient does not exist.
     """
@@ -91,10 +91,11 @@ async def category_target(
 async def event_target(
     api: Client, reader: RecordReader, category: bytes, readers: Sequence[Organization]
 ) -> CategoryTarget:
-    """Looks up the key for writing events or organization records that `readers` can decrypt.
+    """Looks up the category key with which an organization writes its own events or records, for
+    the members in `readers` to decrypt.
 
-    A new key is created if the current one was retired, was chosen by someone else or is not
-    sealed to all readers.
+    The result calls for a new key if the current one was retired, was chosen by someone else or is
+    not sealed to all readers.
     """
     wallet = reader.wallet
     wanted = [organization_recipient(each) for each in readers]

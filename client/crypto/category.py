@@ -70,7 +70,7 @@ class _SealContext(Record, frozen=True):
 
 
 class SealedAttachment(NamedTuple):
-    """An encoded attachment with sealed keys. `left_out` lists recipients whose key is unusable."""
+    """An attachment with sealed keys, and the recipients `left_out` for an unusable public key."""
 
     raw: bytes
     left_out: tuple[bytes, ...]
@@ -87,10 +87,10 @@ def new_category_key(name: CategoryName, random: Random) -> CategoryKey:
 def seal_to_each(
     secret: bytes, recipients: Sequence[Recipient], info: Callable[[bytes], bytes]
 ) -> tuple[tuple[SealedKey, ...], tuple[bytes, ...]]:
-    """Seals `secret` to each recipient. Returns the seals and the IDs of skipped recipients.
+    """Seals `secret` to each recipient. Returns the sealed keys and the skipped recipients' IDs.
 
     Recipients with an unusable key are skipped, so that one bad key cannot block everyone else.
-    `info` returns the HPKE `info` for a recipient ID. Raises `InvalidMessage` if no key is usable.
+    `info` returns the HPKE context for a recipient ID. Raises `InvalidMessage` if no key is usable.
     """
     seals: list[SealedKey] = []
     left_out: list[bytes] = []

@@ -177,7 +177,7 @@ class ContentSealer:
         yield self._cipher.encrypt(_nonce(self._counter, last=True), rest, self._bound)
 
     def _sealed(self, plain: bytes) -> bytes:
-        """Encrypts full chunks, holding back the last one, which `finish` must flag as final."""
+        """Buffers `plain` and encrypts the full chunks. The last chunk is left for `finish`."""
         ready, self._unsent = [self._unsent], b""
         self._buffer += plain
         while len(self._buffer) > CHUNK_BYTES:
@@ -204,7 +204,7 @@ def open_content(
 
 
 def reference_of(attachment: bytes, content_id: ContentId, key: CategoryKey) -> bytes:
-    """Returns the keyed hash that cites this record version on the chain (`DataKey.reference`).
+    """Returns the keyed hash by which ledger entries cite the record version in `attachment`.
 
     Raises `Tampered` if the attachment does not match the content ID and key.
     """

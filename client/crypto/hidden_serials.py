@@ -67,7 +67,8 @@ class ProductKeys:
         return found
 
     async def ledger_name(self, scanned: Scanned) -> str:
-        """Returns the on-chain name of a typed or scanned identifier. Raises `NotARecipient`."""
+        """Returns the name under which the ledger stores scanned goods, hashing the serial number
+        if it is hidden. Raises `NotARecipient` if the wallet lacks the product key."""
         if not scanned.shows_serial:
             return scanned.name
         secret = await self.key(scanned.identifier.gtin)

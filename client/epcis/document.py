@@ -84,8 +84,8 @@ _RESERVED_PREFIXES: Final = _STANDARD_TERMS | {*_ALLOWED_IRIS, "urn", "http", "h
 
 @dataclass(frozen=True, slots=True)
 class Document:
-    """A parsed document. `products` has its master data by GTIN. `created_ms` is 0 for XML, whose
-    header dates are often wrong and are not read."""
+    """A parsed EPCIS document. `products` has the product names and codes from its header, by GTIN.
+    The creation time `created_ms` is 0 for XML, whose header dates are often wrong."""
 
     events: tuple[Event, ...]
     created_ms: int

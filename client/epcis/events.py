@@ -32,7 +32,7 @@ class Action(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Quantity:
-    """A quantity of an EPC class. `quantity` is None if unknown, and `uom` is empty for a count."""
+    """A quantity of a lot or product, or None if unknown. The unit `uom` is empty for a count."""
 
     epc_class: Identifier
     quantity: Decimal | None

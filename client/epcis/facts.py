@@ -143,7 +143,7 @@ def capture_of(
 
 
 def _or_unspecified(quantities: tuple[Quantity, ...]) -> tuple[Quantity, ...]:
-    """Gives each lot or product that is listed without a quantity the amount `UNSPECIFIED`."""
+    """Replaces each missing quantity of a lot or product with the placeholder `UNSPECIFIED`."""
     vague = {each.epc_class for each in quantities if each.quantity is None}
     return (
         *(each for each in quantities if each.epc_class not in vague),
@@ -218,7 +218,8 @@ class _Items(NamedTuple):
 
 
 def _items(event: Event) -> _Items:
-    """Returns an event's items and quantities: its EPCs, children or inputs, depending on type."""
+    """Returns the goods that an event acts on. Depending on the event's type, these are the goods
+    that it lists, the contents of its container, or the inputs of its transformation."""
     match event.type:
         case EventType.OBJECT | EventType.TRANSACTION:
             return _Items(event.epcs, event.quantities)
@@ -253,7 +254,8 @@ def declaration_key(event: Event, named: bytes) -> bytes | None:
 
 
 def _known_term(text: str, words: Collection[str], own: Collection[str]) -> str:
-    """Returns the standard term (CBV or Medlock's) that `text` denotes, or an empty string."""
+    """Returns `text` if it is one of the CBV `words`, or the last segment of the URI `text` if that
+    is one of Medlock's `own` terms. Otherwise returns an empty string."""
     last = text.replace("#", "/").replace(":", "/").rpartition("/")[2]
     return text if text in words else last if last in own and last != text else ""
 
@@ -363,7 +365,7 @@ def _millionths(quantity: Decimal | None, unit: str, field: str) -> int:
 
 
 def _lot(event: Event) -> LotFacts | None:
-    """Returns the lot of newly created items, from their master data or their identifiers."""
+    """Returns the lot number and expiry date of the goods that `event` creates, or None."""
     is_created = event.action is Action.ADD and event.type is EventType.OBJECT
     if not is_created and event.type is not EventType.TRANSFORMATION:
         return None

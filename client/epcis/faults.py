@@ -44,7 +44,7 @@ class Faults:
             self._found.append(Fault(code, pointer, cause))
 
     def take(self, error: InvalidMessage) -> None:
-        """Adds an `InvalidMessage` as a validation error, using its field as the pointer."""
+        """Adds `error` to the validation errors, with `error.field` as its JSON pointer."""
         self.add(error.code, error.field, error.cause)
 
     def raise_if_any(self) -> None:

@@ -19,8 +19,8 @@ _TERM: Final = re.compile(
 
 
 class ProductData(NamedTuple):
-    """A product's `name` with strength and form, and its national `code`, such as an NDC. Both fit
-    the ledger's fields, and are empty if the document does not give them."""
+    """A product's `name` with strength and form, and its national `code`, such as a US drug code.
+    Both fit the ledger's fields, and are empty if the document does not give them."""
 
     name: str
     code: str

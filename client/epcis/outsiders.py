@@ -87,8 +87,8 @@ def as_intake(
 
 
 def with_file(plan: Sequence[PlannedEvent], step: Sequence[PlannedEvent]) -> list[PlannedEvent]:
-    """Returns the events in `step`, one transaction of an intake's `plan`, with the outside
-    supplier's original file attached.
+    """Attaches an outside supplier's original file to the events in `step`. `plan` has all the
+    events from that file, and `step` those that are captured in one transaction.
 
     Whichever transaction is committed first stores the file, so that no goods are taken in without
     it.
@@ -138,7 +138,7 @@ def _refused(event: PlannedEvent, code: str, field: str, cause: str) -> InvalidD
 
 
 def is_return(planned: PlannedEvent) -> bool:
-    """Returns whether an event takes goods back from someone."""
+    """Returns whether `planned` is a binding event that receives returned goods."""
     if not planned.binding or RETURNED.encode() not in planned.document:
         return False
     event = planned.parsed()

@@ -324,7 +324,8 @@ def _is_oversized(event: Event) -> bool:
 
 
 def _parts(event: Event) -> Iterator[tuple[str, bytes]]:
-    """Yields the ID and document of an event or, if it is oversized, of each of its parts."""
+    """Yields the ID and JSON of `event` or, if it has too many items for one ledger action, of each
+    of the smaller events into which it is split."""
     event_id, document = standalone(event)
     if not _is_oversized(event):
         yield event_id, document

@@ -140,7 +140,7 @@ class FieldReader:
             yield item, f"{at}/{index}"
 
     def require(self, found: _Object, at: str, *names: str) -> None:
-        """Records an error for each of `names` that is missing from `found`."""
+        """Records an error for each field in `names` that the JSON object `found` lacks."""
         for name in names:
             if name not in found:
                 self.faults.add("epcis.missing_field", f"{at}/{name}", "this field is required")
@@ -148,9 +148,9 @@ class FieldReader:
     def known_fields(
         self, found: _Object, at: str, known: Collection[str], *, extensible: bool
     ) -> None:
-        """Records an error for each field of `found` that is not in `known`. If `extensible`,
-        extension fields with a declared prefix are allowed too, and their contents are not checked.
-        """
+        """Records an error for each field of the JSON object `found` that is not in `known`. If
+        `extensible`, extension fields with a declared prefix are allowed too, and their contents
+        are not checked."""
         for name in found:
             if name in known:
                 continue

@@ -90,7 +90,7 @@ def read_event(
     prefixes: Mapping[str, str],
     context: tuple[Value, ...],
 ) -> Event | None:
-    """Parses the event `raw`, located at the pointer `at`. Returns None if its type is unknown."""
+    """Parses the event `raw` at the JSON pointer `at`. Returns None if its type is unknown."""
     kinds = {kind.value: kind for kind in EventType}
     given = raw.get("type")
     kind = kinds.get(given) if isinstance(given, str) else None

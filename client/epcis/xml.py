@@ -96,7 +96,7 @@ class _Node:
         return f"line {self.line}, element {child_pointer('', self.name)[1:]}"
 
     def named(self, name: str) -> list["_Node"]:
-        """Returns the children with this name in any namespace, indexed for repeated lookups."""
+        """Returns the child elements called `name`, in any namespace."""
         if self._by_name is None:
             self._by_name = {}
             for each in self.children:
@@ -215,10 +215,10 @@ class _Parser:
 
 
 class XmlDocument:
-    """The `events` and `header` of an XML document in the JSON form. Raises `InvalidDocument`.
+    """An EPCIS XML document with its `events` and `header` converted to EPCIS JSON.
 
-    `reserved` has the names that a JSON-LD context must not declare as prefixes. Events beyond the
-    first `events_max` are refused.
+    `reserved` has the names that a JSON-LD context must not declare as prefixes. Raises
+    `InvalidDocument` if the document is invalid or has more than `events_max` events.
     """
 
     def __init__(self, raw: bytes, reserved: Collection[str], events_max: int) -> None:

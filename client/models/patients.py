@@ -179,7 +179,7 @@ class ListedChange(Record, frozen=True, rename={"entry": "change"}):
 
 class IdentityStatus(Record, frozen=True):
     """The time when a patient's encryption key last changed, or null if it never has. `same_person`
-    lists the patient's IDs, starting with the one in use."""
+    lists all pseudonyms of the patient, starting with the one in use."""
 
     keys_changed_ms: Milliseconds | None
     same_person: tuple[PrincipalId, ...]

@@ -56,7 +56,8 @@ class StockRow(Record, frozen=True):
 
     @property
     def is_total(self) -> bool:
-        """True unless this row is a product that is also counted in the row of its group."""
+        """Whether this row counts toward a stock total. A product that belongs to a group does not,
+        because the group's row already includes it."""
         return self.group in {"", self.id}
 
     @property

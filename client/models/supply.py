@@ -249,7 +249,8 @@ class LotHolders(AboutGoods, frozen=True):
 
 
 class SerialKeyShare(Record, frozen=True):
-    """The key to hidden serial numbers, sealed to `organization` in the attachment `sealed`."""
+    """A product key, which hides serial numbers, sealed to `organization` in the attachment whose
+    hash is `sealed`."""
 
     organization: MemberId
     sealed: Hash

@@ -105,7 +105,7 @@ def fits(cosigning: Cosigning, card: GenesisPrincipal, action: CosignedAction) -
 
 
 def signed_bytes(cosigning: Cosigning, draft: Draft) -> bytes:
-    """Returns the payload that the co-signing device signs."""
+    """Returns the bytes that the co-signer signs to approve the `draft` transaction."""
     actions = (ACTION.encode(draft.action),)
     return approval_payload(cosigning.genesis_hash, cosigning.sender, draft.nonce, actions)
 

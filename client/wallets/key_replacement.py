@@ -43,7 +43,8 @@ def with_pending_organization_key(wallet: Wallet, random: Random) -> Wallet:
 
 
 def activate_pending_keys(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
-    """Makes the wallet's pending keys its active ones, if the ledger `entry` now lists them."""
+    """Returns `wallet` with its newly generated keys made active, if the principal's ledger `entry`
+    now lists them. Otherwise returns `wallet` unchanged."""
     for seed in wallet.pending_signing_seeds:
         if SigningKey(seed).public == entry.signing_keys[-1].public_key:
             return replace(
