@@ -29,7 +29,7 @@ Attempts = dict[str, tuple[float, Submission]]
 
 
 class Administrators:
-    """Submits proposals and votes on behalf of the members, sending them with `deliver`."""
+    """Submits proposals and votes for the simulated members. `deliver` sends each transaction."""
 
     def __init__(self, cluster: Cluster, deliver: Callable[[Submission], None]) -> None:
         self._cluster = cluster
@@ -44,7 +44,7 @@ class Administrators:
         return b"proposal%08d" % self._proposals
 
     def schedule(self, callback: Callable[[], None]) -> None:
-        """Calls `callback` after a random delay."""
+        """Calls `callback`, an administrator's next step, after a random delay in virtual time."""
         self._cluster.loop.call_later(self._rng.uniform(STEP_S_MIN, STEP_S_MAX), callback)
 
     def decide(
@@ -54,7 +54,8 @@ class Administrators:
         get_readiness: Callable[[], tuple[SignedReadiness, ...]],
         attempts: Attempts,
     ) -> None:
-        """Opens the proposal if it does not exist yet; otherwise casts the missing votes for it."""
+        """Opens `proposal` if it is not on the chain yet. If it is open, makes each member that has
+        not voted yet vote for it."""
         entry = self.read(PROPOSAL.key(proposal))
         if entry is None:
             proposer = self._rng.choice(self._cluster.consortium.names)
@@ -75,8 +76,8 @@ class Administrators:
         return voters
 
     def act(self, member: str, action: Action, attempts: Attempts) -> None:
-        """Submits `action` in the name of `member` to a random running node. Does nothing if the
-        member's last submission in `attempts` is too recent to retry."""
+        """Submits `action` in the name of `member` to a random running node. `attempts` tracks each
+        member's last submission. If that is very recent, nothing is sent."""
         cluster = self._cluster
         tried_s, last = attempts.get(member, (0.0, None))
         waits_s = RETRY_S if last is not None and last.state == "pending" else REJECTED_PAUSE_S
@@ -99,8 +100,8 @@ class Administrators:
         self._deliver(submission)
 
     def readiness(self, keys: Mapping[str, bytes | None]) -> tuple[SignedReadiness, ...]:
-        """Collects readiness statements from the running nodes. `keys` maps each member to the
-        consensus key that its statement must be for."""
+        """Collects the running nodes' signed statements that they are ready to vote. `keys` maps
+        each member to the consensus key that its statement must be for."""
         found: list[SignedReadiness] = []
         for member, key in keys.items():
             process = self._cluster.machines[member].process

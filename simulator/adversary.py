@@ -41,8 +41,7 @@ class Adversary:
         return (frame,) if packet is None else self.consensus(frame, packet)
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """Returns the frames to send in place of a consensus frame that the node wrote or
-        relays."""
+        """Returns the frames to send instead of `frame`, which carries the consensus `packet`."""
         del packet
         return (frame,)
 
@@ -68,7 +67,7 @@ class Adversary:
         return Signed(self.me, message, signature)
 
     def frame(self, target: str, signed: Signed, block: Block | None = None) -> Frame:
-        """Returns a consensus frame addressed to `target`."""
+        """Returns a frame that carries the consensus message `signed` to the machine `target`."""
         raw = PACKET.encode(Packet(signed, block))
         return Frame(self.machine.name, target, Channel.CONSENSUS, Kind.PACKET, raw)
 

@@ -96,7 +96,8 @@ def prepare_worker() -> None:
 
 
 def run_and_clean_up(run: Run, *, real_signatures: bool = False) -> Outcome:
-    """Runs one seed and then collects garbage, which makes a worker about 10% faster."""
+    """Executes one simulation run and then collects garbage. Collecting only between runs makes a
+    worker process about 10% faster."""
     try:
         return run_checked(run, real_signatures=real_signatures)
     finally:

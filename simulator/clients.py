@@ -24,7 +24,7 @@ SubmissionState = Literal["pending", "acknowledged", "rejected", "unknown"]
 class Submission:
     """A transaction that a client submitted to a node.
 
-    The state is `unknown` if the node stopped or hit a disk error before it responded.
+    `state` is `unknown` if the node stopped or hit a disk error before it responded.
     """
 
     node: str
@@ -91,8 +91,8 @@ class Clients:
 
     @staticmethod
     def _upload_large(process: NodeProcess, attachments: tuple[bytes, ...]) -> tuple[bytes, ...]:
-        """Uploads oversized attachments separately, and returns those to send with the
-        transaction."""
+        """Stores `attachments` on the node in advance if they are too large to send inline. Returns
+        those that must still be sent with the transaction."""
         node = process.node
         if sum(map(len, attachments)) <= node.parameters.inline_attachment_bytes_max:
             return attachments

@@ -66,15 +66,14 @@ class Consortium:
     def transaction(
         self, sender: str, now_ms: int, *actions: Action, valid_ms: int = VALID_MS
     ) -> bytes:
-        """Returns a signed transaction with `actions`, by default one that enrolls a principal."""
+        """Returns a signed transaction with `actions`. The default action enrolls a principal."""
         nonce = self._next_nonce()
         return self._signed(sender, nonce, now_ms, actions or (enroll_action(nonce),), (), valid_ms)
 
     def bundle(
         self, sender: str, now_ms: int, count: int, make: Callable[[bytes], Action] | None = None
     ) -> bytes:
-        """Returns a signed transaction with `count` actions, each built by `make` from a unique
-        value."""
+        """Returns a signed transaction with `count` actions, each returned by `make(nonce)`."""
         actions = [(make or enroll_action)(self._next_nonce()) for _ in range(count)]
         return self.transaction(sender, now_ms, *actions)
 

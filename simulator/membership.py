@@ -38,7 +38,8 @@ class Change:
 
 
 class Membership:
-    """Carries out validator and key changes. `restart` restarts a member's running machines."""
+    """Adds and removes simulated validators and rotates their consensus keys. `restart` is a
+    callback that restarts a member's running machines."""
 
     def __init__(
         self, cluster: Cluster, administrators: Administrators, restart: Callable[[str], None]
@@ -67,7 +68,8 @@ class Membership:
         self._request("admit", member)
 
     def remove(self, member: str, *, forced: bool = False) -> None:
-        """Makes the other members vote to remove `member`; `forced` skips readiness statements."""
+        """Makes the other members vote to remove `member` from the validator set. With `forced`,
+        the votes omit the remaining validators' statements that they are ready to vote."""
         self._request("remove", member, forced=forced)
 
     def _request(self, kind: ChangeKind, member: str, *, forced: bool = False) -> None:
@@ -172,14 +174,16 @@ class Membership:
         self._administrators.decide(change.proposal, subject, get_readiness, change.attempts)
 
     def _readiness(self, change: Change) -> tuple[SignedReadiness, ...]:
-        """Returns the available readiness statements that a vote for `change` needs."""
+        """Collects the nodes' statements of readiness to vote that a validator `change` needs: the
+        new validator's for an admission, or the remaining validators' for a removal."""
         administrators, member = self._administrators, change.member
         if change.kind == "admit":
             return administrators.readiness({member: administrators.announced_key(member)})
         return () if change.forced else administrators.readiness_of_validators(excluding=member)
 
     def _proof_of_possession(self, change: Change) -> tuple[SignedReadiness, ...]:
-        """Returns a readiness statement that only proves that the member has its new key."""
+        """Signs a readiness statement with the member's new consensus key, without asking its node.
+        The statement therefore proves only that the member has the key."""
         cluster, machine = self._cluster, self._cluster.machines[change.member]
         key = cluster.consortium.keys[change.member].of(change.key)
         at_ms = max(machine.clock.wall_ms(), cluster.signing_ms(*cluster.running))

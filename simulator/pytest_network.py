@@ -123,7 +123,8 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
         raw: bytes | None = None,
         attachments: tuple[bytes, ...] = (),
     ) -> Submission:
-        """Submits the signed transaction `raw` to `node`. Defaults to a new one and a random node.
+        """Submits the signed transaction `raw` (by default a new one) to `node` (by default a
+        random one).
 
         Returns immediately. Use `acknowledged` to wait for the receipt.
         """

@@ -97,7 +97,7 @@ def medlock_network(request: pytest.FixtureRequest) -> Iterator[MedlockNetwork]:
 
 
 def _marker_options(node: pytest.Item | pytest.Function) -> dict[str, Any]:
-    """Returns the arguments of the closest `medlock` marker."""
+    """Returns the keyword arguments of the `@pytest.mark.medlock` that applies to a test."""
     marker = node.get_closest_marker("medlock")
     if marker is None:
         return {}

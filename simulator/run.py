@@ -83,7 +83,8 @@ class Outcome:
 
 
 class DecisionViews(Observer):
-    """Records the highest view in which each height was decided since the last `reset`."""
+    """Records, for each height, the highest view in which a node committed a block. This shows how
+    many view changes the height needed."""
 
     def __init__(self) -> None:
         self.highest: dict[int, int] = {}
@@ -140,7 +141,7 @@ def run_seed(
 
 
 def conclude(simulation: Simulation, outcome: Outcome) -> None:
-    """Copies the simulation's statistics into `outcome`."""
+    """Copies a finished simulation's statistics, such as its fault counts, into `outcome`."""
     outcome.heights = max(simulation.heights().values())
     outcome.acknowledged = len(simulation.acknowledged)
     outcome.virtual_s = simulation.now_s
@@ -474,7 +475,8 @@ def require(
 
 
 def guarded(run: Run, function: Callable[[], Outcome], seconds_max: int | None = None) -> Outcome:
-    """Calls `function` with a time limit, reporting any exception as a failed outcome."""
+    """Calls `function`, which executes the simulation `run`, and returns its outcome. An exception,
+    or running longer than `seconds_max`, gives a failed outcome."""
     try:
         with _alarm(seconds_max or SEED_S_MAX):
             return function()

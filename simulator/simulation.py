@@ -111,7 +111,7 @@ class Simulation(Cluster):
 
     @property
     def views_seen(self) -> set[int]:
-        """The views that appeared in a certificate or an honest ViewChange."""
+        """The view numbers seen in a block's certificate or an honest node's ViewChange."""
         return self._listener.views_seen
 
     def corrupt(self, name: str, adversary: Adversary) -> None:
@@ -122,7 +122,7 @@ class Simulation(Cluster):
         adversary.attach(self, machine, self.streams[f"byzantine/{name}"])
 
     def runs_during_healing(self, name: str) -> bool:
-        """Returns whether `name` is an adversary that keeps running while the network heals."""
+        """Returns whether machine `name` is Byzantine and keeps attacking after healing starts."""
         adversary = self._adversaries.get(name)
         return adversary is not None and adversary.runs_during_healing
 

@@ -45,7 +45,8 @@ class Invariant(Observer):
     name: str
 
     def fail(self, node: str, height: int, description: str) -> None:
-        """Reports a violation, which the simulation raises after the current callback."""
+        """Reports that `node` violated this invariant, so that the simulation raises
+        `Violation`."""
         self.simulation.report(Violation(self.name, node, height, description))
 
 
@@ -445,7 +446,7 @@ class WithinLimits(Invariant):
 
 
 class NoHonestPenalties(Invariant):
-    """An honest node never penalizes another honest node, which could partition the network."""
+    """Invariant: no honest node penalizes another, because bans could partition the network."""
 
     name = "blame"
 
@@ -503,7 +504,8 @@ class AttachmentsStored(Invariant):
         self._check_marked(machine, range(1, height + 1))
 
     def committed(self, machine: Machine, committed: Committed) -> None:
-        """Checks that the previous block's attachments are marked as committed by now."""
+        """Checks, when a node commits a block, that it has marked the previous block's attachments
+        as committed. Unmarked attachments would expire."""
         self._check_marked(machine, [committed.block.header.height - 1])
 
     def _check_marked(self, machine: Machine, heights: Iterable[int]) -> None:

@@ -96,7 +96,7 @@ class Withholder(Adversary):
     """An adversary that withholds most votes from half of its peers, and some from the others."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
-        """Drops only the node's own votes, because a fully silent node would just look crashed."""
+        """Drops some of the node's own votes but nothing else, so that it does not look crashed."""
         signed = packet.signed
         is_vote = isinstance(signed.message, Prepare | Commit | ViewChange)
         if signed.sender != self.me or not is_vote or self.rng.random() < 0.3:
@@ -301,8 +301,7 @@ class Flooder(Adversary):
 
 
 class Garbler(Adversary):
-    """An adversary that truncates, or flips a bit in, one of every fifty of its consensus
-    frames."""
+    """An adversary that truncates or flips a bit in about 2% of its own consensus frames."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         if packet.signed.sender != self.me or self.rng.random() > 0.02:

@@ -270,8 +270,8 @@ class Chaos:
                 self._simulation.fail_syncs(name)
 
     def _fail_disk(self) -> None:
-        """Injects a disk fault into one of the machines in the fault profile's `disk_failures`. It
-        wipes or corrupts the disk, or takes a backup and later reverts the disk to it."""
+        """Injects a disk fault into a machine from the fault profile's `disk_failures`. The fault
+        wipes or corrupts the disk, or takes a backup and later reverts the disk to that backup."""
         name = self._rng.choice(list(self._profile.disk_failures))
         simulation, rng = self._simulation, self._rng
         machine, kind = simulation.machines[name], self._profile.disk_failures[name]

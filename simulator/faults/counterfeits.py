@@ -66,8 +66,8 @@ class Counterfeiter(Adversary):
         return (replace(frame, kind=kind, payload=payload),)
 
     def _falsified(self, each: CertifiedBlock) -> CertifiedBlock:
-        """Sometimes replaces a block that is sent to a peer with an altered one, keeping its
-        signatures."""
+        """Returns the certified block `each` or, at random, an altered block with the original's
+        signatures, to serve to a peer."""
         if each.certificate is None or self.rng.random() > FORGERY_SHARE:
             return each
         block = altered_block(BLOCK.decode(each.block), self.me)

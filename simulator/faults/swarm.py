@@ -167,7 +167,7 @@ def _draw_load(profile: FaultProfile, rng: Random) -> None:
 
 
 def _draw_membership(profile: FaultProfile, rng: Random) -> None:
-    """Sometimes enables validator changes, and then reduces the run's length and client load.
+    """For some seeds, enables validator changes in `profile` and reduces its length and load.
 
     Votes need at least three members. A faulty standby member is admitted only if at most f
     validators end up faulty.

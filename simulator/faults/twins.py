@@ -49,7 +49,8 @@ _PARAMETERS: Final = Parameters(
 
 
 class Round(NamedTuple):
-    """One step of a twins scenario: the primary, and the nodes that are cut off from node `a`."""
+    """One step of a twins scenario. `leader` is the member to become the primary, and `apart` has
+    the nodes that are partitioned from the others."""
 
     leader: str
     apart: Sequence[str]

@@ -93,7 +93,7 @@ class Report:
 
     @property
     def exit_code(self) -> ExitCode:
-        """The exit code for the most serious result."""
+        """The exit code of `medlock simulate`, for the most serious problem in any of the runs."""
         if self.interrupted or self.missing:
             return ExitCode.INTERRUPTED
         if self.worker_errors or any(each.harness_error for each in self.failures):
@@ -252,7 +252,7 @@ def to_ranges(seeds: Iterable[int]) -> list[list[int]]:
 
 
 def format_ranges(ranges: Sequence[Sequence[int]]) -> str:
-    """Formats ranges in the syntax of `--seeds`."""
+    """Formats [first, last] ranges of seeds as for the `--seeds` option, such as `1..5,9..9`."""
     return ",".join(f"{a}..{b}" for a, b in ranges)
 
 

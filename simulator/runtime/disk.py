@@ -75,7 +75,7 @@ class SimulatedFile:
 
     def lose_power(self, loss: Loss, rng: Random) -> bool:
         """Simulates a power loss, in which the file's unsynced writes are `kept`, `lost` or `torn`
-        according to `loss`. Returns True if only some survived."""
+        according to `loss`. Returns True if the file ends up with only a part of those writes."""
         if not self.pending or loss == "kept":
             return False
         found = bytearray(self.synced)
@@ -102,7 +102,7 @@ class SimulatedFile:
         self.pending.clear()
 
     def copy(self) -> "SimulatedFile":
-        """Returns a copy of the durable content."""
+        """Returns a new file with only this file's synced content."""
         duplicate = SimulatedFile()
         duplicate.content, duplicate.synced = bytearray(self.synced), self.synced
         return duplicate

@@ -52,7 +52,7 @@ class Tables:
         self._undo.clear()
 
     def copy(self) -> "Tables":
-        """Returns a backup, as if taken from a stopped node."""
+        """Returns a copy of this simulated database, like a backup of a stopped node."""
         duplicate = Tables(self.faults)
         duplicate.pairs.write_batch(self.pairs.scan(b"", None))
         return duplicate

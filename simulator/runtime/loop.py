@@ -67,7 +67,7 @@ class Stuck(Exception):  # noqa: N818 - named for the condition
 
 
 class VirtualLoop(asyncio.BaseEventLoop):
-    """An event loop with virtual time in whole microseconds. A timer waits at least one."""
+    """An event loop with virtual time in whole microseconds. Timers wait at least 1 microsecond."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -168,7 +168,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
             return True
 
     def settle(self) -> None:
-        """Runs all callbacks that are due now, ignoring `halt`."""
+        """Runs all callbacks that are due at the current virtual time, even if one calls `halt`."""
         while self.run_until(self.now_us):
             pass
 

@@ -275,7 +275,7 @@ class Machine:
         self.vote_store(self.device).create()
 
     def vote_store(self, device: SimulatedDisk) -> VoteStore:
-        """Returns the vote store on `device`, for use outside a node process."""
+        """Opens the vote record's store on the simulated disk `device`, without a running node."""
         return VoteStore(VOTES, MachineDisk(device, Power(_never)), self.log_half_bytes)
 
     def boot(self, network: Network, metrics: Metrics) -> NodeProcess:
@@ -422,12 +422,12 @@ class Machine:
             self.device.restore(Path(path), {path: names | marks})
 
     def _marked(self, files: Files, *, load: bool) -> float:
-        """Returns the number in the high-water mark of the vote store in `files`, which reveals a
-        vote record that was rolled back.
+        """Returns the high-water mark of the vote store in `files`, as a number that grows with
+        each saved vote. A node uses the mark to detect that its vote record was rolled back.
 
-        With `load`, the store is loaded first, so that the number is that of its last entry. If it
-        cannot be read, the result is infinity, or minus infinity with `load`. The node would notice
-        such damage, just as it notices a rollback.
+        With `load`, the store is first loaded, which advances the mark to the last saved vote. An
+        unreadable mark gives infinity, or minus infinity with `load`, so that damage compares as a
+        rollback that the node would detect.
         """
         device = SimulatedDisk()
         device.restore(ROOT, files)

@@ -81,7 +81,8 @@ class NetworkConditions:
 def with_byte_costs(
     link_ms_per_mb: float = 80.0, work_ms_per_mb: float = 20.0
 ) -> NetworkConditions:
-    """Returns a fault-free network with limited link and CPU speed, by default 100 Mbit/s."""
+    """Returns fault-free network conditions in which sending and processing take time per megabyte.
+    The default link speed is 100 Mbit/s."""
     return NetworkConditions(link_ms_per_mb=link_ms_per_mb, work_ms_per_mb=work_ms_per_mb)
 
 
@@ -212,8 +213,8 @@ class Network:
         self.dial_all()
 
     def end_late_connections(self) -> None:
-        """Resets connections whose frames are still delayed by earlier, slower conditions, such as
-        those of a machine that was slow until now."""
+        """Reconnects machines whose frames are due later than the current maximum delay, which
+        happens if they were sent while the network or a machine was slower."""
         latest_us = self._loop.now_us + int(self.conditions.delay_ms_max * 1_000)
         late = [key for key, at_us in self._last_us.items() if at_us > latest_us]
         for source, target, _ in late:
@@ -221,7 +222,8 @@ class Network:
         self.dial_all()
 
     def set_apart(self, pairs: Collection[frozenset[str]]) -> None:
-        """Disconnects these pairs of machines, so that each peer sees only one of two twins."""
+        """Keeps each of these `pairs` of machines disconnected. This lets each peer see only one of
+        two twins, the machines that share a member's key."""
         self._apart = set(pairs)
         for pair in sorted(map(sorted, pairs)):
             self._break(pair[0], pair[1], "hidden")

@@ -137,7 +137,8 @@ def _perform_events(simulation: Simulation, scenario: Scenario, actions: "Scenar
 
 
 def _advance_to(simulation: Simulation, at_s: float) -> None:
-    """Advances to `at_s`. Events with the same time run with no callbacks between them."""
+    """Advances virtual time to `at_s`. If that time has been reached, runs no callbacks, so that
+    nothing happens between scenario events that have the same time."""
     if at_s > simulation.now_s:
         simulation.advance(at_s - simulation.now_s)
 
@@ -336,7 +337,8 @@ class ScenarioActions(Observer):
             self.simulation.crash(node, loss)
 
     def _resolve_node(self, name: str, context_node: str | None) -> str:
-        """Returns the node with the given name or role, or "" if there is none now."""
+        """Returns the machine that a scenario means by `name`, which can also be `primary`,
+        `backup`, `any` or `same` (`context_node`). Returns "" if no machine fits now."""
         simulation = self.simulation
         if name == SAME:
             return context_node or ""

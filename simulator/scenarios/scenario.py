@@ -399,7 +399,8 @@ class _Reader:
             raise self.fault(event.line, f"{cause} {seconds:g} s")
 
     def _check_prerequisite(self, event: ScenarioEvent, events: tuple[ScenarioEvent, ...]) -> None:
-        """Checks that a restore follows a backup and a resume follows a pause."""
+        """Checks that a scenario restores a disk only after backing it up, and resumes a node only
+        after pausing it."""
         first = _PREREQUISITES.get(event.action)
         if first is None:
             return
@@ -567,7 +568,8 @@ class _Reader:
 
 
 def _suggestions(given: object, known: Iterable[str]) -> str:
-    """Returns an error suffix with the closest match and all valid values."""
+    """Returns the end of an error message about the invalid value `given`: the most similar of the
+    `known` values, followed by all of them."""
     values = list(known)
     close = get_close_matches(str(given), values, 1)
     likely = f"; did you mean {close[0]!r}?" if close else ""

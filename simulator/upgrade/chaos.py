@@ -115,7 +115,7 @@ class UpgradeChaos(Chaos):
                 repair(simulation, machine.name)
 
     def _propose(self) -> None:
-        """Proposes activating the new rules, even if no node has the new software yet."""
+        """Proposes to activate the new rules version, even if no node runs the new software yet."""
         if self._forced and self._simulation.parameters.activation is None:
             after_ms = self._upgrades.choice(AFTER_MS)
             if self._profile.membership:
@@ -148,7 +148,8 @@ class UpgradeChaos(Chaos):
             self._samples.submit(self._simulation, node, release)
 
     def _submit_near_limits(self) -> None:
-        """Submits a transaction that is valid only under some parameter values."""
+        """Submits a transaction whose action count, attachment size or validity period is large
+        enough that a parameter change could make it invalid."""
         simulation, rng, node = self._simulation, self._upgrades, self._client_node()
         if node is None:
             return

@@ -100,8 +100,8 @@ class UpgradeCoverageTracker(Observer):
         )
 
     def reached(self) -> set[str]:
-        """Returns the coverage goals reached, including those evident from rejected
-        transactions."""
+        """Returns the coverage goals that this run reached. Some are found only now, from the error
+        codes of its rejected transactions."""
         simulation = self.simulation
         votes = simulation.administrators.submissions
         dropped = [each for each in simulation.submissions if each.id and each.state == "rejected"]

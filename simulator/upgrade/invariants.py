@@ -57,7 +57,8 @@ class ActivatedWhenReady(Invariant):
 
 
 class ActiveRulesApply(Invariant):
-    """Each block obeys the rules version active at its height, which the state also records."""
+    """Invariant: each block obeys the rules version that is active at its height, and the ledger's
+    state names the right version for the next block."""
 
     name = "rules"
 

@@ -23,7 +23,7 @@ class Releases(NamedTuple):
     withdrawn: Callable[[bytes], Action]
 
     def activation(self, after_ms: int, *, forced: bool) -> RulesActivate:
-        """Returns the proposal that activates the new rules."""
+        """Returns the subject of a proposal to activate the new software's rules version."""
         return RulesActivate(self.new.rules_version, self.new.name, after_ms, forced)
 
 

@@ -117,7 +117,8 @@ def _require_response(simulation: Simulation, submission: Submission, due: Submi
 
 
 def _require_old_nodes_stop(simulation: Simulation, releases: Releases) -> None:
-    """Requires the honest old-version nodes to catch up and stop, and then upgrades them."""
+    """Checks that the honest nodes with the old software stop when they reach the first block under
+    the new rules, and then upgrades them."""
     machines = simulation.machines
     old = [name for name, each in machines.items() if each.honest and each.release == releases.old]
     following = [
