@@ -49,8 +49,8 @@ output_option = click.option("-o", "--output", type=FILE, required=True, help="T
 def require(
     test: Callable[[dict[str, Any]], object], cause: str, fix: str | None = None
 ) -> Callable[[Callable[..., R]], Callable[..., R]]:
-    """Returns a decorator that raises a usage error if `test` is false for a command's
-    arguments."""
+    """Returns a command decorator that calls `test` with the command's parsed arguments, by name.
+    If the result is false, it raises a usage error with `cause` and `fix`."""
 
     def decorate(command: Callable[..., R]) -> Callable[..., R]:
         @functools.wraps(command)
@@ -65,8 +65,8 @@ def require(
 
 
 def proof_file(command: Callable[..., R]) -> Callable[..., R]:
-    """Adds the arguments for a command that verifies a file offline, and loads the genesis file and
-    checkpoint that they specify."""
+    """Adds FILE and the options for verifying it offline, such as `--genesis`, to `command`. The
+    command receives the loaded genesis file and checkpoint as `genesis` and `checkpoint`."""
 
     @click.argument("file", type=EXISTING_FILE)
     @click.option("--genesis", type=EXISTING_FILE, help="The network's genesis file.")
@@ -98,8 +98,8 @@ def proof_file(command: Callable[..., R]) -> Callable[..., R]:
 
 
 def directory_instead(of: str) -> Callable[[Command], Command]:
-    """Declares `--dir`, a node directory that the user can give instead of a file. `of` is the name
-    of the file's argument or option, for the help text."""
+    """Declares `--dir`, which lets the user give a node directory instead of a file in it. `of` is
+    the name of the file's argument or option, for the help text."""
     text = f"A node's directory, to use instead of {of}."
     return path_option("--dir", "directory", envvar="MEDLOCK_DIR", help=text)
 

@@ -71,14 +71,16 @@ class Address:
     """The node's public URL, which a sign-in must name, if it differs from `base`."""
 
     def elsewhere(self, base: str) -> "Address":
-        """Returns an `Address` for the URL `base`. TLS settings are kept only for the same URL."""
+        """Returns an `Address` for the API at the URL `base`, with the same timeout. It keeps this
+        address's TLS settings only if `base` is this address's URL."""
         return self if base == self.base else Address(base, None, self.timeout_s)
 
     @asynccontextmanager
     async def connect(
         self, wallet: Wallet | None = None
     ) -> AsyncIterator[tuple[Client, Transport]]:
-        """Opens a client and its transport. Without `wallet`, only public endpoints work."""
+        """Opens an API client for this node, and yields it with its HTTP transport. Without a
+        `wallet` to sign in with, only public endpoints work."""
         identity = None if wallet is None else (wallet.principal, wallet.signing_key)
         retry = RetryPolicy(deadline_s=self.timeout_s)
         async with aiohttp.ClientSession(
@@ -205,7 +207,8 @@ def resolve_optional_wallet(options: ConnectionOptions) -> tuple[Address, Wallet
 
 
 def find_testnet(options: ConnectionOptions) -> Testnet | None:
-    """Returns the test network in `--dir` or in the default directory, if there is one."""
+    """Returns the test network in `--dir`, or without that option in the default test network
+    directory. Returns None if the directory has no test network."""
     if options.directory is not None:
         return load_testnet(options.directory) if is_testnet(options.directory) else None
     if is_testnet(DEFAULT_DIRECTORY):
@@ -222,7 +225,8 @@ def unlock_wallet(options: ConnectionOptions) -> UnlockedWallet:
 def _unlock(
     options: ConnectionOptions, testnet: Testnet | None, directory: Directory | None
 ) -> UnlockedWallet:
-    """Unlocks the wallet, prompting only if no stored passphrase decrypts it."""
+    """Finds and decrypts the wallet that `options` select. Asks for a passphrase unless the one
+    stored by the test network or the node directory works."""
     path = _find_wallet(options, testnet, directory)
     if options.passphrase_fd is None and testnet is not None and _is_demo(path, testnet):
         passphrase = (path.parent / PASSPHRASE).read_bytes().strip()
@@ -236,9 +240,9 @@ def _unlock(
 
 
 def _unlock_in_directory(path: Path) -> UnlockedWallet | None:
-    """Unlocks a wallet in a node's keys/ with that node's passphrase.
+    """Decrypts the wallet at `path` with a node's passphrase, if it is in that node's keys/ folder.
 
-    Returns None if that fails, since administrators may give their wallet its own passphrase.
+    Returns None if it is elsewhere or has its own passphrase, as an administrator's wallet may.
     """
     home = Directory(path.absolute().parent.parent)
     if path.absolute().parent != home.keys_path or not home.config_path.is_file():
@@ -323,7 +327,8 @@ def _node_directory(options: ConnectionOptions, testnet: Testnet | None) -> Dire
 
 
 def _default_node(testnet: Testnet, unlocked: UnlockedWallet | None) -> Directory:
-    """Returns the node of the wallet's organization, or else the network's first node."""
+    """Returns the directory of the test network node that belongs to the `unlocked` wallet's
+    organization, or else that of the first node."""
     own = unlocked.wallet.organization if unlocked else None
     chosen = next((node for node in testnet.nodes if node.org == own), testnet.nodes[0])
     return testnet.directory(chosen.name)
@@ -364,8 +369,8 @@ def base_url(config: NodeConfig) -> str:
 
 
 def _trust(config: NodeConfig, *, also_others: bool) -> ssl.SSLContext | None:
-    """Returns a TLS context that trusts the node's certificate, plus the system's trust store if
-    `also_others`. None means the system's store only."""
+    """Returns a TLS context that trusts the API certificate in a node's `config`, and the system's
+    certificate authorities too if `also_others`. Returns None if no certificate is configured."""
     if config.api_tls_certificate is None:
         return None
     context = ssl.create_default_context(cafile=str(config.api_tls_certificate))

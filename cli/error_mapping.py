@@ -108,8 +108,8 @@ def explain(error: Exception) -> OperatorError:
 
 
 def rejection_error(code: str, field: str, node_text: str = "") -> OperatorError:
-    """Returns the error for a ledger rejection. `node_text` is the node's own description of the
-    rule, which may be more specific."""
+    """Returns the error to show when the ledger rejects a transaction with `code` at `field`.
+    `node_text`, if given, is the node's explanation, which replaces the standard one for `code`."""
     rule = REJECTIONS.get(code)
     location = f" at {field}" if field else ""
     return TransactionRejected(

@@ -129,7 +129,8 @@ def until_options(command: Callable[..., R]) -> Callable[..., R]:
 
 
 def entry_document(listed: Any, /, **fields: object) -> dict[str, Any]:
-    """Converts an item of an API list to a flat JSON object, and merges `fields` into it."""
+    """Converts `listed`, one result of an API list endpoint, to a JSON object that has its ID, the
+    fields of its ledger entry, and the extra `fields`."""
     return {"id": listed.id.hex(), **to_document(listed.entry), **fields}
 
 
@@ -163,7 +164,8 @@ def _read_note(path: Path | None, prompt: str | None) -> str | None:
 
 
 def read_input(path: Path, bytes_max: int) -> bytes:
-    """Reads up to `bytes_max` + 1 bytes from a file, or from stdin if `path` is "-"."""
+    """Reads a file, or stdin if `path` is "-". Stops one byte after `bytes_max`, so that the caller
+    can detect input that is too long."""
     if str(path) == "-":
         return sys.stdin.buffer.read(bytes_max + 1)
     return read_bounded(path, bytes_max)

@@ -93,9 +93,11 @@ def table(
 def column_table(
     items: Iterable[Mapping[str, Any]], empty: str | None = None, /, **columns: Column
 ) -> str:
-    """Formats `items` as a table. Each keyword is a column's title, with `_` for spaces.
+    """Formats `items` as a table, or returns `empty`, if given, when there are none.
 
-    Fields named `*_ms` are shown as times, lists are joined with commas, and None is "-".
+    In `columns`, each keyword is a title, with `_` for spaces, and each value is a field name or a
+    function of the item. `*_ms` fields appear as times, lists are joined by commas, and None is
+    "-".
     """
     rows = [[_cell(item, column) for column in columns.values()] for item in items]
     return table([title.replace("_", " ").strip() for title in columns], rows, empty=empty)

@@ -35,7 +35,7 @@ from node.operator.errors import InvalidArgument, InvalidMemberCard
 
 @click.group()
 def organization() -> None:
-    """Admit, suspend, restore or remove members; rotate your key."""
+    """Admit, suspend, restore or remove members; rotate your organization's key."""
 
 
 @organization.command("list")

@@ -190,7 +190,8 @@ async def recount(
 async def _readiness_for(
     session: Session, proposal: bytes, given: list[SignedReadiness], nodes: Sequence[str]
 ) -> tuple[SignedReadiness, ...]:
-    """Returns the readiness statements that a proposal needs, from files and from nodes."""
+    """Returns the readiness statements to include in a vote on `proposal`. They come from `given`,
+    which was read from files, and from running nodes if `nodes` names any or `given` is empty."""
     subject = (await session.api.get(endpoints.PROPOSAL, proposal)).entry.subject
     required_keys = (await session.api.get(endpoints.MEMBERS)).readiness_keys(subject)
     if required_keys and (nodes or not given):
@@ -199,7 +200,7 @@ async def _readiness_for(
 
 
 async def propose(session: Session, subject: Subject) -> None:
-    """Opens a proposal and prints its ID."""
+    """Opens a governance proposal for the change `subject`, and prints the proposal's ID."""
     member = concerned(subject)
     if member is not None and not isinstance(subject, OrganizationAdmit):
         await session.organization(member)
@@ -303,7 +304,8 @@ async def _fetch_from(session: Session, base: str) -> tuple[SignedReadiness, ...
 def _select_statements(
     session: Session, required_keys: Mapping[str, bytes], found: Sequence[SignedReadiness]
 ) -> tuple[SignedReadiness, ...]:
-    """Returns the latest valid readiness statement of each member in `required_keys`."""
+    """Picks from `found` the latest valid readiness statement of each member in `required_keys`,
+    which maps members to the consensus keys that must have signed."""
     latest: dict[str, SignedReadiness] = {}
     for signed in found:
         statement = signed.readiness

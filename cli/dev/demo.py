@@ -42,7 +42,8 @@ def run_patient_demo(
 
 @dataclass(frozen=True, slots=True)
 class Patient:
-    """The demo patient's pseudonym, wallet name and two record IDs."""
+    """The demo's patient. `wallet` is the name of their demo wallet. `record` is the ID of one of
+    their Observations, and `summary` is the ID of a record in their emergency summary."""
 
     pseudonym: str
     wallet: str
@@ -100,7 +101,8 @@ def _enroll_staff(runner: DemoRunner) -> None:
 
 
 def _samples(runner: DemoRunner, samples: Path) -> dict[str, str]:
-    """Copies the sample files, replacing their IDs so that they describe a new patient."""
+    """Copies the FHIR files in the folder `samples`, replacing their IDs so that they describe a
+    new patient. Returns the paths of the copies by file name, without the extension."""
     fresh, number = str(uuid.uuid4())[:-2], f"DEMO-{os.urandom(4).hex()}"
     return {
         path.stem: runner.file(
@@ -165,7 +167,8 @@ def _request_and_permit(runner: DemoRunner, patient: Patient) -> str:
 
 
 def read_at_other(runner: DemoRunner, patient: Patient) -> None:
-    """Checks that hospital B can read the permitted records through its own gateway."""
+    """Checks that hospital B's gateway returns a record that the demo patient's consent covers, but
+    not the emergency summary."""
     path = f"/fhir/R4/Patient/{patient.pseudonym}/$everything"
 
     async def everything(session: Session) -> dict[str, Any]:

@@ -67,7 +67,8 @@ class DemoRunner:
     def expect_success(
         self, description: str, *arguments: str, outcome: Callable[[Any], str]
     ) -> Any:
-        """Runs a command that must succeed, and returns its JSON output."""
+        """Runs a `medlock` command that must succeed as a demo step, and returns its JSON output.
+        `outcome` turns that output into the step's summary."""
         result = self.run(*arguments)
         if result.exit_code != Exit.OK:
             self._add(
@@ -111,7 +112,8 @@ class DemoRunner:
             time.sleep(POLL_S)
 
     def check(self, description: str, passed: bool, outcome: str, otherwise: str) -> None:  # noqa: FBT001
-        """Records a demo step with the text `outcome` if it `passed`, or else `otherwise`."""
+        """Records a demo step that runs no command. Its summary is `outcome` if it `passed`. If
+        not, the summary is `otherwise` and `StepFailed` is raised."""
         self._add(description, (), outcome if passed else otherwise, as_expected=passed)
 
     def run(self, *arguments: str) -> CommandResult:
@@ -134,7 +136,8 @@ class DemoRunner:
         return CommandResult(Exit.OK, printed, "")
 
     def session(self, description: str, wallet: str, work: Callable[[Session], Any]) -> Any:
-        """Calls `work` with a session for `wallet`. An error is recorded as a failed step."""
+        """Signs in with the demo wallet named `wallet`, and returns the result of calling `work`
+        with that session. An error is recorded as a failed demo step."""
         options = ConnectionOptions(None, None, self.network.path, wallet, None, TIMEOUT_S)
         try:
             return Invocation(options).run(work)

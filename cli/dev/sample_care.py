@@ -1,4 +1,4 @@
-"""Loads the sample patients, with their consents, accesses and open cases.
+"""Loads the sample patients, with their consents, logged reads and pending requests.
 
 Steps that do not depend on each other run concurrently, so that they share blocks.
 """
@@ -20,8 +20,9 @@ from testnet.patients import PEOPLE, Person, bundle, history_at, records_of
 
 
 async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, bytes]:
-    """Commits the sample patients and their cases. Returns the pseudonyms of the demo patient and
-    of a patient who is registered twice. `enrolled` finishes when the staff are enrolled."""
+    """Commits the sample patients with their records, consents and requests. `enrolled` finishes
+    when the sample staff are enrolled. Returns the pseudonyms of the patient whom the web app's
+    demo signs in as, and of a patient who is registered twice."""
     has_other = any(node.name == OTHER for node in users.network.nodes)
     # Some patients have no keys yet, so that the demo's front desk can connect their phones.
     keyless = [each for each in PEOPLE[2:] if each.hospital == HOSPITAL]
@@ -61,8 +62,9 @@ async def _register(
 
 
 async def _share(users: Users, patient: bytes, first: dict[str, bytes], *, has_other: bool) -> None:
-    """Commits the demo patient's consents, and what hospital B then reads and writes. `first` is
-    the patient's first record of each type."""
+    """Commits a sample patient's consents and proxy, and an emergency access. If the network has
+    hospital B (`has_other`), that hospital then reads and adds records. `first` maps each FHIR
+    resource type to the ID of the patient's first record of that type."""
     own = await users.session(f"patient-{patient.hex()}")
     builder = own.builder()
     for hospital in (HOSPITAL, OTHER):
@@ -99,7 +101,7 @@ async def _await_height(session: Session, height: int) -> None:
 
 
 async def _open_emergency(clinician: Session, patient: bytes) -> tuple[bytes, int]:
-    """Opens emergency access. Returns its ID and the block's height."""
+    """Opens a sample break-glass access. Returns its ID and the height at which it committed."""
     builder = clinician.builder()
     readers = await clinician.note_readers(patient, HOSPITAL, regulators=True)
     reason = builder.note(

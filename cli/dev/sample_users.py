@@ -40,14 +40,15 @@ _DEVELOPER_URI: Final = "http://localhost:3000/"
 
 @dataclass(frozen=True, slots=True)
 class Users:
-    """Opens sessions on a test network, which stay open until `stack` is closed."""
+    """Signs sample users in to a test network. Their sessions stay open until `stack` is closed."""
 
     network: Testnet
     stack: AsyncExitStack
     _open: dict[ConnectionOptions, Session] = field(default_factory=dict)
 
     async def session(self, wallet: str, node: str = HOSPITAL) -> Session:
-        """Connects a demo wallet, by default to one node so that it sees all earlier commits."""
+        """Returns a session at `node` for the demo wallet named `wallet`. All users default to the
+        same node, so that each sees what the others have committed."""
         options = ConnectionOptions(node=node, directory=self.network.path, wallet=wallet)
         if options not in self._open:
             opening = Invocation(options).session(resolve(options))

@@ -87,7 +87,7 @@ _DISTANT_EXPIRY: Final = dt.date(2039, 12, 31)
 
 @dataclass(frozen=True, slots=True)
 class SamplePack:
-    """The label data of a pack."""
+    """A sample pack of medicine, described by the values on its label. `product` is a GTIN."""
 
     serial: str
     lot: str
@@ -119,7 +119,8 @@ _ELSEWHERE: Final = tuple(SamplePack(str(serial), "K17") for serial in range(110
 
 
 async def load_samples(network: Testnet) -> None:
-    """Commits the sample data through the API, and gives each node the start page's data."""
+    """Commits the sample data through the API, and gives each node the sample users and identifiers
+    that the web app's start page offers."""
     async with AsyncExitStack() as stack:
         users = Users(network, stack)
         enrolled = asyncio.gather(*(_enroll(users, each) for each in (HOSPITAL, OTHER, WHOLESALER)))
@@ -261,7 +262,8 @@ def _readings(start_ms: int) -> events.Event:
 async def _submit(
     users: Users, wallet: str, actions: Sequence[Action], *made: events.Event
 ) -> None:
-    """Commits `actions` and then the EPCIS events `made`, in one transaction."""
+    """Commits `actions`, followed by the EPCIS events in `made`, in one transaction that is signed
+    by the demo wallet named `wallet`."""
     session = await users.session(wallet)
     builder = session.builder()
     for action in actions:

@@ -62,7 +62,8 @@ class _Simulate(click.Command):
 
 
 def _with_report(arguments: Sequence[str]) -> list[str]:
-    """Rewrites `--json FILE` to `--report FILE`, unless FILE is an input of the command."""
+    """Rewrites `--json FILE` in the command line to `--report FILE`, so that both spellings save a
+    report. A TOML scenario, or a report to `--merge`, is an input and is left alone."""
     rewritten = list(arguments)
     if "--merge" in rewritten:
         return rewritten
@@ -182,7 +183,8 @@ def _to_json(document: object) -> str:
 
 
 def _progress(bar: Bar, total: int) -> "Callable[[Report], None]":
-    """Returns a callback that updates the progress bar or, without a terminal, prints lines."""
+    """Returns a callback that shows how many of the `total` seeds have been simulated: in `bar`, or
+    as occasional lines if stderr is not a terminal."""
     reported_s = 0.0
 
     def update(report: "Report") -> None:

@@ -349,7 +349,7 @@ def _show(network: Testnet, statuses: list[NodeStatus]) -> None:
 
 
 def _program_name() -> str:
-    """Returns the command that runs this program from the current directory."""
+    """Returns what the user must type to run `medlock` from the current directory, for hints."""
     if shutil.which("medlock") is not None:
         return "medlock"
     program = Path(sys.argv[0])
@@ -456,7 +456,8 @@ def _launcher(text: str | None) -> str:
 
 
 def _overrides(given: tuple[str, ...]) -> dict[str, dict[str, object]]:
-    """Parses `[NODE:]KEY=VALUE` into settings by node. The empty name means all nodes."""
+    """Parses the `--set [NODE:]KEY=VALUE` options into configuration settings by node name.
+    Settings without a NODE apply to all nodes, and are returned under the name ""."""
     result: dict[str, dict[str, object]] = {}
     for text in given:
         target, equals, value = text.partition("=")

@@ -67,8 +67,9 @@ def cosign(*, link: str, file: Path, yes: bool, passphrase_fd: int | None) -> No
 async def sign_draft(
     remote: CosigningApi, opened: Cosigning, wallet: Wallet, *, confirm: bool
 ) -> int:
-    """Sends the wallet's public keys to a co-signing session, then checks and signs the draft
-    transaction. Returns the time, in UTC milliseconds, at which the keys take effect."""
+    """Takes the invited person's part in the co-signing session `opened`: sends the wallet's public
+    keys, then checks and signs the transaction that the inviting device drafts with them. Returns
+    the time, in UTC milliseconds, at which the keys take effect."""
     own = card(wallet)
     await remote.post("card", own)
     print_progress(f"Tell the other person your fingerprint: {fingerprint(own)}")
@@ -91,7 +92,8 @@ async def sign_draft(
 
 
 def _wallet(opened: Cosigning, file: Path, passphrase_fd: int | None) -> Wallet:
-    """Loads or creates the wallet. A new one is saved before its public keys are shared."""
+    """Returns the wallet to co-sign with: a new one, which is saved to `file` before its public
+    keys are shared, or the existing one in `file` if the user is being appointed as a proxy."""
     is_proxy = opened.purpose == "proxy.appoint"
     if file.exists() and not is_proxy:
         raise InvalidArgument(f"{file} already exists", fix="choose a new file for the new keys")

@@ -71,7 +71,7 @@ def _details(listed: ListedChange) -> str:
 @_change_argument
 @personal_command
 async def approve(session: Session, change: bytes) -> None:
-    """Approve a change, as a privacy officer of the hospital or of a regulator.
+    """Approve an identity change, as a privacy officer of the patient's hospital or of a regulator.
 
     First confirm with the proposer that the patient's identity was checked.
     """
@@ -135,7 +135,9 @@ async def propose_keys(
     patient: bytes,
     expected: str | None,
 ) -> None:
-    """Proposes keys that the patient's device generates and whose fingerprint is `expected`."""
+    """Proposes a patient's first keys or a key recovery, depending on `action`. The patient's
+    device generates the keys in a co-signing session. `expected` is the fingerprint that they must
+    have, if the user has given it."""
     change, actor = session.builder().new_case(patient), session.wallet.principal
     made = await submit_cosigned(
         session,

@@ -33,9 +33,9 @@ recovery = click.Group("recovery")
 @passphrase_option
 @json_option
 def sheet(*, named: str, directory: Path | None, passphrase_fd: int | None) -> None:
-    """Print the code for a recovery sheet.
+    """Print the code for a recovery sheet, a paper backup of a patient's or proxy's wallet.
 
-    Keep it as secret as the wallet and its passphrase. It works until the keys are replaced.
+    Keep the code as secret as the wallet and its passphrase. It works until the keys are replaced.
     """
     options = ConnectionOptions(directory=directory, wallet=named, passphrase_fd=passphrase_fd)
     wallet = unlock_wallet(options).wallet

@@ -107,7 +107,8 @@ def member_document(member: Member) -> dict[str, Any]:
 
 
 def prefix_lines(members: list[dict[str, Any]], name: str) -> list[str]:
-    """Lists the GS1 company prefixes of the members that have any. `name` is the key of the ID."""
+    """Returns one line of text for each member that has GS1 company prefixes, listing them. Each of
+    `members` is a dict that has the member's ID under the key `name`."""
     held = [each for each in members if each["gs1_prefixes"]]
     return [f"GS1 prefixes of {each[name]}: {', '.join(each['gs1_prefixes'])}" for each in held]
 

@@ -140,7 +140,7 @@ def init(  # noqa: PLR0913 - one parameter per option
     restore: bool,
     previous_dir: Path | None,
 ) -> None:
-    """Also writes the configuration and an empty vote record.
+    """The new node directory also gets a configuration file and an empty vote record.
 
     \b
     To found a consortium:       --org ORG --role ROLE
@@ -192,7 +192,8 @@ class _Setup:
     settings: dict[str, object]
 
     def create_member(self, organization: Organization, passphrase_file: Path | None) -> str:
-        """Saves an organization's wallets, card and keys. Returns advice for the operator."""
+        """Saves a new organization's wallets, member card and keys in the node directory. Returns
+        the text that tells the operator what to do next."""
         directory = self.directory
         if self._is_founder():
             raise InvalidArgument(
@@ -218,7 +219,8 @@ class _Setup:
     def restore_member(
         self, organization: Organization, passphrase_file: Path | None, previous_dir: Path | None
     ) -> str:
-        """Saves a member's new wallets, restore card and keys. Returns advice for the operator."""
+        """Saves a suspended member's new wallets, restore card and keys in the node directory.
+        Returns the text that tells the operator what to do next."""
         assert self.genesis is not None, "a restore has no genesis file"
         previous = None
         if previous_dir is not None:
@@ -236,7 +238,8 @@ class _Setup:
         )
 
     def create_node(self, passphrase_file: Path | None, *, admitted: bool) -> str:
-        """Adds a node for a member, keeping its wallets. Returns advice for the operator."""
+        """Creates the keys and configuration of an existing member's new node, without changing the
+        member's wallets. Returns the text that tells the operator what to do next."""
         directory = self.directory
         if directory.is_member_without_node(self.org):
             config = directory.load_config({}, {}).config
@@ -266,7 +269,8 @@ class _Setup:
         )
 
     def document(self) -> dict[str, str]:
-        """Returns the created paths and the fingerprints that the operator should confirm."""
+        """Returns the output of `medlock init`: the created paths, and the fingerprints of the
+        member card and genesis file, which the operator should confirm with other members."""
         directory = self.directory
         document = {"org": self.org, "dir": str(directory.path)}
         if directory.card_path.exists():

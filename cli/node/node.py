@@ -193,7 +193,8 @@ def change_passphrase_command(file: Path, path: Path) -> None:
 
 
 def _key_on_chain(directory: Directory, member: str) -> bytes | None:
-    """Returns the member's validator key from the local store, or else its announced key."""
+    """Returns the consensus key that the chain in `directory` lists for `member`: the one in the
+    validator set, or else the one that the member announced, or else None."""
     if not directory.data_path.exists():
         return None
     with contextlib.closing(open_store(directory.data_path, directory.genesis().hash)) as store:
@@ -270,7 +271,8 @@ class _Announcer:
     addresses: tuple[str, ...]
 
     async def announce(self, via: Endpoint) -> dict[str, Any]:
-        """Submits the announcement to the node `via`, and returns the command's JSON output."""
+        """Publishes this node's keys and addresses in a transaction that is sent through `via`,
+        which may be another node. Returns the JSON output of `medlock node announce`."""
         genesis, keys = self.directory.genesis(), self.directory.load_keys(self.config)
         network = Network(genesis.chain_id, genesis.hash)
         async with via.connect() as (api, _):

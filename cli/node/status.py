@@ -55,8 +55,8 @@ class _Network(msgspec.Struct):
 @connection_options
 @json_option
 def status(*, options: ConnectionOptions, wait: bool) -> int:
-    """Without a wallet that the node knows, the command shows only whether the node is ready and
-    why not. The exit code is then 1 if it is not ready."""
+    """Without a wallet that the node knows, `medlock status` shows only whether the node is ready
+    and, if not, the reasons. In that short form, it exits with code 1 if the node is not ready."""
     address, wallet = resolve_optional_wallet(options)
     if wait:
         asyncio.run(_await_ready(address))
@@ -186,7 +186,7 @@ def evidence(options: ConnectionOptions) -> None:
 @connection_options
 @json_option
 def why_stalled(options: ConnectionOptions) -> None:
-    """The report shows which votes are missing and what the node will do next."""
+    """Shows which consensus votes the node is waiting for, and what it will do next."""
     document = _get(options, "/v1/consensus")
     print_document(document, "\n".join([*_reasons(document), *document["explanation"]]))
 
@@ -205,12 +205,14 @@ def _short(value: object) -> object:
 
 
 def _reasons(document: dict[str, Any], name: str = "reasons") -> list[str]:
-    """Returns one line for each reason why the node is not ready, or for each warning."""
+    """Returns one line for each entry of the list `name` in a node's status `document`: either the
+    reasons why the node is not ready, or its warnings."""
     return [f"{each['code']}: {each['cause']}; {each['fix']}" for each in document[name]]
 
 
 def _rules(found: dict[str, Any]) -> list[str]:
-    """Returns the active rules version and one line per node whose software version is known."""
+    """Formats the `rules` field of a node's status as lines: the active rules version, then the
+    software version and highest supported rules version of each node that has reported them."""
     nodes = [
         "{member}: Medlock {software}, rules up to version {rules_version}".format_map(each)
         for each in found["nodes"]

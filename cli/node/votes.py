@@ -84,7 +84,8 @@ def _node_directory(path: Path) -> Directory:
 
 
 def _tip_height(directory: Directory) -> int | None:
-    """Returns the stored chain's height, or None without one. Raises if the store is damaged."""
+    """Returns the height of the latest block in a node directory, or None if it has no store yet.
+    Raises if the store is damaged."""
     if not directory.data_path.exists():
         return None
     with contextlib.closing(open_store(directory.data_path, directory.genesis().hash)) as store:

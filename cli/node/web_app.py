@@ -1,4 +1,4 @@
-"""`medlock web-app`: exports the web app for a static origin that no member runs."""
+"""`medlock web-app`: exports the web app as static files, for a web host that no member runs."""
 
 from pathlib import Path
 
@@ -23,7 +23,8 @@ from web.files import static_site
 def web_app(
     output: Path, nodes: tuple[str, ...], genesis: Path | None, directory: Path | None
 ) -> None:
-    """The copy in the folder OUTPUT contacts only the listed nodes, by default the first."""
+    """Writes the web app's files to the new folder OUTPUT. This copy of the app contacts only the
+    nodes given with --node, by default the first of them."""
     network = read_genesis(genesis_file(genesis, directory, "--genesis FILE"))
     if output.exists():
         raise AlreadyExists(f"{output} already exists", fix="choose a new folder")

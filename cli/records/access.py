@@ -208,7 +208,7 @@ async def disputes(session: Session) -> None:
 @note_option
 @personal_command
 async def dispute(session: Session, access: bytes, note: str | None) -> None:
-    """Dispute a logged access. A privacy officer must then respond."""
+    """Dispute a read in a patient's access log. A privacy officer must then respond."""
     patient, builder = owner_of(access), session.builder()
     # The patient's hospital is needed only as a recipient of the note.
     home = () if note is None else ((await session.api.principal(patient)).organization,)
@@ -250,7 +250,7 @@ async def _print_accesses(session: Session, found: AsyncIterator[ListedAccess], 
 async def _document(
     session: Session, each: ListedAccess, names: dict[bytes, str | None]
 ) -> dict[str, Any]:
-    """Returns the JSON form of an access. `names` caches the decrypted names of readers."""
+    """Converts the access log entry `each` to JSON. `names` caches readers' decrypted names."""
     entry, patient = each.entry, owner_of(each.id)
     note = each.reader.name
     # A reader's name is sealed only to the patient and their proxies.
@@ -274,7 +274,8 @@ async def _document(
 
 
 def _describe_reader(each: ListedAccess, name: str | None, wallet: Wallet) -> str:
-    """Describes who read a record. Patients see the reader's name, and staff see their ID."""
+    """Describes the reader in the access log entry `each`, for the user of `wallet`. A patient or
+    proxy sees the reader's `name`, whereas staff see the reader's principal ID."""
     if each.entry.actor == wallet.principal:
         return "you"
     role = f"{READERS[each.reader.kind]} {each.reader.organization or ''}".strip()

@@ -71,7 +71,7 @@ async def ledger_ms(api: Client) -> int:
 
 
 async def validity_end_ms(api: Client) -> int:
-    """Returns the expiry for a transaction that is signed now."""
+    """Returns the expiry time, in UTC milliseconds, for a transaction that is signed now."""
     return await ledger_ms(api) + VALIDITY_MS
 
 
@@ -187,9 +187,9 @@ def _address(resource: dict[str, Value], destination: Destination) -> None:
 
 @dataclass(frozen=True, slots=True)
 class _Outcomes:
-    """The status of a saved transaction, which may have been signed again with a later expiry.
-    `taken` is the copy that succeeded, if any. `undecided` has the IDs of those that are neither
-    committed nor expired."""
+    """What became of the copies of a transaction, which is signed again each time that it expires.
+    `taken` is the copy that succeeded, if any. `undecided` has the IDs of the copies that are
+    neither committed nor expired."""
 
     taken: Submitted | None
     undecided: tuple[bytes, ...]
@@ -197,7 +197,8 @@ class _Outcomes:
 
 @dataclass(frozen=True, slots=True)
 class BundleSubmitter:
-    """Submits saved EPCIS captures for one wallet, and resumes interrupted ones."""
+    """Commits one wallet's EPCIS capture transactions, which are first saved to intent files, and
+    finishes those that an interrupted command left behind."""
 
     endpoint: Endpoint
     api: Client
@@ -211,8 +212,8 @@ class BundleSubmitter:
         return BundleSubmitter(endpoint, api, endpoint.unlocked.path, network)
 
     async def finish_earlier(self, digest: bytes) -> dict[str, Any] | None:
-        """Completes the wallet's interrupted submissions. If one of them was for the input with the
-        hash `digest`, returns its output."""
+        """Commits the transactions that interrupted commands left in the wallet's intent files. If
+        one of those commands had the input whose hash is `digest`, returns its JSON output."""
         done: dict[str, Any] | None = None
         for file in IntentFile.all_of(self.path, self.endpoint.unlocked.passphrase):
             intent = file.load()
@@ -258,7 +259,8 @@ class BundleSubmitter:
         return intent if is_valid(intent) else file.renew(os.urandom, is_valid, renewed)
 
     async def _submit(self, file: IntentFile, intent: Intent, *, sent_before: bool) -> Submitted:
-        """Sends the newest signed copy of the transaction. Returns the copy that succeeded."""
+        """Sends the transaction saved in `intent`, which has one signed copy for each expiry time
+        that was tried. Only the newest is sent. Returns the result of whichever copy succeeded."""
         newest = intent.transactions[0].id
         try:
             submitted = await self.api.submit(intent.attempts[-1], intent.attachments)
@@ -302,7 +304,7 @@ class BundleSubmitter:
         return taken
 
     async def _outcomes(self, intent: Intent) -> _Outcomes:
-        """Fetches the status of each signed copy of the transaction. The chain's time is read
+        """Fetches the status of each signed copy of `intent`'s transaction. The block time is read
         first, so a copy that is found both expired and uncommitted can never be committed."""
         chain_ms = await self.api.time_ms()
         undecided = []

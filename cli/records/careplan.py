@@ -168,7 +168,8 @@ async def list_command(session: Session, patient: bytes | None) -> None:
 async def _put(
     session: Session, patient: bytes, content: bytes, category: str
 ) -> tuple[bytes, bytes]:
-    """Stores a care plan as a record. Returns its ID and the keyed hash that refers to it."""
+    """Stores a care plan as a record. Returns the record's ID, and the keyed hash by which the
+    plan's proposal on the ledger refers to the record without revealing it."""
     destination = Destination(patient, category_tag(category))
     with idempotency_key(session.endpoint.unlocked, content, patient) as key:
         done = await put_bundle(session.api, content, destination, key)
@@ -179,7 +180,8 @@ async def _put(
 async def _content(
     session: Session, patient: bytes, plan: CarePlanEntry
 ) -> tuple[bytes, bytes] | tuple[None, None]:
-    """Returns the plan's record ID and content, if the wallet's owner may read it."""
+    """Finds the record that the ledger entry `plan` refers to, and returns its ID and decrypted
+    content. Both are None if it is not found, or if the session's wallet may not read it."""
     authored = [
         each
         async for each in session.api.items(endpoints.RECORDS, patient)
@@ -214,7 +216,8 @@ async def _content(
 async def _matches_reference(
     session: Session, reader: RecordReader, listed: ListedRecord, reference: bytes
 ) -> bool:
-    """Returns whether the keyed hash `reference` refers to the record `listed`."""
+    """Returns whether `listed` is a care plan's record. The ledger identifies that record only by
+    `reference`, a hash that takes the record's key to compute."""
     content = listed.entry.content
     assert content is not None, "a retracted version has no content to open"
     try:

@@ -1,8 +1,9 @@
-"""Resolves category names to IDs.
+"""Converts between the names and IDs of a patient's record categories.
 
-A few categories have IDs that can be computed (`derived_categories`). All other IDs are random,
-including that of a patient's general category. That category can therefore be identified only if
-the wallet has its key, or if the patient has no other category.
+The IDs of the built-in categories, `emergency-summary` and `restricted`, are computed from the
+pseudonym (`derived_categories`). All other IDs are random, including that of a patient's general
+category. That category can therefore be identified only if the wallet has its key, or if the
+patient has no other category.
 """
 
 from typing import Final
@@ -23,9 +24,8 @@ GENERAL: Final = "general"
 async def find_category(api: Client, wallet: Wallet, patient: bytes, name: str) -> bytes:
     """Returns the ID of a patient's category, given its name or hex ID.
 
-    `general` is the category that the patient's hospital created, other than those in
-    `derived_categories`. If the hospital created several, the one whose key was added to the wallet
-    first is used.
+    `general` is the category that the patient's hospital created, other than the built-in ones. If
+    the hospital created several, the one whose key was added to the wallet first is used.
     """
     named = derived_categories(patient)
     if name in named:
@@ -53,7 +53,8 @@ async def find_category(api: Client, wallet: Wallet, patient: bytes, name: str) 
 
 
 def category_tag(name: str) -> str | None:
-    """Returns the code of the FHIR tag that selects a category, or None for the default."""
+    """Returns the code for the FHIR tag that tells the gateway to store a resource in the category
+    `name`. Returns None for the general category, which needs no tag."""
     if name == GENERAL:
         return None
     return name if name in derived_categories(bytes(16)) else _category_id(name).hex()
@@ -67,8 +68,8 @@ def _category_id(name: str) -> bytes:
 
 
 def _general_in_wallet(wallet: Wallet, patient: bytes) -> bytes | None:
-    """Returns the general category if the wallet can identify it. A staff wallet cannot,
-    because it has no category keys."""
+    """Returns the ID of the patient's general category, judging by the category keys in `wallet`.
+    Returns None if it has no such key, as is the case for a staff member's personal wallet."""
     if wallet.principal != patient and not wallet.organization_keys:
         return None
     named = derived_categories(patient).values()

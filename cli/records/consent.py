@@ -227,7 +227,7 @@ async def add_grant(
     standing: bool,
 ) -> bytes:
     """Adds a consent to the transaction in `builder` and returns its ID. If `standing` is true,
-    also grants the reader the current category keys."""
+    also gives the grantee the current keys of the categories that the consent covers."""
     if not standing:
         return builder.grant_consent(patient, grantee, provision)
     if provision.effect == "deny":
@@ -250,7 +250,8 @@ async def _organization(session: Session, grantee: bytes) -> Recipient:
 async def _standing_keys(
     session: Session, patient: bytes, provision: Provision, reader: bytes
 ) -> tuple[CategoryKey, ...]:
-    """Returns the current keys of the permitted categories that the reader does not have yet."""
+    """Returns the patient's current category keys that the consent terms in `provision` cover,
+    except those that the organization `reader` already has."""
     given = {
         (each.category, each.author, each.epoch)
         async for each in session.api.items(endpoints.KEY_GRANTS, patient)
@@ -282,7 +283,8 @@ def _grantee(consent_id: bytes, names: dict[bytes, str]) -> str:
 
 
 def _named_parts(considered: Considered) -> list[str]:
-    """Lists the restrictions that a consent has: clinician, category, purpose, data period."""
+    """Names the ways in which the consent `considered` is limited, for `consent explain`: to a
+    clinician, a category, a purpose or a data period."""
     specific = considered.specificity
     parts = {
         "the clinician": specific.clinician,

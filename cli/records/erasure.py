@@ -1,4 +1,4 @@
-"""`medlock erasure`: a patient requests it, a data controller approves, and each member attests."""
+"""`medlock erasure`: requests, approves and tracks the erasure of a patient's records."""
 
 from pathlib import Path
 from typing import Any, Final
@@ -111,7 +111,8 @@ def _forget_command(document: dict[str, Any], wallet: str | Path) -> str:
 
 
 def _keys_left(wallet: Wallet, each: ListedErasure) -> int:
-    """Counts the wallet's leftover keys for erased records. Always 0 for the patient's wallet."""
+    """Counts the category keys that `wallet` should delete after the erasure `each`. Returns 0 if
+    the erasure is unfinished or covers a single record, or if the wallet is the patient's own."""
     patient, entry = owner_of(each.id), each.entry
     if entry.status != "erased" or entry.record is not None or wallet.principal == patient:
         return 0

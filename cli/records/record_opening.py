@@ -38,7 +38,8 @@ DENIED: Final = "access.denied"
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """The reader, the purpose of the read, and the time to wait for a key grant."""
+    """The details of a request to read a record: who reads (`actor`), their purpose of use, and how
+    many seconds to wait for the record's author to grant the key."""
 
     actor: bytes
     purpose: Purpose

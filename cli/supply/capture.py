@@ -79,8 +79,8 @@ _UNREGISTERED: Final = frozenset({"party.unknown", "product.unknown"})
 
 @dataclass(frozen=True, slots=True)
 class LedgerContext:
-    """The ledger data needed to build a capture: GLN owners, product manufacturers, members, and
-    the keys of products with hidden serial numbers."""
+    """The ledger data needed to capture EPCIS events. `parties` maps GLNs to the members that own
+    them, `manufacturers` maps GTINs to members, and `hidden` maps GTINs to product keys."""
 
     parties: dict[str, str]
     manufacturers: dict[str, str]
@@ -254,8 +254,8 @@ _OPENED: Final = "category.already_open"
 
 
 def _planned(raw: bytes, options: CaptureOptions, wallet: Wallet) -> tuple[PlannedEvent, ...]:
-    """Parses a document and plans its capture. Raises `MalformedFile` with the position of each
-    error."""
+    """Parses the EPCIS document `raw`, and returns its events in the order and form in which they
+    will be captured. Raises `MalformedFile` with the position of each error."""
     if options.patient is not None and not tag_keys(wallet):
         raise InvalidArgument("--patient requires an organization's service wallet")
     if options.intake and not tag_keys(wallet):
@@ -276,7 +276,7 @@ def _planned(raw: bytes, options: CaptureOptions, wallet: Wallet) -> tuple[Plann
 
 @contextlib.contextmanager
 def _file_errors() -> Iterator[None]:
-    """Converts the errors in a document to `MalformedFile`."""
+    """Converts the exceptions for an invalid or oversized EPCIS document to `MalformedFile`."""
     try:
         yield
     except InvalidDocument as error:
@@ -438,7 +438,8 @@ _CORRECT_EVENT: Final = (
 
 
 def _with_positions(error: OperatorError, positions: Mapping[int, str]) -> OperatorError:
-    """Rewrites the error to refer to events in the file instead of actions in the transaction."""
+    """Rewrites `error` to refer to events in the user's EPCIS file instead of actions in the
+    transaction. `positions` maps each action's index to the position of its event in the file."""
 
     def reposition(found: re.Match[str]) -> str:
         return positions.get(int(found[1]), found[0])
@@ -481,7 +482,7 @@ class EventKeys:
 
     @property
     def wallet(self) -> Wallet:
-        """The wallet including every key that was found or created."""
+        """A copy of the wallet with every category key that this object has found or created."""
         found = self.reader.wallet
         for key in self._keys.values():
             found = found.with_category_key(key)
@@ -503,8 +504,8 @@ class EventKeys:
         return self._keys[category]
 
     async def known_for(self, event: Event) -> tuple[CategoryKey, ...]:
-        """Returns the category keys, of all epochs, under which this organization may have captured
-        `event` earlier for only the members involved in it."""
+        """Returns the category keys, of all epochs, that this organization would have used if it
+        had already captured `event` with the visibility `parties` (only the members involved)."""
         readers = self._readers(event, "parties")
         category = readers_category("parties", [each.id for each in readers])
         if category not in self._looked:
@@ -523,7 +524,8 @@ class EventKeys:
         )
 
     async def shared_key(self, builder: TransactionBuilder) -> tuple[CategoryKey, bool]:
-        """Returns the key for events that all members can read, and whether it is new."""
+        """Returns the category key for events that all members can read, and whether the key had to
+        be created. A new key is added to the transaction in `builder`."""
         category = readers_category("consortium", ())
         target = await event_target(self._api, self.reader, category, self.context.members)
         return target.write_key(builder), target.key is None
@@ -540,7 +542,8 @@ class EventKeys:
 
 
 async def load_context(api: Client, events: Sequence[Event]) -> LedgerContext:
-    """Looks up the registered parties and products that `events` refer to. Loads no keys."""
+    """Looks up the members, and the owners of the GLNs and GTINs that `events` name. The result has
+    no product keys."""
     parties: dict[str, str] = {}
     manufacturers: dict[str, str] = {}
     for gln in sorted({each for event in events for each in parties_named(event)}):

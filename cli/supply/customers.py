@@ -22,7 +22,7 @@ _NOTES = {"refused": "rejected by the ledger (verify it)", "lot_unknown": "possi
 async def customers(session: Session, recall: bytes) -> None:
     """List your sales of recalled goods to companies outside the consortium.
 
-    The customers and orders come from your own sealed documents.
+    The customers and orders come from the encrypted EPCIS events that you captured.
     """
     reader, rows = session.reader(), list[dict[str, Any]]()
     async for each in session.api.items(endpoints.DISPENSINGS, recall, to="outside"):

@@ -46,7 +46,8 @@ def run_supply_demo(
 
 @dataclass(frozen=True, slots=True)
 class _Goods:
-    """The identifiers of this run's goods, which are random so that runs do not collide."""
+    """The identifiers of the goods in one run of the supply demo. They are random, so that the demo
+    can be repeated on the same network."""
 
     run: str
     number: int
@@ -75,7 +76,8 @@ class _Goods:
         return names.asset(self.number)
 
     def renamed(self, text: str) -> str:
-        """Replaces the identifiers in a sample file with those of this run."""
+        """Replaces the pack, container and lot identifiers in the sample EPCIS document `text` with
+        the random ones of this run of the demo."""
         for number in range(1, 13):
             old = names.link(names.pack(PRODUCT, f"S{number:04}"))
             text = text.replace(f'"{old}"', f'"{names.link(self.pack(number))}"')

@@ -61,7 +61,7 @@ async def latest_location(session: Session, item: str) -> str | None:
 
 
 class Parties:
-    """A cache of the owners of Global Location Numbers."""
+    """Looks up which member has registered a GLN, and caches the answer."""
 
     def __init__(self, session: Session) -> None:
         self._api = session.api
@@ -137,7 +137,7 @@ def _lines(opened: OpenedEvent) -> list[str]:
 
 
 def _measured(report: SensorReport) -> dict[str, Any]:
-    """Summarizes a sensor report, keeping its numbers exactly as sent."""
+    """Returns an EPCIS sensor report's type, unit, and unrounded lowest and highest value."""
     low = report.minimum if report.minimum is not None else report.value
     high = report.maximum if report.maximum is not None else report.value
     return {

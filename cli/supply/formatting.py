@@ -46,8 +46,8 @@ def scanned(text: str, name: str) -> Scanned:
 
 
 def scanned_product(text: str, name: str) -> Scanned:
-    """Like `scanned`, but reads up to 14 digits as a GTIN, because no other code of a product or
-    lot is that short."""
+    """Parses a barcode or the identifier of a product or lot. Up to 14 bare digits are read as a
+    GTIN, since no other code is that short. `name` is the argument's name in error messages."""
     bare = text.isascii() and text.isdigit() and len(text) <= 14
     return scanned(f"01/{text}" if bare else text, name)
 
@@ -88,9 +88,9 @@ async def registered(session: Session, gtin: str) -> ProductEntry | None:
 
 
 async def print_goods(session: Session, document: dict[str, Any], text: str) -> None:
-    """Prints a result like `print_document`, and adds the names of the products in it.
+    """Prints `document` as JSON or `text` as text, adding the product name for each GTIN in it.
 
-    Each name gets its own line, so that it cannot pass for a part of the result.
+    Manufacturers choose the names, so each gets its own line and cannot pass for a result.
     """
     names = dict(document.get("product_names", {}))
     # A transaction may already be committed, so a failed lookup must not fail the command.
@@ -102,14 +102,15 @@ async def print_goods(session: Session, document: dict[str, Any], text: str) -> 
 
 
 def print_named(document: dict[str, Any], text: str, names: dict[str, str]) -> None:
-    """Prints a result like `print_goods`, given the product `names` by GTIN."""
+    """Prints `document` as JSON or `text` as text, adding the product `names`, keyed by GTIN."""
     shown = [each for each in dict.fromkeys(_GTIN.findall(text)) if each in names]
     lines = [text, *(f"product {each}: {one_line(names[each])}" for each in shown)]
     print_document(document | {"product_names": names}, "\n".join(lines))
 
 
 def revealed(response: dict[str, Any], hidden: str, shown: str) -> dict[str, Any]:
-    """Replaces an item's hashed identifier, `hidden`, with its real one, `shown`, in a response."""
+    """Returns an API `response` about an item with a hidden serial number, with the hashed
+    identifier from the ledger, `hidden`, replaced by the one on the item's label, `shown`."""
     return {name: _revealed(each, hidden, shown) for name, each in response.items()}
 
 
@@ -145,12 +146,13 @@ def format_amount(amount: dict[str, Any] | None) -> str:
 
 
 def format_totals(totals: Sequence[dict[str, Any]]) -> str:
-    """Formats per-unit totals as text such as "98, 12.5 KGM". A bare number counts items."""
+    """Formats one total per unit of measure, such as "98, 12.5 KGM" for 98 items and 12.5 kg."""
     return ", ".join(format_amount(each) for each in totals) or "0"
 
 
 def as_totals(text: str, name: str) -> Totals:
-    """Parses per-unit totals such as "98, 12.5 KGM". `name` is the option to name in errors."""
+    """Parses one total per unit of measure, such as "98, 12.5 KGM" for 98 items and 12.5 kg. `name`
+    is the option's name in error messages."""
     counts: dict[str, int] = {}
     for each in text.split(","):
         found = _AMOUNT.fullmatch(each.strip())

@@ -117,7 +117,8 @@ def read_patients(file: Path) -> tuple[str, ...]:
 
 @dataclass(slots=True)
 class _Search:
-    """Finds the patient of each dispensing event by recomputing its keyed patient tag."""
+    """Finds the patient of each dispensing event, by computing the patient tag for each of the
+    site's patient identifiers (`names`) until one matches the event's tag."""
 
     session: Session
     reader: RecordReader
@@ -193,7 +194,7 @@ def _text(result: dict[str, Any]) -> str:
 
 
 def _goods(given: dict[str, Any]) -> list[str]:
-    """Lists the items, and any amount without serial numbers, that a patient received."""
+    """Lists the goods in the dispensing `given`: serialized items, and any amount from a lot."""
     if given["amount"] is None:
         return list(given["items"])
     return [*given["items"], f"{format_amount(given['amount'])} of {given['lot']}"]

@@ -118,8 +118,9 @@ async def open_command(
 async def _confirm_reach(
     session: Session, scope: tuple[str, ...], *, outcomes: bool | None, yes: bool
 ) -> bool:
-    """Shows the goods that a recall affects, and asks for confirmation if there are none. Returns
-    whether to include derived lots, and prompts for that if `outcomes` is None."""
+    """Shows the lots and products in a planned recall's `scope`, and asks for confirmation if they
+    have no goods. Returns whether to also recall the lots made from them: `outcomes`, or the user's
+    answer if that is None."""
     named, derived, truncated = [], dict[str, dict[str, Any]](), False
     for each in scope:
         try:
@@ -178,7 +179,7 @@ def _ask(question: str, cause: str, fix: str, *, default: bool) -> bool:
 )
 @member_command
 def acknowledge(invocation: Invocation, recall: bytes, **report: Any) -> None:
-    """Report how much of the recalled goods you have and have dispensed.
+    """Report how much of the recalled goods you still hold, and how much you have dispensed.
 
     A later report replaces an earlier one.
     """

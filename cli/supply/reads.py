@@ -57,7 +57,7 @@ UNKNOWN_CODES: Final = frozenset({"item.unknown", "lot.unknown"})
 @click.option("--group", help="Show a group of interchangeable products, by its code, instead.")
 @member_command
 async def locate(session: Session, subject: Scanned | None, group: str | None) -> None:
-    """Show where an item is, or who has a lot, a product or a group.
+    """Show where an item is, or who has a lot, a product or a group of interchangeable products.
 
     For an item, shows its custodian, containers and status. The custodian also sees the last
     business location in its own events.
@@ -156,7 +156,8 @@ async def verify(session: Session, item: Scanned) -> int:
 
 
 async def known(query: Awaitable[Record], name: str) -> dict[str, Any]:
-    """Returns a query's result as JSON. Raises `NotFound` if the item or lot `name` is unknown."""
+    """Awaits the API request `query` about the item or lot `name`, and returns its result as JSON.
+    Raises `NotFound` if the ledger does not have `name`."""
     try:
         return dict(to_document(await query))
     except ApiError as error:
@@ -275,8 +276,8 @@ def _format_content(each: dict[str, Any]) -> str:
 
 
 def _trace_lines(found: dict[str, Any], number: int, indent: str) -> Iterator[str]:
-    """Yields the lines of an item's history, between those of its ingredients and of goods made
-    from it."""
+    """Yields text lines for item or lot `number` in the trace `found`: first what it was made of,
+    then its own history, and then the goods that were made from it."""
     leg = found["legs"][number]
     yield f"{indent}{leg['subject']}"
     yield from _branch_lines(found, number, "origin", f"{indent}├ made of", indent)

@@ -34,7 +34,8 @@ _CORRECTABLE: Final = frozenset(ProductRegister.__struct_fields__) - {"seals"}
 
 
 def _text(shape: Any, expected: str) -> Callable[[str], str]:
-    """Returns an option type that accepts text that is valid for the field type `shape`."""
+    """Returns a click type for text that fits `shape`, the type of a ledger field. `expected`
+    describes valid text in the error message."""
 
     def text(given: str) -> str:
         try:
@@ -175,7 +176,7 @@ async def register(session: Session, *, gtin: str, hidden: bool, reset: bool, **
 
 
 def _changes(*, no_expiry: bool, intake: bool, **given: Any) -> dict[str, Any]:
-    """Returns the fields of `ProductRegister` that the command's options set."""
+    """Converts the options given to `supply product register` to `ProductRegister` fields."""
     given |= {"packs_expire": False if no_expiry else None, "intake": intake or None}
     return {
         name: round(value * _UNITS_MS[name]) if name in _UNITS_MS else value
@@ -185,8 +186,8 @@ def _changes(*, no_expiry: bool, intake: bool, **given: Any) -> dict[str, Any]:
 
 
 async def _own_readers(session: Session) -> tuple[Recipient, ...]:
-    """Returns who may decrypt a new key for hidden serial numbers: the organization and, if one is
-    in use, a personal wallet."""
+    """Returns the recipients to seal a new product key to: the session's organization, and also the
+    session's wallet if that does not have the organization key."""
     members = await session.api.members()
     found = [
         organization_recipient(each) for each in members if each.id == session.wallet.organization

@@ -72,7 +72,7 @@ def _csv(rows: Sequence[Sequence[str]]) -> str:
 @click.option("--csv", "as_csv", is_flag=True, help="Print CSV for a spreadsheet.")
 @member_command
 async def stock(session: Session, *, expiring: int | None, as_csv: bool) -> None:
-    """Show your stock by product and group, the fewest days of supply first.
+    """Show your stock by product and by group of interchangeable products, scarcest first.
 
     Daily use is averaged over the last 28 days, skipping days without usable stock. Days of supply
     assume that lots are used in order of expiry, and are empty if there was no use.
@@ -92,14 +92,15 @@ async def stock(session: Session, *, expiring: int | None, as_csv: bool) -> None
 
 
 def group_text(found: GroupStock) -> str:
-    """Formats each member's stock of a group's products, and the notices about them."""
+    """Formats each member's stock of a group of interchangeable products, and their notices."""
     rows = [(row.organization, row.id, *_figures(row)) for row in found.rows if row.id != row.group]
     holders = table(("who", "product", *_FIGURES), rows, empty="no member has any stock")
     return f"{holders}\n{_notices_text(found.notices)}"
 
 
 def _quantity(text: str) -> tuple[int, str]:
-    """Parses a quantity such as "93" or "12.5 KGM" into millionths and a unit."""
+    """Parses a quantity such as "12.5 KGM" into the number times one million and the unit of
+    measure. The unit is "" for a count of items, such as "93"."""
     totals = as_totals(text, "QUANTITY")
     if len(totals) > 1:
         raise InvalidArgument("invalid QUANTITY: it has several units", fix="pass one quantity")
