@@ -76,7 +76,7 @@ def _check_fingerprint(card: GenesisPrincipal, expected: str | None) -> None:
     given = expected or click.prompt("Fingerprint shown on their device", err=True)
     if re.sub(r"[\s-]", "", given).upper() != fingerprint(card).replace("-", ""):
         raise VerificationFailed(
-            "the device that responded has a different fingerprint; nothing was signed",
+            "the responding device does not have the fingerprint that you gave; nothing was signed",
             why="the fingerprint was mistyped, or someone else used the link",
             fix="run the command again, and share the new link only with that person",
         )

@@ -81,7 +81,7 @@ def import_chain(
     """
     if options.directory is None or (file is None) == (options.api is None):
         fix = "pass --dir DIR, and either a FILE from medlock chain export or --api URL"
-        raise InvalidArgument("--dir and exactly one source are required", fix=fix)
+        raise InvalidArgument("the import needs --dir, and either FILE or --api", fix=fix)
     directory = Directory(options.directory)
     config = directory.load_config({}, os.environ).config
     with directory.lock(base_url(config)), ExitStack() as stack:
