@@ -52,7 +52,8 @@ def card_fingerprint(member: Member) -> str:
 
 
 def check_card(card: Card, field: str) -> None:
-    """Raises `InvalidMessage` unless the card is valid and signed. `field` prefixes error paths."""
+    """Raises `InvalidMessage` unless a member card is valid and signed by all of its signing keys.
+    Field paths in the error start with `field`."""
     check_card_content(card, field)
     check_card_signatures(card, field)
 

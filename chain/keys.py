@@ -74,7 +74,8 @@ class EncryptionKey(Record, frozen=True):
 
 
 def payload(genesis_hash: bytes, domain: Domain, canonical: bytes) -> bytes:
-    """Returns the bytes that a signature covers."""
+    """Returns the bytes to sign for the encoded message `canonical`: the message, prefixed with the
+    network's genesis hash and the kind of message (`domain`)."""
     return b"".join((_PREFIX, genesis_hash, domain, b"\0", canonical))
 
 

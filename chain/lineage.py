@@ -155,17 +155,17 @@ class Checkpoint(Record, frozen=True):
 
 
 def recovered(checkpoint: Checkpoint | None) -> frozenset[bytes]:
-    """Returns the hashes of the blocks that the survivors of a lost quorum may have certified.
+    """Returns the hashes of the blocks whose certificates need only half of the validators.
 
-    These are the block of each recovery statement in `checkpoint`, and that block's parent, which
-    the survivors may have adopted because it was prepared but not yet committed.
+    Each recovery statement in `checkpoint` contributes its own block and that block's parent. The
+    survivors may have adopted the parent because it was prepared but not yet committed.
     """
     headers = () if checkpoint is None else [each.header for each in checkpoint.recoveries]
     return frozenset(named for each in headers for named in (each.hash, each.parent_hash))
 
 
 def _can_precede(earlier: Header, later: Header) -> bool:
-    """Returns whether one chain can contain both blocks in this order."""
+    """Returns whether the block `earlier` can come before the block `later` on the same chain."""
     if later.height == earlier.height + 1 and later.parent_hash != earlier.hash:
         return False
     return earlier.height < later.height and earlier.timestamp_ms < later.timestamp_ms

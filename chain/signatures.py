@@ -20,7 +20,7 @@ _NEUTRAL: Final = (1).to_bytes(32, "little")
 
 
 class Claim(NamedTuple):
-    """A 32-byte public key, and a 64-byte signature of `message` that is to be verified."""
+    """A signature to verify: a 32-byte public key, a 64-byte signature and the signed message."""
 
     key: bytes
     signature: bytes

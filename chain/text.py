@@ -30,7 +30,8 @@ def check_text(text: str, field: str) -> None:
 
 
 def cleaned(text: str) -> str:
-    """Returns `text` on one line, changed just enough to pass `check_text`."""
+    """Returns `text` on one line, normalized and without invisible or direction-changing
+    characters."""
     return normalize("NFC", _FORBIDDEN.sub("", " ".join(text.split()))).strip(" ")
 
 

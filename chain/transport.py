@@ -36,7 +36,8 @@ def transport_key(certificate: bytes) -> bytes:
 
 
 def check_transport_certificate(certificate: bytes, field: str) -> None:
-    """Raises `InvalidMessage` unless `certificate` matches the template and is self-signed."""
+    """Raises `InvalidMessage` unless `certificate` is a self-signed TLS certificate in the exact
+    format that `transport_certificate` produces."""
     public_key = transport_key(certificate)
     signature = certificate[-_SIGNATURE_BYTES:]
     signed = _signed_part(public_key)
@@ -88,7 +89,7 @@ def _is_ipv6(text: str) -> bool:
 
 
 def _der(tag: int, *parts: bytes) -> bytes:
-    """Encodes a DER element (X.690)."""
+    """Encodes one element of a TLS certificate in DER, the binary format of ITU-T X.690."""
     content = b"".join(parts)
     size = len(content)
     if size < 0x80:

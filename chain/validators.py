@@ -124,11 +124,11 @@ class ValidatorSet:
         return members[(bisect_left(members, member) + offset) % len(members)]
 
     def primary(self, height: int, view: int, parent_proposer: str, term_blocks: int) -> str:
-        """Returns the primary of (`height`, `view`) (rule 15 of docs/consensus.md).
+        """Returns the primary for `height` and `view` (rule 15 of docs/consensus.md).
 
         In view 0, the proposer of the previous block stays primary. The next validator takes over
-        if that one has left the set, and at every multiple of `term_blocks`, which limits how long
-        a slow or biased primary can stay.
+        if that one has left the set, and at every height that is a multiple of `term_blocks`, which
+        limits how long a slow or biased primary can stay.
         """
         term_over = height % term_blocks == 0 and parent_proposer in self
         return self.successor(parent_proposer, view + term_over)

@@ -66,10 +66,8 @@ def reviewer_of(state: EntryReader, home: str | None, accused: str | None) -> st
 
 
 def reviewer_owner(reviewer: str | None) -> bytes:
-    """Returns the owner id under which the emergencies and disputes for `reviewer` are indexed.
-
-    A `reviewer` of None selects the shared list of cases that any uninvolved member may review.
-    """
+    """Returns the 16-byte id under which the emergencies and disputes that the member `reviewer`
+    must review are indexed. None selects the shared list that any uninvolved member may review."""
     return OUTSIDERS if reviewer is None else organization_owner(reviewer)
 
 
@@ -92,7 +90,8 @@ def may_review(request: Request, reviewer: str | None, accused: str | None) -> b
 
 
 def is_data_controller(request: Request, home: str) -> bool:
-    """Returns True if the sender may manage erasures and legal holds for patients of `home`.
+    """Returns True if the sender may manage erasures and legal holds for the patients of the
+    hospital `home`.
 
     The sender must belong to that hospital or to a regulator. If the hospital left without a
     successor, any organization that treats patients can take its place.

@@ -127,7 +127,8 @@ def event_record(organization: bytes, event: bytes) -> bytes:
 
 
 def intake_record(organization: bytes, digest: bytes) -> bytes:
-    """Returns the id of the record with a supplier's file, given a keyed hash of the file."""
+    """Returns the record id under which `organization` stores a shipment file from a supplier
+    outside the consortium. `digest` is a keyed hash of the file."""
     return organization + digest[:RANDOM_BYTES]
 
 

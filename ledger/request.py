@@ -69,7 +69,7 @@ class Request:
 
     @property
     def member(self) -> str:
-        """The sender's organization, for rules whose senders are all staff."""
+        """The id of the sender's organization. Use it only in rules that patients cannot send."""
         assert self.organization is not None, "the action's senders must exclude patients"
         return self.organization
 

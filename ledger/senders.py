@@ -27,7 +27,8 @@ class Senders(Flag):
     LEASED = auto()
 
     def check(self, sender: PrincipalEntry) -> None:
-        """Raises `Rejected` unless `sender` is one of these senders."""
+        """Raises `Rejected` unless `sender` is a kind of principal that these flags permit, and
+        signs with a wallet if they require one."""
         is_listed = sender.kind != "app" and _BY_KIND[sender.kind] in self
         if not is_listed and not (sender.gateway and Senders.GATEWAY in self):
             raise Rejected("sender.wrong_kind", "type")

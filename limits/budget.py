@@ -37,7 +37,8 @@ class FairBudget:
         return self._used.get((), 0)
 
     def used_by(self, path: Path) -> int:
-        """Returns the amount used by the party or user that `path` identifies."""
+        """Returns how much of the budget is in use by `path`, which is (party,) or (party,
+        user)."""
         return self._used.get(path, 0)
 
     def usage(self, name: str, filled_by: Producer) -> Usage:
@@ -45,7 +46,8 @@ class FairBudget:
         return Usage(name, filled_by, self.used, self.total // 2, self.total)
 
     def available(self, path: Path) -> int:
-        """Returns how much more the party or user at `path` may take. It can be negative."""
+        """Returns how much more of the budget `path`, which is (party,) or (party, user), may take.
+        The result is negative if it is over its share."""
         part, used = self.total, self._used.get((), 0)
         for prefix in _prefixes(path)[1:]:
             own = self._used.get(prefix, 0)

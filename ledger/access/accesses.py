@@ -142,11 +142,12 @@ def _permits_now(request: Request, entry: ConsentEntry) -> bool:
 
 
 class Claim(Protocol):
-    """The fields that a request to log a read (`AccessLog`) shares with the stored log entry."""
+    """A reader's stated purpose and grounds for a read of patient records. Both the `access.log`
+    action and the stored access log entry have these fields."""
 
     @property
     def purpose(self) -> Purpose:
-        """The purpose of the access."""
+        """The reader's purpose of use, such as treatment or research."""
         ...
 
     @property
@@ -202,7 +203,8 @@ def log(request: Request, action: AccessLog) -> None:
 
 
 def _list_for_staff(request: Request, entry: StaffAccessEntry) -> None:
-    """Adds an access to the list of an organization's reads, dropping the oldest if it is full."""
+    """Adds a read to the list of reads by the sender's organization. If the list is full, drops the
+    oldest read."""
     # Accesses are numbered so that the oldest can be found without a scan. A block can have many
     # accesses, and each scan would iterate over all of the block's changes.
     known = STAFF_ACCESSES.get(request.state, request.author)
@@ -215,7 +217,8 @@ def _list_for_staff(request: Request, entry: StaffAccessEntry) -> None:
 
 
 def _actor(request: Request, action: AccessLog) -> Actor:
-    """Returns who is reading: the sender, or the colleague on whose behalf the gateway signs."""
+    """Returns the reader in an access log action: the sender, or the staff member for whom the
+    sending gateway signs."""
     kind = request.principal.kind
     if not request.principal.gateway and action.actor != request.sender:
         raise Rejected("access.not_reader", "actor")
@@ -328,10 +331,11 @@ def _check_deferred(
 def repeatable(
     state: EntryReader, first: bytes, actor: Actor, claim: Claim, at_ms: int
 ) -> tuple[AccessedContent, ...]:
-    """Returns the categories and authors that `actor` may read again at `at_ms` without waiting for
-    a new access log entry, because the logged access `first` covers them.
+    """Returns the (category, author) pairs that `actor` may read at `at_ms` without waiting for a
+    new access log entry, because the earlier access with the id `first` covers them.
 
-    That access must be recent, and have the same reader, purpose and grounds as `claim`.
+    That access must be under five minutes old, and be by `actor` with the same purpose and grounds
+    as `claim`.
     """
     entry = ACCESS.get(state, first)
     if (

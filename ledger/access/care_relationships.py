@@ -30,8 +30,9 @@ def may_know_of(
     state: StateReader, reader: bytes, patient: bytes, at_ms: int, *, as_author: bool = False
 ) -> bool:
     """Returns True if the staff member `reader` may learn that `patient` exists, as of block time
-    `at_ms`. Always returns True if `patient` is an organization's id. With `as_author`, the
-    question is only whether the reader may see their own organization's entries."""
+    `at_ms`. Always returns True if `patient` is an organization's id. Having written records about
+    the patient normally counts only for the patient's own hospital. With `as_author`, it counts for
+    any organization."""
     view = decoded(state)
     if queries.organization_of_owner(view, patient) is not None:
         return True
@@ -85,7 +86,8 @@ def _groups(
 
 
 def named_categories(state: EntryReader, actor: Actor, patient: bytes) -> set[bytes]:
-    """Returns a patient's categories that a consent, revocation, erasure or emergency refers to."""
+    """Returns the patient's categories in which the access of `actor` may differ from the rest: the
+    built-in ones, and those that a consent, revocation, erasure or emergency refers to."""
     named = set(derived_categories(patient).values())
     named.update(each.category for each in scope_of(state, patient).categories)
     for each in same_person(state, patient):

@@ -37,8 +37,8 @@ COPIED_CONSENTS_MAX: Final = 80
 
 
 def grant(request: Request, action: ConsentGrant) -> None:
-    """Adds a consent. A denial also revokes the grantee's permissions that it covers, and forces
-    new keys for future records in its categories."""
+    """Stores a patient's consent, which is a permission or a denial. A denial also revokes the same
+    grantee's permissions that it fully covers, and forces new keys for its categories."""
     patient, grantee = owner_of(action.consent), grantee_of(action.consent)
     require_patient(request, patient, "consent", action.categories, "consent")
     check_provisional_limit(request, patient, "consent")
@@ -120,7 +120,7 @@ def _organization_of(state: EntryReader, grantee: bytes) -> bytes:
 
 
 def _listed(state: EntryReader, patient: bytes, grantee: bytes) -> dict[bytes, ConsentEntry]:
-    """Returns the consents in the index of active consents for one grantee, by id."""
+    """Returns the entries, by id, in a patient's list of active consents for one grantee."""
     listed, found = ACTIVE_CONSENTS.get(state, patient, grantee), {}
     for each in () if listed is None else listed.consents:
         entry = CONSENT.get(state, each)
@@ -194,7 +194,8 @@ def overriding(
 
 
 def _list(request: Request, consent: bytes) -> None:
-    """Adds a consent to the index of active consents, and drops expired ones from it."""
+    """Adds a consent to the patient's list of active consents for its grantee, and drops expired
+    consents from that list."""
     # The index must change together with the consent entries; see `_end`.
     patient, grantee, now_ms = owner_of(consent), grantee_of(consent), request.block.timestamp_ms
     key, listed = ACTIVE_CONSENTS.key(patient, grantee), _listed(request.state, patient, grantee)
@@ -207,8 +208,8 @@ def _list(request: Request, consent: bytes) -> None:
 def _release(
     request: Request, action: ConsentGrant, key: StandingKey, organization: bytes, field: str
 ) -> None:
-    """Stores the key grant for a standing key, which a patient sends along with a consent, if the
-    consent covers that key."""
+    """Stores the key grant for a category key that a patient sends along with a consent. Rejects
+    the action unless the consent permits reading that category."""
     patient = owner_of(action.consent)
     is_covered = covers_category(action.effect, action.categories, patient, key.category)
     if action.effect == "deny" or not is_covered:

@@ -141,7 +141,8 @@ class Specificity(Record, frozen=True, order=True):
 
 
 class Considered(Record, frozen=True):
-    """An active consent that was taken into account in an access decision."""
+    """An active consent that applies to a read: its id, whether it permits or denies, and how
+    narrow it is."""
 
     consent: ConsentId
     effect: Effect
@@ -353,7 +354,8 @@ def _fits(entry: ConsentEntry, patient: bytes, target: Target, purpose: Purpose)
 
 
 def specificity(entry: ConsentEntry, *, clinician: bool) -> Specificity:
-    """Returns how narrow a consent is. `clinician` is true if its grantee is one person."""
+    """Returns how narrow the consent `entry` is, for ranking it against conflicting consents.
+    `clinician` is true if the consent names one person rather than an organization."""
     return Specificity(
         clinician, bool(entry.categories), bool(entry.purposes), entry.data_period is not None
     )
@@ -418,7 +420,8 @@ def exemptions(state: EntryReader, consent: bytes, entry: ConsentEntry) -> tuple
 
 
 def deciding(considered: Sequence[Considered]) -> tuple[Considered, ...]:
-    """Returns the most specific consents in `considered`, which determine the decision."""
+    """Returns the consents that decide a read: those tied for most specific in `considered`, which
+    lists the applicable consents, most specific first."""
     return tuple(each for each in considered if each.specificity == considered[0].specificity)
 
 

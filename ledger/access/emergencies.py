@@ -114,7 +114,8 @@ def overdue_review(state: EntryScanner, organization: bytes, at_ms: int) -> byte
 
 def _recent(request: Request, rules: Policies, now_ms: int) -> int:
     """Counts the unreviewed emergencies that the sender's organization opened in the last
-    `emergency_surge_ms`. Raises `Rejected` if it or the sender has too many unreviewed ones."""
+    `rules.emergency_surge_ms`. Rejects the action if the organization or the sender is at the limit
+    for unreviewed emergencies."""
     cases = _unreviewed(request)
     if sum(each.opened_by == request.sender for each in cases) >= rules.clinician_emergencies_max:
         raise Rejected("emergency.share_used", "emergency")

@@ -39,7 +39,8 @@ LOCAL_ACCESS: Final = Codec[LocalAccess](LocalAccess, name="local_access", bytes
 
 
 def local_access(action: AccessLog, deferred: Deferred) -> LocalAccess:
-    """Builds the local log line for a read, omitting the line's own hash."""
+    """Builds the line that a node's local log stores for the read `action`. `deferred` supplies the
+    time of the read and the previous line's hash."""
     return LocalAccess(
         deferred.previous,
         deferred.accessed_ms,

@@ -131,7 +131,8 @@ def _position(access: bytes) -> bytes:
 def _logged(
     state: StateReader, patient: bytes, low: bytes, high: bytes
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yields a patient's logged accesses, as (id, encoded entry), between two sort keys."""
+    """Yields (id, encoded entry) for the patient's logged accesses between the positions `low` and
+    `high`, exclusive. A position is a time-ordered key from `_position`."""
     prefix = ACCESS.prefix + patient
     found = (
         (key.removeprefix(ACCESS.prefix), raw)
@@ -276,8 +277,8 @@ def local_log(state: StateReader, member: str) -> LocalLogEntry:
 
 
 class _Moved(NamedTuple):
-    """A record that was moved between patients. At `since_ms`, it belonged to the patient
-    `before`."""
+    """A record that was moved to another patient. `now` has its current patient and category, and
+    `before` has those under which it was filed from the block time `since_ms` until the move."""
 
     record: bytes
     now: Target
@@ -304,7 +305,8 @@ def _moved_accesses(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes
 
 
 def _moved_to(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes, _Moved]]:
-    """Yields (former id, move) for each move of a record that now belongs to the patient."""
+    """Yields (former record id, details of the move) for each time that one of the patient's
+    records was moved from one patient id to another."""
     for record, _ in MOVED.scan(state, patient):
         now = target_of(state, record)
         entry = MOVED.get(state, record)

@@ -190,7 +190,8 @@ def identity_changes_open(
 def _indexed(
     state: DecodedState, cursors: Iterator[bytes], table: Table[T, bytes]
 ) -> Iterator[tuple[bytes, bytes, T]]:
-    """Looks up each index cursor (time + id) in `table`, and yields (cursor, id, entry)."""
+    """Yields (cursor, id, entry) for each paging cursor, which is a time followed by an id. The
+    entry is the one that `table` has under that id."""
     for cursor in cursors:
         entry = table.get(state, cursor[TIME_BYTES:])
         assert entry is not None, "an index refers to a state entry that is missing"
@@ -198,7 +199,8 @@ def _indexed(
 
 
 def _can_substitute(state: DecodedState, member: str) -> bool:
-    """Returns True if `member` may review cases that a patient's own hospital cannot review."""
+    """Returns True if `member` may review emergencies and disputes in place of a patient's own
+    hospital, because it treats patients or is a regulator."""
     return treats_patients(state, member) or organization_of(state, member).role == "regulator"
 
 
@@ -231,8 +233,8 @@ def _reviews_case(
 def _cursors(
     state: DecodedState, index: Table[Any, bytes, int, bytes], owners: list[bytes], after: bytes
 ) -> Iterator[bytes]:
-    """Yields the positions (time + id) of the entries that `index` lists for `owners`, oldest
-    first."""
+    """Yields the paging cursors (time + id) of all entries that the table `index` has for the ids
+    in `owners`, oldest first, starting after the cursor `after`."""
     ranges = (index.scan(state, owner, after) for owner in owners)
     yield from merge(*((cursor for cursor, _ in each) for each in ranges))
 
@@ -308,7 +310,8 @@ def lists_all_accesses(state: StateReader, member: str, from_ms: int) -> bool:
 
 
 def _first_from(state: DecodedState, owner: bytes, end: int, from_ms: int) -> int:
-    """Returns the sequence number of the organization's first access at or after `from_ms`."""
+    """Returns the position, in the numbered list of reads by the staff of organization `owner`, of
+    the first read at or after `from_ms`. Returns the list's length, `end`, if there is none."""
     low, high = 0, end
     while from_ms and low < high:
         middle = (low + high) // 2

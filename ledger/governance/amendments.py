@@ -23,7 +23,7 @@ from ledger.state import Overlay
 
 
 def changed(present: Parameters, subject: ParametersChange) -> Parameters:
-    """Returns the `present` parameters with a proposal's values. Rejects one that cannot change."""
+    """Returns the network parameters `present` with the changes that `subject` proposes."""
     return replace(present, **{each.name: each.value for each in subject.values})
 
 

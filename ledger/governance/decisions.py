@@ -94,10 +94,8 @@ def require_proposal(request: Request, proposal: bytes) -> ProposalEntry:
 
 
 def is_void(state: EntryReader, vote: VoteEntry) -> bool:
-    """Returns True if the voter has been suspended since it voted.
-
-    The vote stays void after a reinstatement, because it may have been cast with a stolen key.
-    """
+    """Returns True if a vote on a proposal no longer counts, because the member that cast it has
+    been suspended since. Reinstatement does not restore the vote: a thief may have cast it."""
     return was_suspended_since(state, vote.organization, vote.voted_ms)
 
 

@@ -62,7 +62,8 @@ def _check_successor(state: EntryReader, member: str, successor: str, field: str
 
 
 def depart(request: Request, proposal: bytes, subject: OrganizationRelease) -> None:
-    """Makes the organization a former member. Its entry is kept, because history refers to it."""
+    """Removes a member from the consortium after a vote. Its state entry is kept, because older
+    entries refer to it."""
     state, member, now_ms = request.state, subject.organization, request.block.timestamp_ms
     owner, entry = organization_owner(member), organization_of(state, member)
     handover = HANDOVER.get(state, proposal)
@@ -87,7 +88,8 @@ def check_successor_agrees(state: EntryReader, proposal: bytes, successor: str) 
 
 
 def offer(request: Request, action: HandoverOffer) -> None:
-    """Records a departing member's key handover, replacing an earlier offer."""
+    """Records the encryption keys that a departing member has sealed to its successor, replacing
+    any earlier offer."""
     _, subject = _approved_removal(request, action.proposal)
     if request.member != subject.organization:
         raise Rejected("handover.not_party", "proposal")

@@ -143,7 +143,8 @@ def count_ready(request: Request, subject: Subject, shown: Sequence[SignedReadin
 
 
 def admit(request: Request, subject: ValidatorAdmit, ready: int) -> None:
-    """Adds the member to the validator set if its node is ready."""
+    """Applies a passed proposal to make a member a validator. Rejects the action if `ready`, the
+    number of nodes with a valid readiness statement, is 0."""
     node = organization_of(request.state, subject.organization).node
     assert node is not None, "check_admissible"
     if not ready:
@@ -153,7 +154,8 @@ def admit(request: Request, subject: ValidatorAdmit, ready: int) -> None:
 
 
 def remove(request: Request, subject: ValidatorRemove, ready: int) -> None:
-    """Removes a validator. Unless the proposal is `forced`, a quorum of the rest must be ready."""
+    """Applies a passed proposal to remove a validator. Unless the proposal is `forced`, a quorum of
+    the remaining validators must have proved that they are ready; `ready` is their number."""
     remaining = _without(_validators(request.state), subject.organization)
     if not subject.forced and ready < quorum(len(remaining)):
         raise Rejected("validator.not_ready", "readiness")

@@ -119,7 +119,8 @@ def recount(request: Request, action: ProposalRecount) -> None:
 
 
 def accept_handover(request: Request, action: HandoverAccept) -> None:
-    """Applies an approved removal once the successor has confirmed that it has the keys."""
+    """Removes a member whose removal was approved by vote, once its successor confirms that it has
+    received the member's encryption keys."""
     entry = departures.check_acceptance(request, action)
     # After suspensions since the vote, the removal could leave too few members for any other vote.
     counted = count_votes(request.state, action.proposal, entry.subject)
@@ -261,7 +262,8 @@ def _apply(request: Request, proposal: bytes, subject: Subject, ready: int) -> N
 
 
 def set_suspension(state: Overlay, member: str, entry: SuspensionEntry | None) -> None:
-    """Suspends a member, or ends its suspension and counts it in votes again."""
+    """Suspends `member` or, if `entry` is None, lifts its suspension. A member that a recovery
+    statement declared gone then counts in votes again."""
     owner = organization_owner(member)
     state.write_rare(SUSPENSION.prefix, SUSPENSION.key(owner), SUSPENSION, entry)
     if entry is None and GONE.get(state, owner) is not None:

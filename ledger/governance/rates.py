@@ -27,7 +27,8 @@ class Rate(NamedTuple):
         return times_ms[-self.most] + WINDOW_MS if len(times_ms) >= self.most else 0
 
     def charge(self, request: Request, field: str) -> None:
-        """Counts one action of the sender's organization, or rejects it if it is over the limit."""
+        """Counts one action against this rate limit for the sender's organization, or raises
+        `Rejected` if the organization has reached the limit."""
         member, now_ms = request.principal.organization, request.block.timestamp_ms
         recent = RECENT_ACTIONS.get(request.state, self.name, member) or RecentActionsEntry(())
         if now_ms < self.allowed_from_ms(recent):

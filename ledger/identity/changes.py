@@ -104,8 +104,8 @@ def propose_join(request: Request, action: PatientJoin) -> None:
 def _new(
     request: Request, change: bytes, kind: ChangeKind, actor: bytes | None, *other: bytes
 ) -> IdentityChangeEntry:
-    """Checks who proposes an identity change, and returns its new entry. The proposer is the person
-    `actor`, or the sending gateway if `actor` is None."""
+    """Checks that `actor` may propose an identity change, and returns the change's new state entry.
+    If `actor` is None, the proposer is the gateway that sent the transaction."""
     state, named, member = request.state, (owner_of(change), *other), request.member
     # Once their hospital has separated two patients, other hospitals can move what they wrote.
     is_move = kind == "separation" and persons.are_separated(state, *named)
@@ -386,7 +386,8 @@ def _check_signer(request: Request, entry: IdentityChangeEntry, signer: Signer) 
 
 
 def _is_void(state: EntryReader, signer: Signer) -> bool:
-    """Returns True if the signer is suspended, or has been blocked since they signed."""
+    """Returns True if a staff member's signature on an identity change no longer counts, because
+    they are suspended or their keys have been blocked since they signed."""
     staff, blocking = _staff(state, signer), BLOCKING.get(state, signer.principal)
     was_blocked = blocking is not None and signer.signed_ms <= blocking.blocked_ms
     actor = Actor(signer.principal, staff.organization)

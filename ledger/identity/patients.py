@@ -46,7 +46,8 @@ def _check_registrar(request: Request) -> None:
 
 
 def check_hospital(state: EntryReader, sender: PrincipalEntry, patient: bytes) -> None:
-    """Requires `sender` to manage patients for the hospital of `patient`, or for its successor."""
+    """Rejects an identity change unless `sender` is staff who may manage patients, at the hospital
+    that registered `patient` or at that hospital's successor."""
     home = acting_for(state, check_registered(state, patient, "change").organization)
     if sender.kind not in REGISTRAR_KINDS or sender.organization != home:
         raise Rejected("identity.not_hospital", "change")

@@ -24,7 +24,8 @@ from ledger.state import EntryReader
 
 
 def check_merge(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> None:
-    """Raises `Rejected` unless the first patient can be merged into the second."""
+    """Raises `Rejected` unless the merge that `entry` proposes is allowed. The first id in
+    `entry.patients` is the duplicate, and the second is the id to keep."""
     patient, into = entry.patients[:2]
     for each, field in ((patient, "change"), (into, "into")):
         if survivor(state, each) != each:
@@ -45,7 +46,8 @@ def check_merge(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> N
 
 
 def merge(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
-    """Merges a duplicate patient id, and any ids already merged into it, into the other one."""
+    """Applies the merge `entry`: merges the duplicate patient id, and any ids already merged into
+    the duplicate, into the id that stays in use."""
     patient, into = entry.patients[:2]
     # Earlier merges keep their own identity change, which an officer may still have to confirm.
     earlier = [each for each in links_of(request.state, patient) if each.kind == "replaces"]
@@ -124,10 +126,11 @@ def separate(request: Request, change: bytes, entry: IdentityChangeEntry) -> Non
 
 
 def join(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
-    """Links the first patient of a completed join to the second, to whom the records will move.
+    """Applies the join `entry` by linking the hospital's id for the patient to the id on their
+    card.
 
-    The second patient gets no link back, so that the first one's hospital gains no rights over
-    them.
+    There is no link in the other direction, so that the hospital gains no rights over the card's
+    id.
     """
     patient, into = entry.patients[:2]
     _link(request, patient, into, "joined", change)
@@ -135,8 +138,8 @@ def join(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
 
 
 def join_of(state: EntryReader, patient: bytes) -> PatientLink | None:
-    """Returns the link to the id that `patient` was joined to, or None if there was no join. If
-    `patient` was merged into another id, that id's join applies."""
+    """Returns the link from `patient` to the id on the same person's card, to which a join moves
+    their records, or None if there was no join. A merged id uses the join of the id in use."""
     links = links_of(state, survivor(state, patient))
     return next((each for each in links if each.kind == "joined"), None)
 

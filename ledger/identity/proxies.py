@@ -149,7 +149,8 @@ def is_active(entry: AppointmentEntry, at_ms: int) -> bool:
 
 
 def covers(entry: AppointmentEntry, permission: Permission, categories: Categories | None) -> bool:
-    """Returns True if a proxy's appointment grants `permission` for all of `categories`."""
+    """Returns True if a proxy's appointment grants `permission` for all of `categories`. None means
+    that no category is involved, and an empty tuple means every category."""
     if permission not in entry.powers:
         return False
     if categories is None or not entry.categories:

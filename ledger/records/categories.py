@@ -102,8 +102,8 @@ def release(request: Request, action: KeyRelease, predecessor: bytes | None = No
 def _basis_still_permits(
     request: Request, action: KeyRelease, author: bytes, access: AccessEntry
 ) -> bool:
-    """Returns True if a logged read would still be permitted for some records under a category
-    key."""
+    """Returns True if the grounds given for the logged read `access`, such as a consent, still
+    permit reading any of its records that the category key in `action` decrypts."""
     targets = [Target(owner_of(action.access), action.category, author, None, None)]
     if access.records:
         found = [target_of(request.state, record) for record in access.records]

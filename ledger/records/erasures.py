@@ -134,8 +134,9 @@ def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntr
 
 
 def _examine(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
-    """Checks an erasure's next batch of records for unexpired retention periods. Finding one
-    rejects the action in the first batch, and later marks the erasure as refused."""
+    """Checks whether any record in an erasure's next batch must still be retained, and returns the
+    updated entry. If one must, the action is rejected in the first batch, and the erasure is marked
+    as refused in a later batch."""
     walk = entry.walk
     for seen, found in enumerate(walk_scope(request.state, erasure, entry, walk), start=1):
         if _is_retained(request, found):
@@ -149,7 +150,8 @@ def _examine(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEn
 
 
 def _is_retained(request: Request, found: Found) -> bool:
-    """Returns True for an organization's record that is still within its retention period."""
+    """Returns True if `found` is a record that an organization wrote, and the consortium's
+    retention period still protects it from erasure."""
     record = found.entry
     if found.hash is None or not isinstance(record, RecordEntry) or record.organization is None:
         return False

@@ -38,7 +38,8 @@ def check_movable(
 
 
 def check_join(state: EntryReader, actor: Actor, patient: bytes, into: bytes, at_ms: int) -> None:
-    """Raises `Rejected` unless `actor` can have the records about `patient` moved to `into`."""
+    """Raises `Rejected` unless `actor` may join `patient` to `into`, the id on the same person's
+    card, which moves the hospital's records to that id."""
     for each, field in ((patient, "change"), (into, "into")):
         check_open(state, each, (), field)
         if persons.survivor(state, each) != each:

@@ -99,8 +99,8 @@ def _actor(request: Request, action: RecordPut | RecordAmend | RecordRetract) ->
 
 
 def _current(request: Request, actor: bytes, action: RecordAmend | RecordRetract) -> RecordEntry:
-    """Returns the record's current version. Rejects an action that is not the author's, whose
-    `actor` may not read the record, or that does not specify the next version number."""
+    """Returns the current version of the record that `action` amends or retracts. Rejects the
+    action unless the author sent it, `actor` may read the record, and the version is the next."""
     entry = request.state.read(RECORD.key(action.record), RECORD)
     if entry is None:
         raise Rejected("record.unknown", "record")
@@ -135,8 +135,8 @@ def _check_not_erased(request: Request, record: bytes, entry: RecordEntry) -> No
 
 
 def _content(request: Request, actor: bytes, action: _Sealing) -> RecordContent:
-    """Returns the reference to a new record version's ciphertext. Rejects an outdated category
-    key."""
+    """Checks that `actor` may write a record version, and returns the reference to its ciphertext.
+    Rejects a version that is encrypted with an outdated category key."""
     owner = owner_of(action.record)
     check_permitted(request, actor, owner, action.category, "record")
     # Writing a version changes nothing that `_check_epoch` reads. If the previous action passed the

@@ -245,7 +245,8 @@ class ConsentEntry(Record, frozen=True):
         return self.purposes or (_ALL_PURPOSES if self.effect == "deny" else _GENERAL_PURPOSES)
 
     def remaining(self, at_ms: int) -> Period:
-        """Returns the block times from `at_ms` on at which the consent applies, unless revoked."""
+        """Returns the part of the consent's validity period from block time `at_ms` on. Revocation
+        is ignored."""
         return Period(max(at_ms, self.valid_from_ms), self.valid_until_ms or ALWAYS.end_ms)
 
     def is_active(self, at_ms: int) -> bool:

@@ -233,7 +233,8 @@ EventNumber = Unsigned
 
 
 class History(Record, frozen=True):
-    """An item's or lot's latest event numbers, and how many `pages` of older ones are stored."""
+    """The numbers of the latest events about an item or lot. Older event numbers are stored in
+    separate entries, and `pages` counts those entries."""
 
     events: Annotated[tuple[EventNumber, ...], Meta(max_length=RECENT_EVENTS_MAX)]
     pages: Unsigned
@@ -346,8 +347,8 @@ class LotEntry(Record, frozen=True):
 
 
 class Vouch(Record, frozen=True):
-    """The `member` that took an item in from outside the consortium, and the `exporter` that had
-    sold it there, if any. The manufacturer is not responsible for such an item."""
+    """Where an item from outside the consortium came from: the `member` that brought it in and
+    answers for it, and the member that had earlier sold it to an outsider (`exporter`), if any."""
 
     member: MemberId
     exporter: MemberId | None
@@ -441,10 +442,9 @@ class ContainerEntry(Record, frozen=True):
 
 
 class ImpliedEntry(Record, frozen=True):
-    """What the ledger did on its own with one item or lot of an event, saved so that an error
-    declaration can reverse it.
+    """An implied step for one item or lot of an event, saved so that it can be reversed.
 
-    If `packed` is set, the item was unpacked from that container as an implied step, and inherited
+    If `packed` is set, the ledger unpacked the item from that container, and the item inherited
     `inherited_ms` of time out of temperature range. If it is None, the event skipped the item or
     lot.
     """

@@ -175,8 +175,11 @@ class PrincipalEntry(Record, frozen=True):
     gateway: bool = False
 
     def key_for(self, author: str | None) -> EncryptionKey | None:
-        """Returns the key to which the member `author` may seal a patient's records, if any. Pass
-        None for the records that patients write themselves."""
+        """Returns the patient's public key to which the member `author` may seal category keys, or
+        None if the patient has no key, or a provisional one and `author` is not their hospital.
+
+        Pass None as `author` for the records that patients write themselves.
+        """
         is_early = self.provisional and author not in {None, self.organization}
         return None if is_early else self.encryption_key
 

@@ -86,7 +86,6 @@ class Table(Codec[E], Generic[E, *Parts]):
         self.key = cast("Callable[[*Parts], bytes]", self._key_function())
 
     def _key_function(self) -> Callable[..., bytes]:
-        """Returns the fastest function that builds this table's keys."""
         prefix, encoders = self.prefix, self._encoders
         if encoders == [bytes]:
             return lambda part: prefix + part
@@ -99,7 +98,8 @@ class Table(Codec[E], Generic[E, *Parts]):
         return self.prefix_for
 
     def prefix_for(self, *leading: bytes | str | int) -> bytes:
-        """Returns the common prefix of the keys whose first parts are `leading`."""
+        """Returns the prefix shared by this table's keys whose first parts have the given
+        values."""
         return self.prefix + b"".join(map(call, self._encoders, leading))
 
     def get(self, state: EntryReader, *parts: *Parts) -> E | None:

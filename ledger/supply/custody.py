@@ -71,7 +71,8 @@ class Custody(NamedTuple):
 
     @property
     def shipment(self) -> int | None:
-        """The number of the item's shipment, while it is in transit."""
+        """The event number of the shipping event that put the item in transit, or None if the item
+        is not in transit."""
         return self.outer.shipment
 
     @property
@@ -91,7 +92,8 @@ def item_of(state: EntryReader, item: str) -> ItemEntry | None:
 
 
 def container_of(state: EntryReader, item: str) -> ContainerEntry:
-    """Returns the contents of an item that is known to be a container."""
+    """Returns the state entry that describes the contents of the container `item`, which must
+    exist."""
     entry = CONTAINER.get(state, item)
     assert entry is not None, "a container's entry is missing from the state"
     return entry

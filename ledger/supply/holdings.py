@@ -165,7 +165,8 @@ class Moves:
             self._change(item_class, target, 0, count, count)
 
     def move_loose(self, tally: Tally, source: Location, target: Location) -> None:
-        """Moves unpacked amounts from `source` to `target`. `tally` must not have any items."""
+        """Moves unpacked goods without serial numbers from the stock location `source` to `target`.
+        `tally` has their quantities by lot, and must not count any serialized items."""
         self._units.update(tally.units)
         for item_class, count in tally.amounts.items():
             self._change(item_class, source, 0, -count, 0)
@@ -252,8 +253,8 @@ class Moves:
         self._record_use(request, left)
 
     def _catch_up(self, request: Request, left: Mapping[tuple[str, str], "_Sums"]) -> None:
-        """Brings the usage index up to today before the event changes a member's stock, because the
-        old stock shows on which days the member had any to use."""
+        """Advances the members' daily usage figures to today. This must precede the event's stock
+        changes, because the old stock shows on which days a member had any to use."""
         for (item_class, location), sums in left.items():
             if parts_of(location)[0] == location and (gtin := gtin_of(item_class)):
                 for unit in dict.fromkeys(("", sums.unit or self._units.get(item_class, ""))):

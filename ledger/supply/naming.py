@@ -74,7 +74,8 @@ def lots_stem(gtin: str) -> str:
 
 
 def is_under(name: str, prefixes: tuple[str, ...]) -> bool:
-    """Returns False if `name` has a GS1 key that is under none of the company `prefixes`."""
+    """Returns True if the GS1 key in the identifier `name` starts with one of the company
+    `prefixes`, or if `name` has no GS1 key."""
     identifier, separator, key = name.partition("/")
     if not (separator and identifier.isdigit()):
         return True

@@ -42,8 +42,8 @@ def link(state: Overlay, sources: Iterable[str], outcomes: Iterable[str], change
 
 
 def next_outcome(state: EntryReader, source: str, after: str = _END) -> tuple[str, bool] | None:
-    """Returns the next lot made from `source` after the lot `after`, or None at the end. A flag in
-    the result is False if all events that made that lot were reversed."""
+    """Returns (lot, is_valid) for the lot that follows `after` in the list of lots made from
+    `source`, or None at the end. `is_valid` is False if all events that made it were reversed."""
     entry = OUTCOME.get(state, source, after)
     if entry is None or entry.next == _END:
         return None

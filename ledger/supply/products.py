@@ -127,7 +127,8 @@ def assign(request: Request, action: RegisterAssign) -> None:
 def _offer(
     request: Request, action: RegisterAssign, owner: str | None, previous: Assignment | None
 ) -> Assignment | None:
-    """Returns the offer that `action` makes, or None if it withdraws the `previous` one."""
+    """Returns the offer of a GLN or GTIN that `action` makes to a member. Returns None if that
+    member is the current `owner`, which withdraws the `previous` offer."""
     is_owner = owner is not None and request.member == acting_for(request.state, owner)
     by_regulator = is_regulator(request)
     if by_regulator:

@@ -64,7 +64,8 @@ def unpack_named(context: EventContext) -> None:
 
 
 def detach_devices(context: EventContext, parent: str, devices: tuple[PrincipalId, ...]) -> None:
-    """Detaches `devices` from `parent`. If none remain, `parent` is no longer monitored."""
+    """Detaches the measuring `devices` from the item `parent`. If no device remains, the item's
+    temperature is no longer monitored."""
     state, container = context.state, context.container(parent)
     for index, device in enumerate(devices):
         if device not in container.devices:

@@ -76,7 +76,8 @@ def capture(request: Request, action: SupplyCapture) -> None:
 
 
 def _check_content(request: Request, action: SupplyCapture) -> None:
-    """Requires the event's document to use the organization's current category key."""
+    """Rejects an EPCIS event unless its document is encrypted with its organization's current
+    category key."""
     content = action.content
     category = CATEGORY.get(request.state, request.author, content.category, request.author)
     if category is None:

@@ -225,8 +225,8 @@ class _Commissioner:
             vouching.dispute(context, item, found)
 
     def _label(self, item: str) -> None:
-        """Commissions a container or an asset. A transformation's output gets its own lot, so that
-        a recall of the inputs reaches it."""
+        """Commissions an item without a GTIN, such as a container or an asset. If a transformation
+        made the item, it gets a generated lot, so that a recall of the inputs reaches it."""
         context = self._context
         entry = label(context, item)
         if context.rule.effect == "transform":
@@ -282,7 +282,8 @@ class _Commissioner:
         return list(self._lots)
 
     def _first(self, gtin: str) -> ItemEntry:
-        """Builds the state entry for this event's new packs of a GTIN, and checks their expiry."""
+        """Builds the state entry that all of this event's new packs of `gtin` start with. Rejects
+        the event if the product requires a lot and expiry date, and either is missing."""
         context = self._context
         item_class = class_of(gtin, context.action.lot)
         lot, product = self._open(item_class), product_of(context.state, item_class)

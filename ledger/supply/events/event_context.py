@@ -125,8 +125,8 @@ class EventContext:
         yield from names_in(self.action.items)
 
     def each(self, groups: ItemGroups, field: str, touch: Callable[[str], None]) -> None:
-        """Calls the handler `touch` for each item in `groups`. A rejection names the item's
-        field."""
+        """Calls the function `touch` with each item identifier in `groups`. If it raises
+        `Rejected`, the error gets that item's field path, which starts with `field`."""
         touch = self._guarded(touch)
         for index, group in enumerate(groups):
             stem = f"{group.stem}/" if group.stem else ""
@@ -139,7 +139,7 @@ class EventContext:
                 raise Rejected(rejection.code, path) from None
 
     def at(self, field: str, touch: Callable[[str], None], item: str) -> None:
-        """Calls the handler `touch` for `item`. A rejection is reported at the field path
+        """Calls `touch(item)`. If that raises `Rejected` without a field path, adds the path
         `field`."""
         touch = self._guarded(touch)
         try:
@@ -161,9 +161,10 @@ class EventContext:
         return guarded
 
     def each_subject(self, touch: Callable[[str], None]) -> None:
-        """Calls the handler `touch` for the event's parent container or, without one, each item.
+        """Calls the function `touch` for the event's parent container or, if it has none, for each
+        item.
 
-        Items listed with a parent must be inside it, and only their history is updated.
+        Items listed with a parent must be inside that parent, and only their history is updated.
         """
         parent = self.action.parent
         if parent is None:
@@ -214,7 +215,8 @@ class EventContext:
         return Tally()
 
     def find(self, item: str) -> ItemEntry:
-        """Returns an item's entry. Rejects an item that is unknown or has a final status."""
+        """Returns an item's state entry. Rejects the event if the item is unknown or no longer
+        active, for example because it was dispensed or destroyed."""
         entry = self.known(item)
         if entry.status != "active":
             raise Rejected("supply.final")
@@ -237,8 +239,8 @@ class EventContext:
         return entry
 
     def check_loose(self, entry: ItemEntry) -> None:
-        """Rejects an item that is packed or in transit. The items that an event lists have already
-        been unpacked by an implied step (`ledger.supply.events.implied`)."""
+        """Rejects the event if the item `entry` is packed or in transit. Any unpacking that the
+        event implies has been done by now (`ledger.supply.events.implied`)."""
         if entry.packed is not None or entry.shipment is not None:
             raise Rejected("supply.in_transit")
 
@@ -255,8 +257,8 @@ class EventContext:
         return CONTAINER.get(self.state, item) or EMPTY
 
     def is_inside_parent(self, quantity: ClassQuantity) -> bool:
-        """Returns True if the event's parent container holds at least `quantity`. Returns False if
-        the event has no parent, or ignores it because it is in `skipped`."""
+        """Returns True if the event names a parent container that holds at least `quantity`.
+        Returns False if that container is among the goods that the event ignores (`skipped`)."""
         parent = self.action.parent
         if parent is None or parent in self.skipped:
             return False
@@ -315,13 +317,15 @@ class EventContext:
         return self._class_holds[item_class, origin]
 
     def touch_containers(self, containers: Iterable[str]) -> None:
-        """Rejects an event that updates too many containers, to bound its state writes."""
+        """Notes that the event updates `containers`. Rejects the event if it has now updated too
+        many containers, to bound its state writes."""
         self._containers.update(dict.fromkeys(containers))
         if len(self._containers) > EVENT_CONTAINERS_MAX:
             raise Rejected("supply.too_many_containers", "items")
 
     def settle(self) -> None:
-        """Saves the pending stock changes. Raises `Rejected` if a location has too little stock."""
+        """Saves the stock movements that the event has made so far. Raises `Rejected` if they take
+        more from a location than it has."""
         fields = {
             each.item_class: f"quantities[{index}].amount"
             for index, each in enumerate(self.action.quantities)

@@ -241,5 +241,6 @@ def _sum(*tallies: Tally) -> Tally:
 
 
 def location_of(member: str, status: Status) -> str:
-    """Returns the stock location (`ledger.supply.holdings`) for a member's items with `status`."""
+    """Returns the name of the location under which `ledger.supply.holdings` counts a member's goods
+    with `status`, such as `active` or `dispensed`."""
     return member if status == "active" else ended(member, status)

@@ -166,7 +166,8 @@ class _Steps:
         self._receive()
 
     def _unusual(self, items: Iterable[str]) -> list[Custody]:
-        """Returns the custody of those `items` that may need an implied step or may be skipped."""
+        """Returns the custody of those `items` that may have to be unpacked or received before the
+        event applies, or about which the event may only repeat what the ledger knows."""
         state, member = self._context.state, self._context.organization
         may_repeat = self._effect in {"commission", "unpack", "detach", *_ARRIVING}
         found = []
@@ -260,8 +261,8 @@ class _Steps:
             context.touch_containers(found.containers)
 
     def _pick(self, subjects: dict[str, None]) -> None:
-        """Unpacks the items that `_plan` selected. If that empties a container in transit, the
-        container is received too, because its shipment would otherwise stay open."""
+        """Performs the implied unpacking that `_plan` chose. If that empties a container in
+        transit, the container is received too, because its shipment would otherwise stay open."""
         context = self._context
         for container, items in self._picked.items():
             pick(context, container, list(dict.fromkeys(items)))

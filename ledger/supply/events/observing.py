@@ -35,10 +35,10 @@ def observe(context: EventContext) -> None:
 
 
 def skip_strays(context: EventContext) -> None:
-    """Leaves out of a report of unusable goods those that the organization cannot report on, such
-    as unknown, used or another member's packs, so that the rest still go on quality hold.
+    """If the event reports goods as unusable, makes it ignore those that its organization may not
+    report on, such as unknown packs or another member's, so that the rest go on quality hold.
 
-    If no goods would remain, nothing is left out, and the event is rejected.
+    If no goods would remain, none are ignored, and the event is rejected later.
     """
     action = context.action
     if context.rule.effect != "observe" or not (context.verdict == "hold" or is_outside(context)):

@@ -87,7 +87,7 @@ def void(context: EventContext) -> None:
 
 
 class _Arrival:
-    """The goods from one shipment that the current event receives or returns."""
+    """The goods that the current event receives from one shipment, or returns to its sender."""
 
     def __init__(self, shipment: ShipmentEntry) -> None:
         self.shipment = shipment
@@ -152,9 +152,9 @@ class Arrivals:
         return taken
 
     def _confirm(self, quantity: ClassQuantity, count: int) -> bool:
-        """Returns True if the event is the late report of a receipt that the ledger already
-        performed as an implied step. If so, `count` millionths of a unit no longer await that
-        report."""
+        """Returns True if the event reports receiving goods that the ledger has already received as
+        an implied step. If so, deducts `count` (millionths of a unit) from the unreported
+        amount."""
         left = self._unconfirmed(quantity) - count
         if left < 0 or self._returning or self._context.action.disposition == RETURNED:
             return False
@@ -209,7 +209,8 @@ class Arrivals:
         return arrival
 
     def shipments(self) -> list[int]:
-        """Returns the numbers of the shipments from which goods have arrived."""
+        """Returns the shipments from which this event has taken goods, each identified by the event
+        number of its shipping event."""
         return [number for number, each in self._arrivals.items() if each.items or each.loose]
 
     def close(self) -> None:

@@ -24,7 +24,8 @@ _FOUND_IN: Final[tuple[Status, ...]] = ("decommissioned", "dispensed", "exported
 
 
 class Restock:
-    """Collects the goods that an event takes back. It takes none unless the event is a return."""
+    """Collects the dispensed, written-off or exported goods that a return event puts back in
+    stock."""
 
     def __init__(self, context: EventContext) -> None:
         self._context = context
@@ -40,12 +41,14 @@ class Restock:
         """The statuses that the goods had."""
 
     def allows(self, entry: ItemEntry) -> bool:
-        """Returns True if an unpacked item can come back into the organization's stock."""
+        """Returns True if the event is a return, and its organization itself dispensed, wrote off
+        or exported the unpacked item `entry`, so that the item can come back into stock."""
         is_ours = entry.custodian == self._context.organization
         return self.is_return and is_ours and entry.status in _FOUND_IN
 
     def take(self, item: str, entry: ItemEntry) -> None:
-        """Makes an item active again, with its contents. The caller must check `allows`."""
+        """Puts a returned item and its contents back in stock. The caller must check `allows`
+        first."""
         context = self._context
         context.tally(item, entry, self._carried.setdefault(entry.status, Tally()))
         self.sources[entry.status] = None

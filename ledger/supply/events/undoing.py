@@ -147,7 +147,8 @@ def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # 
 
 
 def _mark(context: EventContext) -> None:
-    """Reverses an event that changed nothing, by adding the correction to its items' histories."""
+    """Reverses an event that moved no goods, by adding the error declaration to the histories of
+    that event's items."""
     context.guard = None
 
     def touch(item: str) -> None:

@@ -45,7 +45,7 @@ def check_intake(context: EventContext) -> None:
 
 
 def check_label(context: EventContext, item: str) -> None:
-    """Rejects vouching for a new container under the company prefix of another member."""
+    """Rejects an intake of a new container whose GS1 key has another member's company prefix."""
     if context.foreign_prefixes is None:
         context.foreign_prefixes = prefixes_of_others(context.state, context.organization)
     has_key = not is_under(item, ())
@@ -54,7 +54,8 @@ def check_label(context: EventContext, item: str) -> None:
 
 
 def add_product(context: EventContext, gtin: str) -> ProductEntry:
-    """Registers a product without a manufacturer, under the name in the supplier's file."""
+    """Registers a product that is first seen in an intake from outside the consortium. It has no
+    manufacturer on the ledger, and takes its name from the outside supplier's file."""
     labels = (each for each in context.action.labels if each.gtin == gtin)
     label = next(labels, ProductLabel(gtin, "", ""))
     product = ProductEntry(
@@ -65,7 +66,8 @@ def add_product(context: EventContext, gtin: str) -> ProductEntry:
 
 
 def count_vouched(context: EventContext, goods: Tally, sign: int = 1) -> None:
-    """Adds `goods` to what the organization has vouched for, or subtracts them if `sign` is -1."""
+    """Adds `goods` to the per-lot totals that the event's organization has brought in from outside
+    the consortium, or subtracts them if `sign` is -1."""
     for content in goods.contents():
         known = VOUCHED.get(context.state, content.item_class, context.organization)
         total = Tally(() if known is None else (known,))
@@ -159,7 +161,8 @@ def claim_again(context: EventContext, item: str, found: Custody) -> None:
 
 
 def dispute(context: EventContext, item: str, found: Custody) -> None:
-    """Reports a vouched item as suspect, because a second party claims its serial number."""
+    """Reports an item that a member brought in from outside the consortium as a suspected
+    counterfeit, because the current event claims the same serial number."""
     if not is_held_as_suspect(context.state, item):
         context.touch_containers(found.containers)
         cause = sha256(f"{context.number} {item}".encode()).digest()

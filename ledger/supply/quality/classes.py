@@ -73,8 +73,8 @@ def change_holds(request: Request, item_class: str, *, bit: int, held: bool) -> 
 def with_recall(
     state: Overlay, recalls: tuple[Recalled, ...], recalled: Recalled, opener: str, field: str
 ) -> tuple[Recalled, ...]:
-    """Returns a lot's active recalls plus the new one, or raises `Rejected` if there are too
-    many."""
+    """Returns those of a lot's `recalls` that are active, plus the new recall `recalled`. Raises
+    `Rejected` if the lot has too many, in total or from the member `opener`."""
     kept = active_recalls(state, recalls)
     entries = [RECALL.get(state, each.recall) for each in kept]
     own = sum([each is not None and each.organization == opener for each in entries])

@@ -248,7 +248,8 @@ def merge_period(
 
 
 def worst_of(entry: ItemEntry, container: ContainerEntry | None) -> int | None:
-    """Returns the longest time out of range among an item's goods, or None if it has no goods."""
+    """Returns the longest time, in milliseconds, that an item or anything inside it has spent out
+    of temperature range. Returns None for an empty container that has no lot of its own."""
     own_ms = entry.exposure_ms if entry.lot else None
     if container is None or is_empty(container):
         return own_ms

@@ -26,7 +26,8 @@ from ledger.supply.tallies import Tally
 
 
 def reject_for_hold(hold: Hold, field: str = "") -> NoReturn:
-    """Raises the rejection that corresponds to a quality hold."""
+    """Raises `Rejected` with the error code for the quality hold `hold`, such as
+    `supply.recalled`."""
     match hold:
         case "recalled":
             raise Rejected("supply.recalled", field)

@@ -60,7 +60,8 @@ def place(request: Request, action: QuarantinePlace) -> None:
 
 
 def impose(request: Request, subject: str, right: Right, reason: str, note: bytes | None) -> None:
-    """Stores the quarantine of the sender's organization, and puts `subject` on quality hold."""
+    """Quarantines the item, lot or product `subject` for the sender's organization. `right` is the
+    role in which it does so: custodian, manufacturer or regulator."""
     entry = QuarantineEntry(request.member, right, reason, request.block.timestamp_ms, note)
     QUARANTINE.put(request.state, subject, request.author, entry=entry)
     if is_class(subject):

@@ -22,7 +22,8 @@ QUALITY_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor")
 
 
 def decides_for(request: Request, member: str) -> bool:
-    """Returns True if the sender belongs to `member`, its successor or a regulator."""
+    """Returns True if the sender may make quality decisions for `member`, because they belong to
+    that member, its successor or a regulator."""
     return request.member == acting_for(request.state, member) or is_regulator(request)
 
 

@@ -78,7 +78,8 @@ def _hold(request: Request, report: SuspectEntry) -> None:
 def mark_suspect(
     request: Request, verification: bytes, manufacturer: str, item: str, reason: SuspectReason
 ) -> None:
-    """Files a suspect report and places a quality hold for an item that failed verification."""
+    """Files a suspect report and places a quality hold on an item, for example because its
+    manufacturer did not confirm it as genuine. The report's id is derived from `verification`."""
     report = sha256(_VERDICT + verification).digest()[:_ID_BYTES]
     entry = _keep(request, report, manufacturer, item, reason, None)
     found = custody_of(request.state, item)

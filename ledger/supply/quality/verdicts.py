@@ -85,7 +85,8 @@ def quarantined_sources(context: EventContext) -> list[str]:
 
 
 def hold_lots(context: EventContext, lots: list[str]) -> None:
-    """Puts the event's goods of `lots` on quality hold, so that the hold travels with them."""
+    """Quarantines those of the event's goods that belong to `lots`. A quarantine of a member's
+    whole stock would otherwise stop applying to goods that leave that stock."""
     if lots:
         _apply(context, lots, holds=True)
 

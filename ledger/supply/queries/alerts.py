@@ -102,7 +102,8 @@ class AlertPage(NamedTuple):
 
 
 class View(NamedTuple):
-    """The state, the member and the time for which alerts are computed."""
+    """The inputs for computing supply chain alerts: the state, the member to alert, and the
+    time."""
 
     state: StateReader
     member: str
@@ -126,7 +127,7 @@ def alerts(
     """Returns a page of about `limit` alerts for `member`, as of the time `at_ms`.
 
     `after` is the previous page's `next` cursor. Alerts from one state entry stay on one page.
-    The sources in `more` are read last.
+    `more` has additional functions that yield alerts, which are listed after the built-in ones.
     """
     view, found = View(state, member, at_ms), list[SupplyAlert]()
     first, start = (after[0], after[1:]) if after else (0, b"")

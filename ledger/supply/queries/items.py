@@ -187,7 +187,7 @@ def _history(state: StateReader, subject: str) -> History:
 
 
 def shipment(state: StateReader, number: int) -> ShipmentEntry | None:
-    """Returns the shipment created by event `number`, or None."""
+    """Returns the shipment that the shipping event with this event `number` began, or None."""
     return SHIPMENT.get(decoded(state), number)
 
 

@@ -74,8 +74,9 @@ class DispensingsPage(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """A member's recall progress: the goods in its custody or in transit to it, the goods fully
-    dispensed, the number of full and partial dispensings, and its acknowledgement."""
+    """One member's progress in a recall. `held` is the recalled quantity that it has or is to
+    receive, and `dispensed` the quantity that it dispensed in full. `dispensings` counts its
+    dispensing events, including partial ones, and `acknowledgement` is its response, if any."""
 
     organization: str
     held: Totals

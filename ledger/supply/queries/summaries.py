@@ -198,7 +198,8 @@ def _marked(state: DecodedState, subject: str, holds: int) -> Iterator[Reason]:
 
 
 def _reported(state: DecodedState, subject: str) -> Reason:
-    """Returns why goods are on hold as suspect. There are no details if the hold is inherited."""
+    """Returns the reason why `subject` is on quality hold as suspect, with who reported it and
+    when. Those details are missing if the hold was inherited from a container."""
     report = SUSPECT_HOLD.get(state, subject)
     if report is None or not is_open(state, report):
         return Reason("suspect", subject)

@@ -131,7 +131,8 @@ class _Tracer:
         return Trace(tuple(self.legs), self.cut, last)
 
     def _leg(self, branch: _Branch, after: int) -> list[_Branch]:
-        """Traces one item or lot, and returns the inputs and outputs to trace next."""
+        """Adds the events of the item or lot in `branch` to the trace. Returns the goods to trace
+        next: those that it was made from or went into."""
         steps: dict[int, Step] = {}
         self._follow(branch.subject, 0, _Packing("", after + 1, _FOREVER, emptied=False), steps)
         kept = tuple([steps[number] for number in sorted(steps)][: self.left])
@@ -256,8 +257,9 @@ class _Tracer:
                 yield number, event
 
     def _beyond(self, subject: str, step: Step, way: Way) -> Iterator[tuple[str, Way]]:
-        """Yields the next goods to trace: the inputs of a transformation that made `subject`, or
-        the outputs of one that consumed it. A trace keeps going in one direction, `way`."""
+        """Yields (item or lot, direction) for the goods that the transformation event `step` links
+        to `subject`: its inputs ("origin") if it made `subject`, or its outputs ("outcome") if it
+        consumed `subject`. A trace never turns back from its direction so far, `way`."""
         event = step.event
         action = self.action_at(event.transaction, event.action_index)
         if action is None:
