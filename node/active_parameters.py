@@ -44,8 +44,8 @@ class ActiveParameters:
 
     @property
     def window_ms(self) -> int:
-        """How long the IDs of committed transactions must be remembered, so that none is executed
-        twice."""
+        """For how many milliseconds the ID of a committed transaction must be remembered, so that
+        the transaction is not executed twice."""
         # Use the highest value ever set, not the current one: after a decrease, a transaction with
         # a longer validity becomes admissible again shortly before it expires.
         return 2 * self.highest.validity_ms_max

@@ -74,6 +74,5 @@ class ActivityLog:
 
 
 def _total(families: Iterable[Metric], suffix: str) -> float:
-    """Returns the sum of a metric's series whose name ends with `suffix`."""
     series = (each for family in families for each in family.samples)
     return sum(each.value for each in series if each.name.endswith(suffix))

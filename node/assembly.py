@@ -56,7 +56,7 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
 
     If the vote record is lost, the node abstains until voting is safe. Raises `OperatorError` if
     the next block requires a newer software version, if the store contradicts the checkpoint, or if
-    a validator is set to keep only its own content.
+    a validator is set to store only its own member's records.
     """
     checkpoint = parts.checkpoint
     if checkpoint is not None:

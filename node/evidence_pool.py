@@ -89,8 +89,8 @@ class EvidencePool:
         return tuple(found)
 
     def usage(self) -> tuple[Usage, ...]:
-        """Returns the size and limit of the stored evidence and of the evidence for future
-        heights."""
+        """Returns the size and limit of two lists of equivocation evidence: the stored evidence,
+        and the evidence for future heights, which cannot be verified yet."""
         early = sum(map(len, self._early.values()))
         rows = (
             ("kept evidence", len(self), EVIDENCE_AUTHOR_MAX, len(self._known)),
@@ -122,8 +122,8 @@ class EvidencePool:
             self._add(member, evidence)
 
     def decided(self) -> None:
-        """Verifies evidence that was received in advance, once its height's validators are
-        known."""
+        """After a block is decided, verifies the evidence that peers sent for a future height, if
+        that height's validators are now known."""
         for member, early in self._early.items():
             due = [each for each in early if self._can_check(each[1])]
             for each in due:

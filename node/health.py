@@ -51,7 +51,7 @@ class GatewayReport(Protocol):
 
     @property
     def database(self) -> _Database:
-        """The gateway's database."""
+        """The gateway's SQL database, which can explain why it is not working."""
 
     def document(self) -> dict[str, Any]:
         """Returns the `gateway` section of the node's status."""
@@ -254,8 +254,9 @@ class Health:
         )
 
     def _stalled_s(self, now_s: float) -> float | None:
-        """Returns how long a transaction has waited without a new block. Only transactions that
-        this node could propose, or that were submitted to it, count."""
+        """Returns for how many seconds a transaction has waited without a new block, or None if
+        none waits or a block was just committed. Only transactions that this node could propose, or
+        that were submitted to it, count."""
         idle_s = self._observed.idle_s(now_s)
         if idle_s < MOVING_S:
             return None

@@ -87,8 +87,11 @@ class Survivor:
         self._executor = Executor(genesis, store)
 
     def draft(self, gone: Collection[str], saved: MemberList | None, now_ms: int) -> MemberList:
-        """Returns an unsigned statement, which adopts the block that this node has prepared, if
-        any. `saved` is the node's checkpoint, which has the statements of earlier recoveries."""
+        """Returns an unsigned recovery statement that declares the validators in `gone` lost. If
+        this node has prepared a block, the chain continues after that block.
+
+        `saved` is the node's saved member list, whose checkpoint records any earlier recoveries.
+        """
         adopted, prepared = None, self._prepared
         if prepared is not None:
             block = BLOCK.decode(self._votes.blocks[prepared.block_hash])
@@ -111,8 +114,8 @@ class Survivor:
         administrator: tuple[bytes, SigningKey],
         now_ms: int,
     ) -> MemberList:
-        """Returns `draft` with the signatures of one of the node's consensus `keys` and of an
-        `administrator`, given as its ID and key."""
+        """Returns the recovery statement `draft` with two more signatures: by one of the node's
+        consensus `keys`, and by an `administrator`, given as (principal ID, signing key)."""
         checkpoint, adopted, (principal, key) = draft.checkpoint, adopted_by(draft), administrator
         *earlier, recovery = checkpoint.recoveries
         if self._me not in recovery.survivors:
@@ -213,7 +216,8 @@ class Survivor:
         return parent
 
     def _check_record(self) -> None:
-        """Checks that the vote record can tell which block this node has prepared last."""
+        """Raises `RecoveryRefused` if the vote record is lost or ahead of the stored chain, because
+        the last block that this node prepared is then unknown."""
         if self._votes.condition != "ok":
             raise RecoveryRefused(
                 f"this node's vote record is {self._votes.condition}, so it may have prepared a "

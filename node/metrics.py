@@ -172,7 +172,8 @@ class Metrics:
         self._problems: tuple[list[str], list[str]] | None = None
 
     def set_problems(self, reasons: list[str], warnings: list[str]) -> None:
-        """Sets `not_ready` and `warnings` from the codes of the current reasons and warnings."""
+        """Updates the gauges `not_ready` and `warnings`, given the codes of the `reasons` that the
+        node is not ready and of its current `warnings`."""
         if (reasons, warnings) == self._problems:
             return  # Setting dozens of gauges every second would be much of an idle node's work.
         self._problems = reasons, warnings

@@ -56,8 +56,8 @@ class MachineCollector(Collector):
 def monitor(
     backend: Backend, directory: Directory, config: NodeConfig, api: Runner
 ) -> list[Coroutine[Any, Any, None]]:
-    """Adds the machine's metrics and opens the metrics port, if one is configured. Returns the
-    work that serves it. Raises `OperatorError`."""
+    """Registers the process and disk metrics, and opens the metrics port if one is configured.
+    Returns the coroutines that serve the port. Raises `OperatorError`."""
     ProcessCollector(registry=backend.registry)
     backend.registry.register(MachineCollector(directory, config, api))
     if config.metrics_listen is None:
@@ -80,7 +80,8 @@ def monitor(
 
 
 def _authorizer(token_file: Path | None) -> Callable[[str], bool]:
-    """Returns a function that checks an Authorization header."""
+    """Returns a function that checks whether a metrics request's Authorization header has the
+    bearer token in `token_file`. Without a file, the function accepts every request."""
     if token_file is None:
         return lambda _: True
     token = read_secret(token_file).strip()

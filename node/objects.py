@@ -208,7 +208,8 @@ class ObjectMover:
             yield NodeWarning("objects.failing", cause, _declaring(self.url))
 
     def close(self) -> None:
-        """Interrupts the current round and waits for the threads."""
+        """Stops moving and deleting objects, waits for the threads and closes the object store
+        client."""
         self._is_closed = True
         self._thread.close()
         self._readers.close()
@@ -222,8 +223,9 @@ class ObjectMover:
             self._attachments.mark_objects_deleted(hashes)
 
     def _check_unnamed(self) -> None:
-        """Rechecks `unnamed`, an object that no block referred to. If it has since been committed
-        or deleted, schedules a new comparison of all objects, to look for other such objects."""
+        """Rechecks `self.unnamed`, the hash of an object that no block referred to. If a block has
+        since committed it, or it was deleted, schedules a new comparison of the object store with
+        the attachment index, to look for other such objects."""
         if (digest := self.unnamed) is not None and (
             self._attachments.committed([digest]) or not any(self._objects.listing(digest))
         ):
@@ -288,12 +290,13 @@ class ObjectMover:
 
 
 def fingerprint(url: str) -> bytes:
-    """Returns the hash by which the chain names an object store."""
+    """Returns the SHA-256 hash of an object store's `url`, which identifies it on the chain."""
     return sha256(url.encode()).digest()
 
 
 def declared_store(store: Store, member: str) -> bytes | None:
-    """Returns the `fingerprint` of the object store that `member` has declared, if any."""
+    """Returns the hash of the URL of the object store that `member` has declared on the chain, or
+    None if it has declared none."""
     entry = OBJECT_STORE.get(decoded(store.state), member)
     return None if entry is None else entry.objects
 
@@ -358,8 +361,9 @@ def connect(directory: Directory, config: NodeConfig, member: str) -> "ObjectSto
 def open_mover(
     directory: Directory, config: NodeConfig, member: str, attachments: AttachmentStore
 ) -> Iterator[ObjectMover | None]:
-    """Opens the configured object store. Raises `OperatorError` if it must not be used, but not if
-    it is merely unreachable, because the node can vote without it."""
+    """Yields an `ObjectMover` for the configured object store, or None if there is none. Raises
+    `OperatorError` if the object store must not be used, but not if it is merely unreachable,
+    because the node can vote without it."""
     objects = connect(directory, config, member)
     if objects is None:
         if any(attachments.moved()) or attachments.erased_objects():

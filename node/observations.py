@@ -34,7 +34,8 @@ class Observations:
         """When each block consumer that is behind was first seen at its current height."""
 
     def record_verdict(self, block_hash: bytes, code: str | None) -> None:
-        """Records the error code with which this node rejected a block, or None if it was valid."""
+        """Records the result of validating a proposed block: the error `code`, or None if it was
+        valid."""
         self._verdicts[block_hash] = code
 
     def proposed(self, block_hash: bytes) -> None:

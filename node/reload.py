@@ -120,7 +120,8 @@ class Reloader:
         return _Prepared(config, certificate, sink)
 
     def _apply(self, prepared: _Prepared) -> tuple[tuple[str, ...], tuple[str, ...]]:
-        """Applies the settings. Returns those that changed and those that need a restart."""
+        """Applies a reloaded configuration. Returns the names of the changed settings that took
+        effect, and of those that need a restart."""
         old, new = self._config, prepared.config
         differing = {name for name in SETTINGS if getattr(old, name) != getattr(new, name)}
         changed = {name for name in differing if SETTINGS[name].reloads}

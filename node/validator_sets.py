@@ -24,7 +24,7 @@ def validators_at(store: Store, genesis: Genesis, height: int) -> ValidatorSet:
 
 
 def check_store(store: Store, checkpoint: Checkpoint) -> None:
-    """Raises `InvalidCheckpoint` if the stored blocks and `checkpoint` are different histories."""
+    """Raises `InvalidCheckpoint` if the stored blocks contradict `checkpoint`."""
     tip = store.tip()
     assert tip is not None, "the store has no genesis block"
     header = store.header(checkpoint.header.height) or tip.header
@@ -52,8 +52,9 @@ class RemovalStatus:
         self._seen: tuple[ValidatorSet, int | None] | None = None
 
     def document(self, replica: Replica) -> dict[str, Any] | None:
-        """Returns the height of the removal and whether the node can stop safely, for `status`.
-        Returns None if the member is a validator or never was one."""
+        """Returns, for the node's status, the height at which this member was removed from the
+        validator set and whether its node can stop safely. Returns None if the member is a
+        validator or never was one."""
         validators = replica.tip.validators
         if self._seen is None or self._seen[0] != validators:
             self._seen = validators, self._lost_at(validators, replica.tip.header.height)

@@ -47,9 +47,9 @@ class Connection:
         wall_ms: Callable[[], int],
         frame: Callable[["Connection", int, bytes], Awaitable[None] | None],
     ) -> None:
-        """`dialer` is the member that connected, and `instance` the peer's random per-start ID.
-        `frame` handles each received frame; it may raise `InvalidMessage` or return an awaitable.
-        """
+        """`dialer` is the member that opened the connection. `instance` is a random ID that changes
+        whenever the peer restarts, and `version` is the wire version. `frame` handles each received
+        frame; it may raise `InvalidMessage` or return an awaitable."""
         self.member = member
         self.channel = channel
         self.dialer = dialer

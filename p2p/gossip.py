@@ -231,8 +231,8 @@ class Gossip:
         now_s: float,
         send: Send,
     ) -> None:
-        """Sends a peer its queued transactions in full. `encoded` caches batches for several
-        peers."""
+        """Sends a peer the content, not just the IDs, of the transactions queued for it. `encoded`
+        caches the encoded batches, so that other peers can reuse them."""
         for ids, items in self._batches(tuple(peer.full)):
             if peer.throttled_until_s > now_s:
                 return

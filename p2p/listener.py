@@ -164,8 +164,8 @@ class Listener:
         return Arrival(socket, certificate, channel, address)
 
     async def _requested(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Passes a peer's HTTP upgrade request to the task that accepted its socket, and waits for
-        it."""
+        """Passes a peer's HTTP upgrade request to the task that accepted its socket, and returns
+        the response once that task has finished."""
         waiting = self._requests.get(request.protocol)
         if waiting is None or waiting.done():
             return web.Response(status=400)

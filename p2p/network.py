@@ -111,7 +111,8 @@ class Network:
 
     @property
     def refused_count(self) -> int:
-        """The number of inbound connections that never began the handshake, such as port scans."""
+        """The number of inbound connections that were dropped before they sent a Hello, such as
+        port scans."""
         return self._listener.refused_count
 
     @property
@@ -440,7 +441,8 @@ class Network:
     # Inbound.
 
     async def _accept_handshake(self, arrival: Arrival) -> Serve | None:
-        """Performs the handshake on an inbound socket. Returns the function that serves it."""
+        """Exchanges Hellos with a peer that has connected to this node. Returns the function that
+        serves the connection, or None if the handshake was rejected."""
         member = self._trusted.member_of(arrival.certificate_der)
         if member is None:
             raise ConnectionRefusedError("the certificate does not belong to a member")
@@ -518,7 +520,8 @@ class Network:
                 pass
 
     async def _dial(self, peer: _Peer, link: _Link) -> Connection | None:
-        """Tries the peer's next address once. Returns None on failure."""
+        """Makes one attempt to connect to `peer`, using its addresses in turn from call to call.
+        Returns None on failure."""
         assert self._session is not None, "not started"
         address = peer.address.addresses[peer.dial_count % len(peer.address.addresses)]
         peer.dial_count += 1

@@ -483,7 +483,8 @@ class AttachmentStore:
         self.finish_erasures()
 
     def erased_objects(self) -> list[bytes]:
-        """Returns some of the erased attachments that the object store may still have."""
+        """Returns the hashes of up to `ERASED_BATCH_MAX` erased attachments that the object store
+        may still have."""
         return [key for key, _ in islice(self._scan(keyspace.ERASED_OBJECT), ERASED_BATCH_MAX)]
 
     def mark_objects_deleted(self, hashes: Iterable[bytes]) -> None:
@@ -564,7 +565,8 @@ class AttachmentStore:
         return [each for each in hashes if each not in claimed and each not in absent]
 
     def _wanted(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """Returns the `hashes` that are not stored. Raises `AttachmentErased` if any was erased."""
+        """Returns those attachment `hashes` whose content is not stored here yet. Raises
+        `AttachmentErased` if any was erased."""
         wanted = []
         get, prefix = self._index.get, keyspace.ATTACHMENT
         for digest in self._pending.others(hashes):

@@ -185,7 +185,8 @@ class BucketFolder:
             file.write_at(0, raw)
 
     def saved_digests(self) -> bytes:
-        """Returns what `save_digests` wrote, which can be damaged, or an empty string."""
+        """Returns the bucket hashes that `save_digests` wrote, unverified, or empty bytes if there
+        are none."""
         if not self._disk.exists(self._directory / _DIGESTS):
             return b""
         with closing(self._disk.open(self._directory / _DIGESTS)) as file:

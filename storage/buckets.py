@@ -57,8 +57,8 @@ value, or by zeros if the key is deleted."""
 
 
 class Step(NamedTuple):
-    """The database writes that store a block's state tree changes, and any bucket file it
-    completes."""
+    """The database writes (`changes`) that store one block's changes to the state tree. `file` is
+    the bucket file that was completed with this block, if any."""
 
     changes: Changes
     height: int
@@ -143,7 +143,8 @@ class Buckets:
             self._file = self.folder.open(int.from_bytes(raw, "big"), self._count)
 
     def all(self) -> Iterator[tuple[int, bytes]]:
-        """Yields (index, bucket) for each non-empty bucket. Valid only before the first `step`."""
+        """Yields (index, bucket) for each non-empty bucket of the state tree. Use it only at
+        startup, before `step` is first called."""
         if self._file is None:
             yield from ((index, bucket) for index in self._pending if (bucket := self.get(index)))
             return
@@ -313,7 +314,8 @@ def find_value(bucket: bytes, key_digest: bytes) -> bytes | None:
 
 
 def _span(bucket: bytes | bytearray, key_digest: bytes) -> tuple[int, int]:
-    """Returns the byte range of a key's pair in a bucket, or the empty range where it belongs."""
+    """Returns the byte range of the (key hash, value hash) pair for `key_digest` in `bucket`. If
+    there is none, returns the empty range where it would be inserted."""
     low, high = 0, len(bucket) // PAIR_BYTES
     while low < high:
         middle = (low + high) // 2

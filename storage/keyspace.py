@@ -62,7 +62,8 @@ def height_in(key: bytes) -> int:
 
 
 def transaction(era: int, transaction_id: bytes) -> bytes:
-    """Returns the database key that stores a transaction's height and index in its block."""
+    """Returns the database key that stores a transaction's height and index in its block. `era`
+    numbers the range of blocks that contains it; each range has its own section of the index."""
     return TRANSACTION + era.to_bytes(4, "big") + transaction_id
 
 

@@ -23,7 +23,8 @@ _CHECK_BYTES: Final = 32
 
 
 class Mark(NamedTuple):
-    """The value of a high-water mark: a height or sequence number, and a block hash or zeros."""
+    """The value of a high-water mark. `number` is a block height or a vote record's sequence
+    number, and `note` is the block's hash, or zeros for a vote record."""
 
     number: int
     note: bytes

@@ -78,8 +78,9 @@ class ObjectStore:
             raise ObjectStoreProblem("objects.taken", "another node uses the prefix")
 
     def read(self, digest: bytes, start: int, size: int) -> bytes:
-        """Returns up to `size` unverified bytes from offset `start`, or none if there is no such
-        object. After a failure, reads fail at once until `check` passes, so no threads pile up."""
+        """Returns up to `size` unverified bytes of an attachment from offset `start`, or empty
+        bytes if it has no object. After a failure, reads fail at once until `check` passes, so that
+        threads do not pile up."""
         if not self.is_usable:
             raise ObjectStoreProblem("objects.failing", "the object store is unavailable")
         try:
@@ -131,7 +132,8 @@ class ObjectStore:
     def _put(
         self, name: str, size: int, chunks: Iterable[bytes], headers: dict[str, str], *expected: int
     ) -> int:
-        """Uploads an object, and returns the HTTP status, which is one of `expected`."""
+        """Uploads the object `name` and returns the HTTP status. Raises `ObjectStoreProblem` unless
+        the status is one of `expected`."""
         # The client would use a multipart upload, whose parts survive a crash and an erasure.
         with _translated():
             response = self._http.request(
@@ -173,8 +175,9 @@ class ObjectStore:
 
 @contextmanager
 def _translated(*, absent_ok: bool = False) -> Iterator[None]:
-    """Turns the client's errors into `ObjectStoreProblem`, without their messages, which can
-    contain the access key. With `absent_ok`, a missing object or setting just ends the block."""
+    """A context manager that turns the S3 client's errors into `ObjectStoreProblem`, without their
+    messages, which can contain the access key. With `absent_ok`, the error for a missing object or
+    bucket setting is suppressed."""
     try:
         yield
     except (ObjectStoreProblem, AttachmentDamaged, AttachmentErased):

@@ -34,7 +34,7 @@ class Position(NamedTuple):
 
 
 class Proven(NamedTuple):
-    """A key's `value` (None if absent) with its proof against `header.state_root`."""
+    """A state key's `value` (None if absent), with its Merkle proof against `header.state_root`."""
 
     header: Header
     value: bytes | None

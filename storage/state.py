@@ -88,7 +88,8 @@ class StateTree:
         self._apply(*self._propagate(digests, self._levels))
 
     def lowest_nodes(self) -> list[bytearray]:
-        """Returns the nodes that contain the buckets' digests, in order. Nodes are immutable."""
+        """Returns the state tree's lowest inner nodes, which contain the buckets' hashes, in order.
+        The caller must not modify them."""
         return list(self._levels[0].values()) if self._levels else []
 
     def load_nodes(self, raw: bytes) -> None:

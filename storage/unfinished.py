@@ -71,7 +71,8 @@ class UnfinishedStore(BlockReader):
         return header
 
     def add_block(self, height: int, changes: Changes) -> None:
-        """Writes the `block_changes` of the next block, without a sync."""
+        """Stores the block at `height`, given as the database writes from `block_changes`, without
+        a sync."""
         self._all.write_batch([*changes, (keyspace.TIP, height.to_bytes(8, "big"))], sync=False)
 
     def add_state(self, entries: Sequence[tuple[bytes, bytes]]) -> None:
@@ -121,7 +122,8 @@ class UnfinishedStore(BlockReader):
         self._resources.close()
 
     def _open(self, compression: Compression) -> LevelKeyValues:
-        """Opens the database, and deletes the state that an earlier attempt has left."""
+        """Opens the partly built database, and deletes any state entries that an interrupted import
+        left in it."""
         pairs = LevelKeyValues.open(self.path, compression)
         with ExitStack() as on_failure:
             on_failure.callback(pairs.close)

@@ -79,8 +79,9 @@ class _Block(Record, frozen=True):
 
 
 class _Entry(Record, frozen=True):
-    """A vote record with the blocks that were added and dropped since the entry before it. A
-    snapshot adds all of its blocks. `record` is None before the first save."""
+    """An entry of the vote store's log: a vote record, with the blocks that were added and dropped
+    since the previous entry. A snapshot is an entry that adds all stored blocks. `record` is None
+    before the first save."""
 
     sequence: Annotated[int, Meta(ge=0)]
     record: _Content | None
@@ -293,7 +294,8 @@ class VoteStore:
         self._usable = True
 
     def flush(self) -> None:
-        """Syncs the mark, so that losing any record saved so far is detected after a power loss."""
+        """Syncs the high-water mark, so that a later loss of any vote record saved so far is
+        detected, even after a power failure."""
         if self._usable and self._mark is not None:
             self._mark.advance(_mark(self._sequence))
 
@@ -326,7 +328,8 @@ def _whole_pages(size: int) -> int:
 
 
 def _frame(body: bytes, previous: bytes = b"") -> bytes:
-    """Prefixes an encoded entry with its checksum, which covers the `previous` one, and length."""
+    """Prefixes the encoded log entry `body` with a checksum and its length. The checksum also
+    covers `previous`, the checksum of the entry before it."""
     return sha256(previous + body).digest() + len(body).to_bytes(4, "big") + body
 
 

@@ -54,8 +54,9 @@ def is_light(transactions: Sequence[Prepared]) -> bool:
 
 
 def account_of(member: str, principal: bytes = bytes(PARTY_BYTES)) -> bytes:
-    """Returns the quota account for uncommitted attachments (`PendingAttachment.owner`). All
-    principals of a member share that member's part of the storage quota."""
+    """Returns the account that a principal's uncommitted attachments are charged to in the storage
+    quota: the owner ID of its `member`, followed by the ID of the `principal`. All principals of a
+    member share that member's part of the quota."""
     return organization_owner(member) + principal
 
 
@@ -78,8 +79,8 @@ class Admitted(Value, frozen=True):
 
 
 class _Decoded(Value, frozen=True):
-    """An admissible transaction whose signature is not verified yet. `claims` pairs the signature
-    with each valid key of the sender, since any of them may have signed."""
+    """A decoded transaction whose signature is not verified yet. `claims` pairs the signature with
+    each valid key of the sender, since any of them may have signed."""
 
     prepared: Prepared
     claims: list[Claim]
@@ -244,7 +245,8 @@ class Admission:
         *,
         strict: bool,
     ) -> _Checked:
-        """Checks that the attachments of an authenticated transaction are new and available."""
+        """Checks that no block has already committed the attachments of an authenticated
+        transaction and, if `strict`, that each is either in `inline` or stored here."""
         refs = prepared.transaction.attachments
         # Inline attachments are checked for reuse later, when they are stored.
         separate = (
@@ -267,8 +269,8 @@ class Admission:
         return _Validated(prepared, key, sender.organization, inline, missing)
 
     def _repeated(self, prepared: Prepared) -> OnChain | InvalidMessage:
-        """Handles a transaction whose attachments are already committed. Returns `OnChain` if the
-        transaction itself is on the chain, and otherwise an error."""
+        """Returns the admission result for a transaction that refers to an already committed
+        attachment: `OnChain` if this very transaction is committed, and otherwise an error."""
         if self._store.find_transaction(prepared.id) is not None:
             return OnChain(prepared.id)  # It was committed during validation.
         refs = [ref.hash for ref in prepared.transaction.attachments]

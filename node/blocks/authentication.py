@@ -121,7 +121,8 @@ def _prepares(certificate: PreparedCertificate | None) -> int:
 
 
 def _nested(signed: Signed, genesis_hash: bytes) -> Iterable[Check]:
-    """Returns the checks for the signatures nested in a ViewChange or NewView."""
+    """Returns the signatures to verify inside a ViewChange or NewView, which quote other
+    validators' messages. Other messages have none."""
     match signed.message:
         case ViewChange(height=height, prepared=prepared):
             return _prepared(height, prepared, genesis_hash)

@@ -192,7 +192,7 @@ class EngineHost(Protocol):
         """Makes the block durable, notifies waiting clients and returns the new tip."""
 
     def adopted(self) -> None:
-        """Reports that the replica has moved on to the height after the committed block."""
+        """Tells the node that the replica has moved on to the next height after a commit."""
 
     def flush(self) -> None:
         """Syncs the store's high-water mark. Called in a thread."""
@@ -267,7 +267,8 @@ class Engine:
 
     @property
     def vote_record(self) -> Condition:
-        """The condition of the vote record: `ok`, or the reason why the replica is not voting."""
+        """The condition of the vote record: `ok`, or the reason why the replica abstains, such as
+        `missing` or `corrupt`."""
         if self.replica.phase != "abstaining":
             return "ok"
         # The store may not have processed the `Distrust` effect yet.
@@ -275,8 +276,9 @@ class Engine:
 
     @property
     def is_before_checkpoint(self) -> bool:
-        """Whether the node has not yet reached its checkpoint. Until then, it only fetches blocks:
-        all of those heights are decided, and their validators may have been replaced."""
+        """Whether the tip is still below the checkpoint that the node was given. Until it gets
+        there, the node only fetches blocks and does not vote: those heights are already decided,
+        and their validators may have been replaced."""
         checkpoint = self._checkpoint
         return checkpoint is not None and self.tip.header.height < checkpoint.header.height
 
@@ -435,8 +437,9 @@ class Engine:
         return self._deliver(item, is_known=is_known)
 
     async def _is_valid_certificate(self, proof: Certificate, author: str, *, inline: bool) -> bool:
-        """Returns whether the certificate `proof` is valid for the current height. If not, its
-        `author` may be penalized. With `inline`, the check runs in the event loop."""
+        """Returns whether the current validators signed the certificate `proof`. If not, `author`,
+        the peer that supplied it, may be penalized. With `inline`, the check runs in the event loop
+        instead of a worker thread."""
         check = partial(check_certificate, proof, self.tip.validators, self._genesis_hash)
         try:
             if inline:

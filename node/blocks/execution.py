@@ -47,7 +47,7 @@ class InvalidBlock(Exception):  # noqa: N818 - named like `InvalidMessage`
 
 
 class _Changed:
-    """A state with the writes of a block that is not committed yet."""
+    """A read-only view of the state with the writes of an uncommitted block applied on top."""
 
     def __init__(self, state: StateReader, writes: Mapping[bytes, bytes | None]) -> None:
         self._state = state
@@ -151,7 +151,9 @@ class Executor:
     def replay(
         self, tip: Header, validators: ValidatorSet, block: Block, prepared: Sequence[Prepared]
     ) -> Executed:
-        """Executes a certified block. The quorum has already verified its signatures."""
+        """Executes a certified block, whose decoded transactions are `prepared`, and checks the
+        result against its header. Their signatures are not verified again, because a quorum has
+        done so."""
         self.check_header(tip, validators, block)
         for recovery in self._recoveries:
             if Block(recovery.header, ()) == block:
@@ -220,8 +222,9 @@ class Executor:
         return InvalidBlock("block.transaction_failed", str(failure))
 
     def _is_admissible(self, state: DecodedState, context: BlockContext, entry: Entry) -> bool:
-        """Rechecks a mempool entry. Since admission it may have expired, its key may have been
-        replaced, or it may have been committed while a thread was admitting it."""
+        """Returns whether a mempool entry may still go into a block. Since its admission, the
+        transaction may have expired or been committed, or its sender's key may have been
+        replaced."""
         if self._store.is_recent(entry.id):
             return False
         try:

@@ -154,7 +154,8 @@ class _Member:
                     yield first
 
     def latest(self, above: int) -> Iterator[Entry]:
-        """Yields the transactions with a lower priority than `above`, in the order of eviction."""
+        """Yields this member's transactions whose lane is less urgent than the lane `above`, in the
+        order in which a full mempool evicts them."""
         for lane in reversed(LANES):
             if lane > above:
                 for row in reversed(self.lanes[lane].values()):
@@ -320,8 +321,9 @@ class Mempool:
         return next((entry.received_s for entry in self._by_id.values()), math.inf)
 
     def _fair_order(self, is_taken: Callable[[Entry], bool], received_s: float) -> Iterator[Entry]:
-        """Yields transactions for a block, always from the member with the least weight selected so
-        far. `is_taken` tells whether a yielded transaction was selected."""
+        """Yields the transactions received by the time `received_s` as candidates for a block,
+        always from the member with the least weight selected so far. `is_taken` returns whether the
+        caller selects a transaction."""
         if self._oldest_s > received_s:
             return
         members = [each.round_robin(received_s) for each in self._members.values()]
@@ -474,7 +476,8 @@ class Mempool:
         self._unready.clear()
 
     def _examine(self, is_ready: Callable[[Entry], bool]) -> None:
-        """Makes transactions eligible for a block once enough validators have their attachments."""
+        """Checks the transactions that wait for replication, and makes eligible for a block those
+        whose attachments enough validators have, according to `is_ready`."""
         for entry in self._unexamined.values():
             if is_ready(entry):
                 # It only becomes eligible now, so treat it as the latest arrival.

@@ -264,7 +264,8 @@ class Proposals:
             raise InvalidBlock("block.too_large")
 
     async def _entries(self, block: Block, parameters: Parameters) -> list[Entry]:
-        """Returns the block's transactions as mempool entries, admitting any unknown ones."""
+        """Returns a proposed block's transactions as mempool entries. Those that are not in the
+        mempool go through admission first. Raises `InvalidBlock`."""
         found = [self._mempool.find(raw) for raw in block.transactions]
         unknown = [raw for raw, entry in zip(block.transactions, found, strict=True) if not entry]
         admitted = await self._admit_unknown(unknown, parameters, block.header) if unknown else {}
@@ -323,11 +324,11 @@ class Proposals:
                 self._attachments.put_many(inline.items(), dict.fromkeys(inline, account))
 
     def _reusing_attachments(self, entries: Sequence[Entry]) -> list[Entry]:
-        """Returns the entries that name an already committed attachment.
+        """Returns the mempool `entries` that refer to an attachment that is already committed.
 
-        An attachment belongs to one transaction; otherwise, naming someone else's ciphertext would
-        be a way to get it erased. Certified blocks skip this check, because the quorum has already
-        made it, and this node's attachment store may be ahead of its chain.
+        An attachment belongs to one transaction; otherwise, referring to someone else's ciphertext
+        would be a way to get it erased. Certified blocks skip this check, because the quorum has
+        already made it, and this node's attachment store may be ahead of its chain.
         """
         committed = self._attachments.committed(_named_by(entries))
         return [entry for entry in entries if not committed.isdisjoint(entry.attachments)]

@@ -60,7 +60,9 @@ def tombstones(keys: Iterable[bytes]) -> list[bytes]:
 
 
 def erased_by(store: Store, erasure: bytes) -> list[bytes]:
-    """Returns the hashes of the attachments that `erasure` may cover. Reads every tombstone."""
+    """Returns the hashes of the erased attachments that the erasure with the ID `erasure` may
+    cover. Unless it is for a single record, these include all of the patient's erased attachments.
+    Reads every tombstone."""
     entry = ERASURE.get(decoded(store.state), erasure)
     # A tombstone names only its first erasure, so a wide erasure matches all of the patient's.
     start = erasure if entry and entry.record else owner_of(erasure)

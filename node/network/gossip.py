@@ -151,7 +151,8 @@ class Gossip:
     # Sending.
 
     def spread(self, ids: Sequence[bytes]) -> None:
-        """Sends these mempool entries to the validators in the next iteration of the event loop."""
+        """Sends the pending transactions with these `ids` to the validators in the next iteration
+        of the event loop."""
         for each in ids:
             self._protocol.add(each)
         self._own.add(ids, self._clock.monotonic_s())
@@ -220,7 +221,8 @@ class Gossip:
         return self._mesh.send(member, Channel.BULK, kind, payload)
 
     def _item(self, transaction_id: bytes) -> TransactionItem | None:
-        """Returns a transaction for gossip, with its attachments unless peers must fetch them."""
+        """Returns a pending transaction with its inline attachments, for sending to a peer, or None
+        if it has left the mempool."""
         entry = self._mempool.get(transaction_id)
         return None if entry is None else TransactionItem(entry.prepared.raw, entry.inline or ())
 

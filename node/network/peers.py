@@ -10,8 +10,9 @@ from storage.protocols import Store
 
 
 def known_members(store: Store, later: MemberList | None) -> tuple[OrganizationEntry, ...]:
-    """Returns the consortium's members according to the state. If the saved member list `later` is
-    newer than the tip, returns its members instead, since nodes may have moved or left."""
+    """Returns the consortium's members according to the state. `later` is the member list saved in
+    the node directory, if any. If it is from a block above the tip, its members are returned
+    instead, since nodes may have moved or left."""
     if later is not None and store.header(later.checkpoint.header.height) is None:
         return later.members
     return members(store.state)

@@ -116,8 +116,9 @@ class Replication:
         bytes_max: Callable[[], int],
     ) -> None:
         """`workers` fetch for votes and blocks; the separate `serving` pool handles peers' requests
-        and offers. `arrived` is called when another node stores attachments. `declared_size`
-        returns an attachment's size according to its transaction, and `bytes_max` the limit."""
+        and offers. `arrived` is called with the hashes of attachments that this node or a peer now
+        has. `declared_size` returns an attachment's size according to its transaction, and
+        `bytes_max` the largest size allowed."""
         self._me = me
         self._mesh = mesh
         self._attachments = attachments
@@ -172,7 +173,8 @@ class Replication:
         )
 
     def set_validators(self, validators: Sequence[str]) -> None:
-        """Sets the nodes that hear of new attachments, and that are asked for them first."""
+        """Sets the current validators, to which this node announces new attachments and from which
+        it requests missing ones first."""
         self._is_validator = self._me in validators
         # Observers start with different validators, so that no single one serves them all.
         first = 0 if self._is_validator else crc32(self._me.encode()) % len(validators)
@@ -323,7 +325,8 @@ class Replication:
                 self._mesh.send(member, Channel.BULK, kind, payload)
 
     async def on_connect(self, member: str) -> None:
-        """Announces the pending attachments to a validator that is new or has just connected."""
+        """Announces this node's uncommitted attachments to `member`, if it is a validator. Called
+        when the member connects or joins the validator set."""
         self._woken.set()
         if member not in self._validators:
             return

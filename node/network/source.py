@@ -35,8 +35,8 @@ concurrent responses in time."""
 
 
 class Subject(Enum):
-    """Why attachments are requested: a vote, block or transaction needs them, or a peer offered
-    them."""
+    """The reason for requesting attachments from a peer: a vote is waiting for them (`VOTES`), a
+    block or transaction refers to them (`NAMED`), or the peer offered them (`OFFERS`)."""
 
     VOTES = 0
     NAMED = 1

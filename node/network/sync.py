@@ -84,7 +84,7 @@ class Sync:
 
     @property
     def target(self) -> int:
-        """The highest height for which a certificate has been seen."""
+        """The height to catch up to: the highest for which this node has seen a certificate."""
         return self._target
 
     def wake(self, certificate: Certificate, source: str) -> None:

@@ -79,8 +79,9 @@ class Wanted:
 
     @property
     def owners_count(self) -> int:
-        """The number of members for which attachments are being fetched. Attachments for votes, for
-        committed blocks and for readers each count as one more member."""
+        """The number of members for which attachments are being fetched. Fetches for votes, for
+        committed blocks and for readers belong to no member, and each of these groups counts as
+        one."""
         return len(self._counts)
 
     def reason(self, digest: bytes) -> tuple[str, bytes]:
@@ -191,12 +192,13 @@ class Wanted:
         return chosen
 
     def progressed(self, digest: bytes, now_s: float, unverified_s: float | None = None) -> None:
-        """Records that part of an attachment has arrived, which postpones asking another peer.
+        """Records that part of an attachment has arrived, which postpones asking another peer for
+        it.
 
-        Only the last part reveals whether a peer sends false data. If all current senders may be
-        lying, `unverified_s` is the download's age in seconds. Asking another peer is then not
-        postponed if a reader is waiting, or if a background download is older than
-        `UNVERIFIED_S_MAX`.
+        The hash can be checked only after the last part, so a lying peer could drag a download out.
+        If no current sender is known to be honest, `unverified_s` is the download's age in seconds.
+        Asking another peer is then not postponed if a client is waiting to read the attachment, or
+        if no vote needs it and the download is older than `UNVERIFIED_S_MAX`.
         """
         want = self._wants.get(digest)
         is_read = want is not None and want.owner == READ
@@ -208,7 +210,8 @@ class Wanted:
             self._asked.move_to_end(digest)
 
     def missed(self, digests: Sequence[bytes], now_s: float) -> None:
-        """Reschedules attachments that the requested peer did not deliver."""
+        """Queues attachments that a peer failed to deliver for another request. If every peer has
+        been asked, the request is delayed."""
         for digest in digests:
             want = self._wants.get(digest)
             if want is None:

@@ -68,8 +68,9 @@ class ChainHead(Record, frozen=True):
 
 
 class ChainEntry(Record, frozen=True):
-    """One committed block. If the block changes the validator set, `next_validators` is the new
-    set's encoding, which allows checking certificates without executing blocks."""
+    """One committed block in a chain export. If the block changes the validator set,
+    `next_validators` is the new set's encoding, which allows checking certificates without
+    executing blocks."""
 
     block: Block
     certificate: Certificate
@@ -85,10 +86,11 @@ class StatePage(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class VerifiedChain:
-    """The tip and the transaction counts of a verified chain export. `signers` signed the tip.
+    """The result of verifying a chain export: its last block and its transaction counts.
 
-    `replaced` says whether the checkpoint used for verification shows that their validator set has
-    since changed. It is None if that is unknown.
+    `signers` are the validators that signed the last block. `replaced` is True if the checkpoint
+    used for verification shows that the validator set has changed since, and None if that is
+    unknown.
     """
 
     height: int

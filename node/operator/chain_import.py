@@ -85,8 +85,8 @@ class ChainImport:
 
     def finish(self, progress: Callable[[int], None]) -> bool:
         """Checks the imported state against the last block's state root. If they match, makes the
-        imported store the node's `data/` directory and returns True. `progress` is called with a
-        count that rises to `unfinished.PARTS`."""
+        imported store the node's `data/` directory and returns True. `progress` is called with the
+        number of steps done, out of `storage.unfinished.PARTS`."""
         return self._store.finish(progress)
 
     def reject_state(self, progress: Callable[[int], None]) -> NoReturn:
@@ -108,7 +108,7 @@ class ChainImport:
         raise VerificationFailed(f"the state does not match block {last}")
 
     def how_to_continue(self) -> str:
-        """Returns the fix for an import that has failed."""
+        """Returns advice that tells the operator how to resume or restart a failed import."""
         return (
             "run the command again, preferably with another member's node or export; it continues "
             f"after block {self.tip.height}. To start from genesis, delete {self._store.path}"

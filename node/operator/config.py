@@ -613,7 +613,8 @@ _TABLES: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Loaded:
-    """A configuration, with the source of each attribute's value in `origins`."""
+    """A loaded node configuration. `origins` says, for each setting, where its value came from,
+    such as a flag or node.toml."""
 
     config: NodeConfig
     origins: Mapping[str, str]

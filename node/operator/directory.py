@@ -48,7 +48,7 @@ checks for a running node holds the lock briefly."""
 
 @dataclass(frozen=True, slots=True)
 class Running:
-    """The process that has locked the directory. `api` is the base URL of its HTTP API."""
+    """The process that has locked a node directory. `api` is the base URL of its HTTP API."""
 
     pid: int
     api: str
@@ -140,7 +140,8 @@ class Directory:
         return read_members(self.members_path, self.genesis())
 
     def address(self) -> str | None:
-        """Returns the peer address given to `medlock init`, used until one is announced."""
+        """Returns the address at which peers can reach this node, as given to `medlock init`, or
+        None. It is used until the node announces an address on the chain."""
         if not self.address_path.exists():
             return None
         return self.address_path.read_text("utf-8", errors="replace").strip()
@@ -205,7 +206,8 @@ class Directory:
 
 
 def _holder(descriptor: int) -> Running | None:
-    """Reads the lock owner from the lock file. Returns None if it has not been written yet."""
+    """Returns the process that is recorded in the open lock file `descriptor`, or None if the file
+    has not been written yet."""
     try:
         held = json.loads(os.pread(descriptor, 4_096, 0))
         return Running(int(held["pid"]), str(held["api"]))

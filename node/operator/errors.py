@@ -57,7 +57,7 @@ class OperatorError(Exception):
         super().__init__(f"[{self.code}] {self.cause}")
 
     def document(self) -> dict[str, object]:
-        """Returns the error as `--json` prints it."""
+        """Returns the error as the JSON object that a command prints with `--json`."""
         text = {"code": self.code, "cause": self.cause, "why": self.why, "fix": self.fix}
         return {"error": {**text, "exit_code": int(self.exit_code), **self.details}}
 

@@ -79,8 +79,9 @@ def _sender(name: str, table: dict[str, Any]) -> Sender:
 
 
 def check_senders(senders: Mapping[str, Sender], systems: tuple[str, ...], *, tls: bool) -> None:
-    """Checks that each sender can be recognized, and that its record numbers belong to the patient
-    identifier `systems`. Raises `OperatorError` (E004)."""
+    """Checks that each HL7 v2 sender can be identified, by its certificate with `tls` and otherwise
+    by its application name, and that its patient numbers map to the gateway's identifier `systems`.
+    Raises `OperatorError` (E004)."""
     for name, sender in senders.items():
         where = f"hl7v2.senders.{name}"
         if not (sender.certificate if tls else sender.application):

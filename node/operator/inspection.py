@@ -172,7 +172,7 @@ def _attachments(directory: Directory, progress: Callable[[int], None], *, deep:
 
 def _open_objects(directory: Directory, attachments: AttachmentStore) -> list[str]:
     """Lets the attachment store `attachments` read from the node's object store, if there is one.
-    Returns the hex hashes of the objects that it does not list as committed."""
+    Returns the hex hashes of the objects there that are not committed attachments."""
     if not (directory.objects_path.exists() or any(attachments.moved())):
         return []
     config = directory.load_config({}, os.environ).config

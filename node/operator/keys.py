@@ -143,7 +143,8 @@ def for_restore(
 
 
 def node_entry(keys: NodeKeys, addresses: tuple[str, ...]) -> NodeEntry:
-    """Returns the ledger entry that announces the node with its newest consensus key."""
+    """Returns the ledger entry that publishes a node's newest consensus key, transport certificate
+    and `addresses`."""
     return NodeEntry(keys.consensus[-1].public, keys.transport.certificate_der, addresses)
 
 
@@ -250,7 +251,8 @@ def add_consensus_key(
 
 
 def update_node_keys(keys_path: Path, keys: NodeKeys, passphrase: bytes, random: Random) -> None:
-    """Atomically replaces the node's key file, keeping its key derivation limits."""
+    """Atomically replaces the node's key file with `keys`. The passphrase is hashed with the same
+    time and memory cost as in the old file."""
     file = _FILE.decode(_read_private(keys_path / NODE_KEYS))
     limits = KdfLimits(file.operations, file.memory_bytes)
     save_node_keys(keys_path, keys, passphrase, random, limits)

@@ -56,7 +56,7 @@ def handle(stop: Callable[[], object], reload: Callable[[], object]) -> None:
 
 
 def notify(state: str) -> None:
-    """Sends `state` to the service manager, if it asked for notifications (see sd_notify(3))."""
+    """Sends `state`, such as `READY=1`, to systemd if it asked for notifications (sd_notify(3))."""
     if not (address := os.environ.get("NOTIFY_SOCKET")):
         return
     if address.startswith("@"):  # A name in the abstract namespace.

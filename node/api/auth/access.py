@@ -56,7 +56,8 @@ class Access:
     apps: bool = False
 
     def admits(self, held: Collection[AnyScope], resource_type: str | None) -> bool:
-        """Returns whether the scopes in `held` allow this route for the FHIR `resource_type`."""
+        """Returns whether a token with the scopes `held` may call the route. `resource_type` is the
+        FHIR resource type in the request's URL, if any."""
         if self.fhir is not None and self.fhir.met(held, resource_type):
             return True
         return any(scope in self.scopes for scope in held)
@@ -134,7 +135,7 @@ def scopes_of(kind: PrincipalKind, member: str, node_member: str) -> frozenset[A
 
 
 def narrowed(allowed: frozenset[AnyScope], requested: Collection[str]) -> frozenset[AnyScope]:
-    """Returns the requested scopes that are `allowed`, and drops the others."""
+    """Returns those of the `requested` token scopes that the `allowed` scopes cover."""
     fixed = {scope for scope in allowed if scope.value in requested and isinstance(scope, Scope)}
     allowed_scopes = [scope for scope in allowed if isinstance(scope, FhirScope)]
     return frozenset(
@@ -144,8 +145,8 @@ def narrowed(allowed: frozenset[AnyScope], requested: Collection[str]) -> frozen
 
 @dataclass(frozen=True, slots=True)
 class KnownPrincipal:
-    """A principal in the current state. `keys` are its valid signing keys, and `registered` the
-    keys that this node's operator has added."""
+    """A principal as the API sees it when authenticating a request. `keys` are its valid signing
+    keys on the ledger, and `registered` the keys that this node's operator has added for it."""
 
     principal: bytes
     kind: PrincipalKind
@@ -167,8 +168,9 @@ organization, or another member with all of its principals."""
 
 
 def party_of(known: KnownPrincipal, node_member: str) -> Party:
-    """Returns the party whose share of this node's resource limits a principal uses. Each principal
-    of the node's own member is a party, while all principals of another member count as one."""
+    """Returns the ID under which the principal `known` counts toward this node's per-client limits:
+    its own ID if it belongs to `node_member`, the member that runs this node, and otherwise its
+    member's ID, so that another member's principals share one allowance."""
     return known.principal if known.member == node_member else known.member
 
 

@@ -25,8 +25,9 @@ class IssuedToken(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Approval(msgspec.Struct, frozen=True):
-    """A person's approval of an app. `consent` names the patient and the app. `person` is the
-    patient or proxy who granted it, and `key` is the key with which they were signed in."""
+    """A person's approval for an app to read a patient's records. `consent` is the ID of the
+    consent that permits this, `person` the patient or proxy who granted it, and `key` the key with
+    which that person was signed in."""
 
     consent: bytes
     person: bytes

@@ -109,7 +109,8 @@ def _reply(token: IssuedToken) -> web.Response:
 
 
 async def caller_of(api: ApiState, request: web.Request, access: Access) -> Caller | None:
-    """Returns the caller, or None on a public route. Raises `Problem` (401, 403) if denied."""
+    """Authenticates a request by its bearer token and checks it against the route's `access` rule.
+    Returns the caller, or None on a public route. Raises `Problem` (401, 403) if denied."""
     if access.public:
         return None
     scheme, _, token = request.headers.get("Authorization", "").partition(" ")

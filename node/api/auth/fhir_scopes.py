@@ -81,8 +81,9 @@ def granted_part(text: str, allowed_scopes: Collection[FhirScope]) -> Iterator[F
 
 @dataclass(frozen=True, slots=True)
 class FhirNeed:
-    """The FHIR `permissions` that a route requires for `resource_type` or the type in its path.
-    With no permissions, any FHIR scope is sufficient and the handler checks the rest."""
+    """The FHIR `permissions`, such as `rs`, that a route requires for the resource type in its URL,
+    or else for `resource_type`. If `permissions` is empty, any FHIR scope is sufficient, and the
+    route's handler makes its own checks."""
 
     permissions: str
     resource_type: str | None = None

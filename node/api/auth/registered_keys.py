@@ -150,7 +150,8 @@ class RegisteredKeys:
 
 @dataclass(frozen=True, slots=True)
 class _KeyFile:
-    """The result of reading a key file. `problem` is empty if `keys` are valid."""
+    """The keys read from one principal's key file. `problem` says why the file is invalid, or is
+    empty. `digest` reveals whether the file has changed since."""
 
     digest: bytes
     keys: tuple[RegisteredKey, ...] = ()

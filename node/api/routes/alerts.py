@@ -130,8 +130,6 @@ Alert: TypeAlias = PatientAlert | GoodsAlert
 
 
 class _Details(NamedTuple):
-    """The fields of an alert about goods, other than those that identify its transaction."""
-
     kind: str
     subject: bytes | None
     things: tuple[str, ...]

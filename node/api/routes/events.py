@@ -117,7 +117,8 @@ class _Subscription:
     """Selects the alerts that one client of the event stream receives.
 
     A client gets the alerts about `principal` and about the patients for whom `principal` is a
-    proxy. `patients` adds the alerts about all patients, and `goods` adds those about goods.
+    proxy. If `patients` is set, it gets the alerts about all patients, and if `goods` is set, those
+    about goods.
     """
 
     principal: bytes

@@ -72,7 +72,8 @@ _FOR_APPS: Final = {
 
 
 class CutLinks(Record, frozen=True):
-    """A request that a development node disconnect from these members."""
+    """A request to simulate a network partition on a development node, by disconnecting it from the
+    members in `cut`."""
 
     cut: Annotated[tuple[MemberId, ...], Meta(max_length=VALIDATORS_MAX)]
 
@@ -85,7 +86,8 @@ async def get_status(call: Call) -> NodeStatus:
 
 @ROUTES.get(endpoints.TIME, ANY_TOKEN)
 async def get_time(call: Call) -> ChainTime:
-    """Returns the chain time, from which a transaction's validity counts."""
+    """Returns the height and timestamp of the latest block, on which a client can base a new
+    transaction's validity period."""
     header = tip_header(call.backend.store)
     return ChainTime(header.height, header.timestamp_ms)
 

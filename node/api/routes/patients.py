@@ -53,7 +53,8 @@ _BY_CASE: Final = (PATIENT, *paginated(32))
 async def _patient_page(
     call: Call, table: Table[Any, *tuple[Any, ...]], item: Callable[..., T], permission: Permission
 ) -> Page[T]:
-    """Returns a page of the patient's entries in `table`. A proxy needs `permission`."""
+    """Returns a page of the entries in `table` for the patient in the URL, each converted by
+    `item`. A caller who is the patient's proxy needs `permission` or permission to read."""
     owner = call.arguments["owner"]
     await check_owner(call, owner, permission)
     return await read_page(call, lambda state, *page: table.page(state, owner, *page), item)

@@ -222,7 +222,7 @@ async def get_item(call: Call) -> ItemDetails:
     number("after", 0, 2**53 - 1, "continue after the event with this number", 0),
 )
 async def trace_item(call: Call) -> ItemTrace:
-    """Traces an item or lot through handovers, packing, transformations and sensor readings."""
+    """Traces an item or lot through changes of custody, packing, processing and sensor readings."""
     name = call.arguments["epc"]
 
     def read(state: StateSnapshot) -> ItemTrace:

@@ -124,8 +124,9 @@ async def _exemptions(call: Call, raw: bytes) -> tuple[ExplainedExemption, ...]:
 
 
 async def _explained(call: Call, error: Rejected, raw: bytes) -> Problem:
-    """Converts a rejection to a `Problem`, and adds what the code alone cannot say: which
-    break-glass access is overdue for review, or when a rate-limited action is possible again."""
+    """Converts the ledger's rejection of the transaction `raw` to a `Problem`, and adds what the
+    error code cannot say: which break-glass access is overdue for review, or when a rate-limited
+    action is possible again."""
     problem = problems.of(error)
     rate = next((each for each in RATES if each.code == error.code), None)
 
@@ -206,8 +207,8 @@ def _may_see_receipt(call: Call, raw: bytes) -> bool:
 
 
 def _may_see(call: Call, raw: bytes) -> bool:
-    """Returns whether the caller may see a transaction. Callers who can only submit see their own,
-    and cannot tell whether others exist."""
+    """Returns whether the caller may see the transaction `raw`. Callers without the scope to read
+    the ledger see only the transactions that they signed."""
     if call.may(Scope.LEDGER_READ):
         return True
     return BODY.decode(SIGNED.decode(raw).body).sender == call.authenticated.principal

@@ -66,10 +66,11 @@ _NO_SEPARATOR: Final = f"a separator is missing after the {{}}: {_SCANNER}"
 
 @dataclass(frozen=True, slots=True)
 class Examined:
-    """The result of comparing a scanned label with the ledger. `findings` are the problems found.
+    """The result of comparing a pack's scanned label with the ledger.
 
-    The other fields are what the ledger knows about the goods, such as their identifier (`name`)
-    and quality holds (`reasons`). They are None or empty for unknown goods.
+    `findings` are the problems found. The other fields are what the ledger knows about the goods,
+    such as their identifier (`name`) and the `reasons` for their quality holds. Those fields are
+    None or empty for unknown goods.
     """
 
     findings: tuple[Finding, ...]
@@ -124,7 +125,8 @@ class Examiner:
         return Examined(findings, name, lot, _expiry_of(found), found.reasons, amendment, vouchers)
 
     def next_step(self, label: Scanned, examined: Examined) -> StepCode:
-        """Returns the code of the most urgent advice for the problems found with a label."""
+        """Returns what the person who scanned `label` should do next, as a key of `STEPS`. If
+        `examined` has several problems, the advice is for the most urgent one."""
         steps = {self._step_after(each) for each in examined.findings}
         # An event with the disposition "stolen" appears as an ordinary quarantine.
         if any(each.reason == "stolen" for each in examined.reasons):
@@ -281,7 +283,7 @@ def _hold_finding(hold: Hold, reasons: Sequence[Reason]) -> Finding:
 
 
 def _lot_of(found: ItemSummary) -> str:
-    """Returns the lot of a pack as printed on its label."""
+    """Returns the lot number of the pack `found`, as printed on its label."""
     return unquote(found.custody.entry.lot.partition("/10/")[2])
 
 

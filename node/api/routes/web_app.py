@@ -63,7 +63,8 @@ async def get_demo(call: Call) -> web.Response:
 
 
 def _is_local(call: Call) -> bool:
-    """Returns whether a request comes from this machine, and not from another site's page."""
+    """Returns whether a request comes directly from this machine: not through a proxy, and not from
+    another website that is open in a local browser."""
     api, request = call.api, call.request
     return (
         api.public_url is None

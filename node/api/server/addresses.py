@@ -54,8 +54,9 @@ def party(request: web.Request, trusted: Sequence[Network]) -> str:
 
 
 def forwarded_party(received: bytes, proxy: str, trusted: Sequence[Network]) -> str:
-    """Returns the client's address range from the forwarding headers that a trusted `proxy`
-    sent."""
+    """Returns the address range of the client behind the trusted reverse `proxy`, from the
+    forwarding headers in `received`, the first bytes of an HTTP request. Falls back to the proxy's
+    own range if the headers are incomplete or disagree."""
     head, end, _ = received.partition(b"\r\n\r\n")
     if not end:  # The proxy's own header may still follow one that the caller forged.
         return party_of(proxy)

@@ -141,7 +141,7 @@ async def _read(request: web.Request, bytes_max: int, *, is_json: bool = False) 
 
 
 def too_slow() -> Problem:
-    """Returns the error for a body that does not arrive in time."""
+    """Returns the 408 error for a request body that does not arrive in time."""
     return Problem(
         408,
         "http.body_too_slow",

@@ -29,8 +29,8 @@ class BodyMemory:
             held.hold(0)
 
     def change(self, client: Party, more: int) -> None:
-        """Reserves `more` bytes for request bodies, or frees them if negative. Raises `Busy` if
-        full."""
+        """Reserves `more` bytes for the request bodies of `client`, or frees bytes if `more` is
+        negative. Raises `Busy` if the client's share of the memory has no room."""
         path = (client,)
         if more > 0 and more > self.budget.available(path):
             raise Busy(

@@ -80,7 +80,7 @@ class Slots:
 
 class Cosignings:
     """The open co-signing sessions, kept in memory for a few minutes. When the table is full, the
-    party with the most sessions loses its oldest."""
+    principal or member with the most sessions loses its oldest."""
 
     def __init__(self) -> None:
         self._parties: OrderedDict[bytes, Party] = OrderedDict()
@@ -205,8 +205,9 @@ class ApiState:
 
     @property
     def _token_path(self) -> str:
-        """The token endpoint's path. Without a public URL, it includes the chain and member, so
-        that a JWT cannot be replayed at another node with the same local address."""
+        """The token endpoint's URL path. If the node has no public URL, the path includes part of
+        the genesis hash and the member's ID, so that a sign-in JWT cannot be replayed at another
+        node with the same local address."""
         if self.public_url is not None:
             return TOKEN_PATH
         return f"{TOKEN_PATH}/{self.backend.genesis.hash[:CHAIN_BYTES].hex()}/{self.backend.me}"

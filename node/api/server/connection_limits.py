@@ -79,7 +79,8 @@ class RecentConnections:
 
 
 class Slot:
-    """One open connection, counted against the limit. It is anonymous until it presents a token."""
+    """One open HTTP connection, as counted against the connection limit. It is anonymous until its
+    client presents a valid token. `party` is the client's address range."""
 
     def __init__(self, limiter: "ConnectionLimiter", party: str) -> None:
         self.party = party
@@ -96,7 +97,8 @@ class Slot:
             self._limiter.identify(self, caller)
 
     async def throttle(self, party: str) -> None:
-        """Delays the response if the connection has no token and exceeds the rate limit."""
+        """Delays the response if this connection is anonymous and sends requests too fast. `party`
+        is the client's address range."""
         if self.caller is None:
             await self._limiter.throttle(self, party)
 
@@ -189,8 +191,9 @@ class ConnectionLimiter:
             self._evict(displaced)
 
     async def throttle(self, slot: Slot, party: str) -> None:
-        """Delays the response to an anonymous request. Infrequent clients do not wait; the rest are
-        served one at a time, whatever they request."""
+        """Delays the response to a request without a token on the connection `slot`, from the
+        address range `party`. Clients with few requests do not wait; the rest are served one at a
+        time."""
         now_s = self._now_s()
         self._attribute(slot, party)
         each_s = len(self._anonymous) / ANONYMOUS_REQUESTS_S

@@ -41,7 +41,7 @@ def product_names(state: StateReader, response: object) -> dict[str, str]:
 
 
 async def with_product_names(call: Call, response: Any) -> Any:
-    """Returns a response about goods with the names of the products that it mentions, in
+    """Returns the API `response` with the names of the products that it mentions, in the field
     `product_names`. A `Page` lacks that field, so it is converted to a `GoodsPage`."""
     names = await read_state(call, lambda state: product_names(state, response))
     if isinstance(response, Page):

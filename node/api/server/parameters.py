@@ -91,7 +91,8 @@ def paginated(cursor_bytes: int) -> tuple[Parameter, Parameter]:
 def read(
     declared: Sequence[Parameter], request: web.Request, *, whole_query: bool = True
 ) -> dict[str, Any]:
-    """Parses a request's parameters. With `whole_query`, an undeclared one is an error."""
+    """Returns the values of a request's `declared` parameters by name. With `whole_query`, a query
+    parameter that is not declared is an error."""
     known = {each.name for each in declared if each.location == "query"}
     if whole_query and not known.issuperset(request.query):
         raise _invalid("query", "this route has no such parameter", "unknown_parameter")

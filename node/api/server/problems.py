@@ -83,7 +83,8 @@ class Problem(Exception):  # noqa: N818 - RFC 9457's word
         }
 
     def explained(self, explain: "Explain") -> "Problem":
-        """Replaces this error's `detail` and `fix` texts with those that `explain` returns."""
+        """Rewrites this error's `detail` and `fix` texts with the function `explain`, and returns
+        the error."""
         self.detail, self.fix = explain(self.status, self.code, self.detail, self.fix)
         return self
 
