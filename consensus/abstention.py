@@ -30,11 +30,9 @@ class Abstention:
         self.ends_at: int | None = None
 
     def prove(self, member: str, status: Status, tip: Tip) -> None:
-        """Records the latest block that `member` reported in a heartbeat sent directly to this
-        replica.
-
-        A block above this replica's height is ignored, because its validators are not known yet.
-        """
+        """Records the tip that `member` reported in `status`, a heartbeat sent directly to this
+        replica. A report more than one block past this replica's own `tip` cannot be verified, and
+        is ignored."""
         validators = tip.validators
         tip_height = status.tip.height if status.tip is not None else 0
         is_verified = status.height == tip_height + 1 and tip_height <= tip.header.height + 1
@@ -60,6 +58,6 @@ class Abstention:
         return self.is_over(tip.header.height)
 
     def is_over(self, tip_height: int) -> bool:
-        """Returns whether a replica that lost its vote record may vote again, which requires it to
-        be two blocks past the heights that its peers reported."""
+        """Returns whether a replica that lost its vote record may vote again. Its tip must be two
+        blocks past the highest tip that its peers reported after the loss."""
         return self.ends_at is not None and tip_height >= self.ends_at

@@ -94,8 +94,8 @@ class Ballots:
         )
 
     def prepared_view(self, member: str) -> int | None:
-        """Returns the highest view in which `member` had a prepared block, according to its stored
-        votes."""
+        """Returns the highest view in which the Commit or ViewChange of `member` shows that it saw
+        a quorum of Prepare votes for a block, or None."""
         commit, change = self.vote(Commit, member), self.vote(ViewChange, member)
         views = [] if commit is None else [_view(commit)]
         if change and isinstance(change.message, ViewChange) and change.message.prepared:

@@ -116,7 +116,8 @@ class CensorshipWatch:
         return any(each.skips >= PASSED_OVER_BLOCKS for each in self._passed.values())
 
     def suspect(self, now: float) -> str | None:
-        """Returns the primary if it is suspected of censorship. Reports each transaction once."""
+        """Returns the primary's member ID if its blocks have left out a transaction repeatedly and
+        for too long, or else None. A primary is reported only once for each transaction."""
         for watched in self._passed.values():
             if (
                 watched.blocks >= PASSED_OVER_BLOCKS

@@ -53,8 +53,8 @@ class Finalize(Value, frozen=True):
 
 
 class FetchBlock(Value, frozen=True):
-    """Fetches a block, decided or not, from any peer, then calls `Replica.fetched`. The replica
-    repeats this effect with backoff until the block arrives."""
+    """Asks the engine to fetch a proposed or decided block from any peer, and then to call
+    `Replica.fetched`. The replica repeats this effect with backoff until the block arrives."""
 
     height: int
     block_hash: bytes

@@ -96,7 +96,8 @@ class EvidenceLog:
         return Evidence(first, vote)
 
     def forget_from(self, height: int) -> None:
-        """Forgets votes from `height` on, because they were verified with an old validator set."""
+        """Forgets the votes for `height` and above. Call this when the validator set changes at
+        `height`, because their signatures were verified against the previous set."""
         for slots in self._authors.values():
             for slot in [slot for slot in slots if slot[1] >= height]:
                 del slots[slot]

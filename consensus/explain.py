@@ -145,7 +145,8 @@ def _block_wanted(state: HeightState, named: Proposal | Certificate) -> Waiting:
 
 
 def _votes_received(state: HeightState, waiting: Waiting) -> set[str] | None:
-    """Returns the validators that sent the vote now being waited for, or None if there is none."""
+    """Returns the validators that have sent the kind of vote that the replica is `waiting` for, or
+    None if it is not waiting for votes."""
     if waiting == "view-changes":
         return {signed.sender for signed in state.ballots.view_changes(state.view)}
     voted = state.accepted or state.proposal

@@ -33,7 +33,8 @@ from consensus.votes import Accepted, VoteRecord
 
 @dataclass(frozen=True, slots=True)
 class ProposalDue:
-    """A request to build a block for (height, view). The block may be empty only after view 0."""
+    """A request to the engine to build the block that this replica must propose at `height` in
+    `view`. The block may be empty only after a view change."""
 
     height: int
     view: int
@@ -159,8 +160,8 @@ class HeightState:
         return is_own and (self.view > 0 or len(block.transactions) > 0)
 
     def keeps_old_proposer(self, certificate: Certificate | None, proposer: str) -> bool:
-        """Returns whether the certified block was built by the primary of an earlier view and
-        decided only after a view change (rule 13 of docs/consensus.md)."""
+        """Returns whether `certificate` decides this height after a view change, for a block whose
+        `proposer` is not the primary of the deciding view (rule 13 of docs/consensus.md)."""
         if certificate is None or certificate.height != self.height or certificate.view == 0:
             return False
         return proposer != self.primary_of(certificate.view)
@@ -233,8 +234,9 @@ class HeightState:
             self.ballots.add(signed)
 
     def missing_proposal(self, status: Status) -> Packet | None:
-        """Returns this replica's proposal with its block if a peer's `status` shows that the peer
-        lacks it. Regular retransmissions omit the block to save bandwidth."""
+        """Returns this replica's proposal with its block if a peer's heartbeat, `status`, shows
+        that the peer lacks the proposal. Regular retransmissions omit the block to save
+        bandwidth."""
         own = self.own.get(NewView if self.view > 0 else PrePrepare)
         lacks = status.view < self.view or status.phase in {"new", "view_change"}
         if own is None or self.proposal is None or not lacks:
@@ -243,8 +245,8 @@ class HeightState:
         return Packet(own, block) if block is not None else None
 
     def denied_votes(self, member: str, status: Status) -> tuple[Packet, ...]:
-        """Returns the votes received from `member` that its latest heartbeat does not account for.
-        Such votes suggest that its vote record was restored from an old copy."""
+        """Returns the votes that `member` sent but, according to its heartbeat `status`, has not
+        cast yet. Such votes suggest that its vote record was restored from an old copy."""
         if status.height != self.height or status.phase not in {"new", "view_change"}:
             return ()
         votes = [self.ballots.vote(kind, member) for kind in (ViewChange, Prepare, Commit)]
@@ -257,7 +259,7 @@ class HeightState:
         )
 
     def catch_up(self) -> CatchUp:
-        """Returns a request to download the block that this height's certificate decided."""
+        """Returns the effect that downloads the certified block of this height from a peer."""
         certificate = self.certificate
         assert certificate is not None, "catching up requires a certificate"
         signers = (seal.validator for seal in certificate.seals if seal.validator != self.me)

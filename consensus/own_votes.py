@@ -23,7 +23,8 @@ from consensus.votes import VoteRecord
 
 
 def votes_of(member: str, signed: Signed) -> Iterator[Message]:
-    """Yields the messages that `member` signed: `signed` itself, or votes nested in it."""
+    """Yields the votes by `member` that the message `signed` contains: the message itself, and any
+    that are nested in a ViewChange or NewView."""
     message = signed.message
     if signed.sender == member:
         yield message

@@ -87,7 +87,8 @@ class Peers:
         return height < period[1] + REQUESTED_BLOCKS_MAX
 
     def count_not_ahead(self, validators: ValidatorSet, height: int) -> int:
-        """Counts the connected validators that report being at or below `height`."""
+        """Counts the connected validators whose heartbeat says that they have not decided
+        `height`."""
         statuses = [
             self._status.get(each) for each in validators.members if each in self._connected
         ]
@@ -99,7 +100,8 @@ class Peers:
         return sum(status is not None and status.height > height for status in statuses)
 
     def may_follow_hint(self, now: float) -> bool:
-        """Returns whether to act on a peer's unverified claim to be ahead (rate-limited)."""
+        """Returns whether to request blocks from a peer that claims, without proof, to be ahead.
+        This is allowed at most once per `Timing.response_s`."""
         if self._asked_at is not None and now - self._asked_at < self._timing.response_s:
             return False
         self._asked_at = now
@@ -128,7 +130,8 @@ class Peers:
         return True
 
     def start_pushing(self, now: float) -> None:
-        """Starts the delay after which the block just proposed may be sent to each peer again."""
+        """Restarts each peer's resend timer when this replica proposes a block. The block is not
+        sent to a peer again until that timer expires (see `may_push`)."""
         self._pushes.clear()
         interval_s = self._timing.retransmit_s
         for member in self._connected:

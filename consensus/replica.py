@@ -162,7 +162,8 @@ class Replica:
 
     @property
     def validators_in_sync(self) -> int:
-        """The number of connected validators, including this one, that are not ahead of it."""
+        """The number of connected validators that have not decided this replica's current height.
+        It includes this replica, if it is a validator."""
         return self._signer.can_sign + self._peers.count_not_ahead(self.tip.validators, self.height)
 
     def quorum_has_decided(self, height: int) -> bool:
@@ -193,8 +194,9 @@ class Replica:
 
     @property
     def read_index(self) -> int | None:
-        """The highest height that this validator has committed or sent a Commit for (rule 30). It
-        is None for an observer, and if the vote record may lack a vote or is ahead of the chain."""
+        """The highest height that this validator has committed or sent a Commit for. Peers ask for
+        it to check that they are up to date before a read (rule 30). It is None for an observer,
+        and if the vote record may lack a vote or is ahead of the chain."""
         if not self._is_recorded:
             return None
         return self.height if self._state.record.prepared is not None else self.height - 1
@@ -536,7 +538,8 @@ class Replica:
         self._emit(Finalize(block, certificate))
 
     def _await_block(self, now: float) -> None:
-        """Requests the certified block, first from the peer that sent the certificate, if any."""
+        """Requests the block that a certificate has decided but this replica lacks. Asks the peer
+        that sent the certificate, if there is one."""
         state = self._state
         if self._catch_up is not None:
             return
@@ -563,8 +566,8 @@ class Replica:
         state.candidates.fetch(certificate.block_hash, now)
 
     def _jump(self) -> bool:
-        """Moves to a higher view once f+1 validators are in higher views, picking the lowest of
-        them."""
+        """If at least f+1 other validators are in higher views, requests the lowest of those views.
+        Returns whether it did."""
         state = self._state
         above = state.ballots.views_above(state.view, self.me)
         # Any f+1 validators include an honest one, so the lowest of their views is no higher than
@@ -589,7 +592,8 @@ class Replica:
         return True
 
     def _send_proposal(self, block: Block, now: float, *, fresh: bool) -> None:
-        """Sends this view's proposal and votes for it."""
+        """As the primary, broadcasts `block` as this view's proposal, and votes for it. `fresh` is
+        false if the block comes from an earlier view."""
         state = self._state
         block_hash = block.header.hash
         pre_prepare = PrePrepare(state.height, state.view, block_hash)

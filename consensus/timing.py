@@ -47,8 +47,7 @@ class Timers:
     status: float | None = None
 
     def first(self, *others: float | None) -> float | None:
-        """Returns the earliest deadline among the replica's timers and the deadlines in
-        `others`."""
+        """Returns the earliest of these timers' deadlines and any further ones given, or None."""
         earliest = None
         for at in (self.view, self.idle, self.resend, self.status, *others):
             if at is not None and (earliest is None or at < earliest):

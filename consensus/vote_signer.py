@@ -24,13 +24,14 @@ class VoteSigner:
         self._sign: Sign | None = None
 
     def begin_height(self, validators: ValidatorSet) -> None:
-        """Selects the key for a new height with these validators."""
+        """Selects the key with which this member signs at a new height, or none if the member is
+        not among that height's `validators`."""
         # Always overwrite: a member that was removed or lost its key must stop signing.
         self._sign = self._signer(validators) if self.me in validators else None
 
     @property
     def can_sign(self) -> bool:
-        """Whether this member is a validator at this height and has the key."""
+        """Whether this member is a validator at the current height and has its consensus key."""
         return self._sign is not None
 
     def signature(self, message: Message) -> bytes:

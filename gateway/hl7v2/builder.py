@@ -116,15 +116,17 @@ class Builder:
         return period
 
     def numbered(self, *parts: str) -> str:
-        """Returns a key by which later messages can find a resource: a hash of `parts` and of how
-        often they have occurred in this message, so that repeated segments get different keys."""
+        """Returns a key by which later messages can find a resource. It hashes the given strings
+        and the number of times that this message has used them, so repeated segments get different
+        keys."""
         key = key_of(*parts)
         self._counts[key] += 1
         return key_of(key, str(self._counts[key]))
 
     def converted(self, kind: str, key: str, elements: Element, **options: Any) -> Converted:
-        """Builds a `Converted` resource of the type `kind`, without adding it to the message's
-        results. `options` are further fields of `Converted`."""
+        """Describes a resource of the type `kind` with these `elements`, without adding it to the
+        message's results. `key` lets later messages update it. Keywords set fields of
+        `Converted`."""
         changes = {name: _pruned(value) for name, value in elements.items()}
         event_time = options.pop("event_time", None) or self._event_time
         return Converted(
@@ -189,8 +191,9 @@ def key_of(*parts: str) -> str:
 
 
 def required(value: str, segment: Segment, position: int, name: str) -> str:
-    """Returns `value`, a field such as an order number that later messages need to find the same
-    resource. Raises `Rejected`, calling the field `name`, if it is empty."""
+    """Returns `value`, the field at `position` in `segment`, or raises `Rejected` if it is empty.
+    Use this for a field, such as an order number, that later messages need to find the resource.
+    `name` describes the field in the error."""
     if not value:
         text = f"the {name} is missing, so later messages could not update this one; send it"
         raise Rejected(segment.problem("hl7v2.no_key", text, position))

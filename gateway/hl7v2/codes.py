@@ -4,7 +4,8 @@ from typing import Final
 
 
 def _table(**codes: str) -> dict[str, str]:
-    """Builds a table from HL7 v2 codes to FHIR codes, given the v2 codes for each FHIR code."""
+    """Builds a table from HL7 v2 codes to FHIR codes. Each keyword is a FHIR code, and its value
+    lists the corresponding v2 codes, separated by spaces."""
     return {old: new.replace("_", "-") for new, olds in codes.items() for old in olds.split()}
 
 

@@ -19,10 +19,9 @@ _LOG: Final = logging.getLogger("medlock.hl7v2")
 
 
 class Credentials:
-    """The senders and their pinned certificates, whose paths are relative to `directory`.
-
-    `tls` is the node's own certificate, or None for a port without TLS. Raises `OperatorError`.
-    """
+    """The configured HL7 v2 senders and their TLS certificates, whose paths are relative to
+    `directory`. `tls` is the node's own certificate, or None for a port without TLS. Raises
+    `OperatorError` if a certificate cannot be read or two senders cannot be told apart."""
 
     def __init__(self, senders: Iterable[Sender], directory: Path, tls: TlsFiles | None) -> None:
         self.senders = tuple(senders)

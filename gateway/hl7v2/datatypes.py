@@ -128,7 +128,7 @@ def label(field: Field) -> str:
 
 
 def identity(field: Field) -> str:
-    """Returns the code of a coded value, or else its text, to recognize it in later messages."""
+    """Returns the code in a coded `field`, or else its text. Later messages are matched by it."""
     return next(filter(None, map(field.component, (1, 4, 2, 5, 9))), "")
 
 

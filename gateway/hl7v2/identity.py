@@ -43,7 +43,8 @@ class Known(NamedTuple):
 
 
 def another_person(elements: Sequence[str]) -> Rejected:
-    """Returns the rejection for a message that contradicts a Patient in these `elements`."""
+    """Returns the error for a message whose patient details conflict with a stored Patient.
+    `elements` names the conflicting details, such as `birthDate`."""
     text = f"the message and a known patient conflict in {', '.join(elements) or 'their details'}; "
     text += "check the patient number, or have staff correct the Patient and send the message again"
     field = next((_FIELDS[each] for each in elements if each in _FIELDS), 3)
@@ -98,7 +99,8 @@ def _patient_in_use(gateway: Gateway, state: DecodedState, record: bytes) -> byt
 
 
 def is_own(gateway: Gateway, record: bytes) -> bool:
-    """Returns whether the organization wrote `record`, and it is neither erased nor moved."""
+    """Returns whether this gateway's organization wrote `record`, and it has been neither erased
+    nor moved to another pseudonym."""
     state = decoded(gateway.submitter.backend.store.state)
     target = target_of(state, record)
     return (

@@ -103,8 +103,8 @@ class Intake:
 
 
 async def _file(new_filing: Callable[[], "_Filing"]) -> "_Filing":
-    """Stores a message's content for one person, using an attempt from `new_filing`. Starts a new
-    attempt if a concurrent write has changed the records that the last one looked up."""
+    """Stores what a message says about one person, and returns the attempt that succeeded.
+    `new_filing` creates each attempt. Retries if a concurrent write changes the same records."""
     for _ in range(ATTEMPTS_MAX):
         filing = new_filing()
         try:
@@ -175,7 +175,8 @@ class _Stored(NamedTuple):
 
     @property
     def is_edit(self) -> bool:
-        """Whether someone other than the intake wrote this update."""
+        """Whether this version of the resource is an update that did not come from an HL7 v2
+        message."""
         tags = [it for _, it in objects_at(self.resource, ("meta.tag",))]
         return self.version > 1 and coding(VERSION_TAG, str(self.version)) not in tags
 
@@ -220,7 +221,8 @@ class _Filing:
         return True
 
     async def _compare(self, *, is_repeat: bool) -> bool:
-        """Compares the message with what is stored, and commits changes unless `is_repeat`."""
+        """Compares the message with the stored records, and commits the changes unless the message
+        was accepted before (`is_repeat`). Returns False if the caller must start over."""
         known, other, records = self._found = await self.feed.in_thread(self._look_up)
         await self._open(records)
         await self._open_edited()
@@ -296,9 +298,9 @@ class _Filing:
                 after = before
 
     def _is_overruled(self, converted: Converted, references: Mapping[str, str]) -> bool:
-        """Returns whether the message only repeats content that a later FHIR update has replaced.
-        This happens if the message was delayed, or if its sender generated it again with different
-        bytes."""
+        """Returns whether `converted`, a resource from the message, would only bring back content
+        that a later FHIR update has replaced. This happens if the message was delayed, or if its
+        sender generated it again with different bytes."""
         event_ms = converted.event_time.earliest.timestamp() * 1_000
         return any(
             (event_ms <= edited_ms or stamped(converted, replaced) == replaced)
@@ -407,8 +409,9 @@ class _Filing:
         return history.with_latest_time(stored.record, stored.resource, converted, now_ms)
 
     def _patient_writes(self, known: Known | None) -> tuple[dict[str, Resource], list[Converted]]:
-        """Returns the Patient resource to write, if any, by its temporary URN. Also returns a list
-        with the message's patient details if they count as the latest, or else an empty list."""
+        """Returns the Patient resource to write, if any, keyed by its temporary URN. `known` is the
+        stored patient, or None for a new one. Also returns a list that has the message's Patient if
+        it is the latest information about them, and is otherwise empty."""
         person, is_master = self._person, self._sender.master
         pid, before = person.patient, self._before(person.patient)
         if person.prior and not is_master:

@@ -178,8 +178,7 @@ class Message:
         return found[0] if found else Segment(name, [], self.header.encoding)
 
     def split(self, *names: str) -> list["Message"]:
-        """Splits the message into parts, starting a new part at each segment with one of the
-        `names`."""
+        """Splits the message into parts, starting a new one at each segment with a given name."""
         groups = [[self.header]]
         for segment in self.segments[1:]:
             if segment.name in names:
@@ -188,7 +187,8 @@ class Message:
         return [Message(each) for each in groups]
 
     def groups(self, name: str) -> list["Message"]:
-        """Returns each segment called `name` with those that follow it, up to the next one."""
+        """Returns one part of the message for each segment called `name`. A part runs from that
+        segment up to the next one with the same name."""
         return [each for each in self.split(name) if each.header.name == name]
 
 

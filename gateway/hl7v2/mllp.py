@@ -57,7 +57,8 @@ _Connections = FairTable[str, asyncio.Task[None], asyncio.Task[None]]
 
 @dataclass(slots=True)
 class _Place:
-    """A connection's entry in one of the tables that limit the number of connections."""
+    """The slot that a connection takes up under a connection limit. `table` has the connections
+    that count toward that limit, and `owner` is the client that this one is counted for."""
 
     task: asyncio.Task[None]
     table: _Connections
@@ -207,7 +208,7 @@ class MllpServer:
 
 
 async def _read_piece(reader: asyncio.StreamReader) -> tuple[bytes, bool]:
-    """Returns the next bytes of a frame, and whether they are its last."""
+    """Returns the next bytes of the incoming message, and whether the message ends with them."""
     try:
         return (await reader.readuntil(END)).removesuffix(END), True
     except asyncio.LimitOverrunError as overrun:
@@ -215,7 +216,8 @@ async def _read_piece(reader: asyncio.StreamReader) -> tuple[bytes, bool]:
 
 
 async def _read_rest(reader: asyncio.StreamReader, head: bytes, bytes_max: int) -> bytes:
-    """Returns the frame that starts with `head`, cut off soon after it exceeds `bytes_max`."""
+    """Reads the rest of the message that starts with `head`, and returns the whole message. An
+    oversized one is cut off soon after `bytes_max`."""
     pieces, size, is_last = [head], len(head), False
     async with asyncio.timeout(TRANSFER_S_MAX):
         while not is_last:

@@ -88,7 +88,7 @@ class Converted:
 
     @property
     def resource(self) -> Resource:
-        """The resource as it is created if none is stored."""
+        """The FHIR resource to create if no earlier message has stored one."""
         return stamped(self, _merged(self, {}, self.changes))
 
 

@@ -87,7 +87,8 @@ def add_reports(builder: Builder, message: Message) -> None:
 
 
 def _order_number(segment: Segment, position: int) -> tuple[str, str] | None:
-    """Returns an order number, and a key that distinguishes it from other issuers' numbers."""
+    """Returns the order number in the field at `position`, and a hash of it and its issuer by which
+    later messages find the order. Returns None if the field is empty."""
     value = segment.value(position)
     if len(value) > _NUMBER_LENGTH_MAX:  # Each report of the order stores a copy of the number.
         text = f"the order number has over {_NUMBER_LENGTH_MAX} characters; send a shorter one"
@@ -311,8 +312,8 @@ class _Files:
         return True
 
     def covers(self, group: Message) -> bool:
-        """Returns whether the comments in `group` belong on the report instead of an Observation,
-        because they precede the first result or follow an embedded file."""
+        """Returns whether the comment segments in `group` are about the whole report and not one
+        result. They are if they precede the first result or follow an embedded file."""
         return group.header.name != "OBX" or group.header.sequence in self._sequences
 
     def attach(self, media_type: str, data: bytes, title: str, position: int) -> None:

@@ -35,7 +35,7 @@ class Traffic(Collector):
             self._rejections[sender].append(rejection | {"outcome": OUTCOMES[outcome]})
 
     def document(self) -> dict[str, Any]:
-        """Returns the time of each sender's last message, its counts and its last rejections."""
+        """Returns each sender's last message time, message counts and recent rejections as JSON."""
         return {
             name: {
                 "last_message_ms": last_ms or None,

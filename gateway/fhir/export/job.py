@@ -146,12 +146,9 @@ class _Run:
 
     def _plans(self, permissions: Permissions, patient: bytes) -> list[tuple[ReadPlan, int]]:
         """Returns a read plan and the current version number for each exportable record of
-        `patient`.
-
-        The list is empty if no record has changed or become readable since the export's `_since`
-        time. Otherwise it includes unchanged records, because the Patient resource may be among
-        them.
-        """
+        `patient`. The list is empty if no record has changed or become readable since the export's
+        `_since` time. Otherwise it has the unchanged records too, so that the Patient resource can
+        be found."""
         if not is_included(self._job, permissions, patient):
             return []
         if permissions.widened_ms(patient) > self._since_ms:

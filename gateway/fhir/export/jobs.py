@@ -21,8 +21,8 @@ _LINE: Final = struct.Struct("16sI24s")
 
 
 class File:
-    """One file of a bulk export. It only lists record versions, by owner, which are decrypted when
-    the file is downloaded."""
+    """One file of a bulk export. It stores only a list of record versions, grouped by owner. The
+    records are decrypted when the file is downloaded."""
 
     def __init__(self) -> None:
         self.owners: dict[bytes, bytearray] = {}

@@ -191,8 +191,8 @@ class _Files:
         return {"resourceType": "Bundle", "type": "transaction", "entry": [entry]}
 
     def _linked(self, resource: Resource, record: bytes) -> Resource:
-        """Adds a `seealso` link to a Patient resource that is not the person's main one in this
-        export. A person can have several, such as one from each hospital."""
+        """Adds a `seealso` link from a Patient resource to the main one of the same person in this
+        export. A person can have several Patient resources, such as one from each hospital."""
         first = self._job.patients.get(owner_of(record), record)
         if resource["resourceType"] != "Patient" or first == record:
             return resource
@@ -224,7 +224,8 @@ class _Files:
         return b"".join(lines)
 
     def _resolved(self, value: Value) -> Value:
-        """Replaces references to a pseudonym, which only this API resolves, by the Patient's id."""
+        """Replaces each `Patient/PSEUDONYM` reference in `value` with one to the exported Patient
+        resource, because only this gateway can resolve a pseudonym."""
         if isinstance(value, dict):
             return {name: self._resolved(each) for name, each in value.items()}
         if isinstance(value, list):

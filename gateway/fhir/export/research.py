@@ -31,7 +31,8 @@ def hashed(key: bytes, text: str) -> str:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Pseudonymizer:
-    """Replaces the ids in a resource of `owner` by hashes under one client's `key`. Blocking."""
+    """Replaces the ledger ids in a resource of `owner` with hashes. `key`, the hash key, is
+    specific to the client that receives the export. Blocking."""
 
     key: bytes
     state: DecodedState
@@ -82,8 +83,8 @@ class Pseudonymizer:
         return self._replaced(found[1], starts) or found[0]
 
     def _replaced(self, text: str, starts: Iterable[bytes]) -> str | None:
-        """Returns a keyed hash to replace `text` if it contains a ledger id, or else None. `starts`
-        are possible decodings of `text`. One is an id if it begins with a known owner ID."""
+        """Returns a keyed hash to replace `text` if it encodes a ledger id, or else None. `starts`
+        has the byte strings that `text` may decode to. A ledger id begins with a known owner ID."""
         for named in (each[:OWNER_BYTES] for each in starts):
             if named == self.owner or queries.organization_of_owner(self.state, named):
                 return hashed(self.key, text)

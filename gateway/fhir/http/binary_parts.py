@@ -73,7 +73,8 @@ class BinaryParts:
             raise Unreadable("fhir.not_base64")
 
     async def as_fhir(self, fhir_id: str, entry: RecordEntry) -> AsyncIterator[bytes]:
-        """Yields the resource's JSON in chunks, with the server's id and `meta`."""
+        """Yields the Binary's JSON in chunks, with `fhir_id` as its id. Its `meta` comes from
+        `entry`, the record's ledger entry."""
         opening = b"{"
         if self._first_data is not None:
             yield canonical(self._members)[:-1] + b"," + _DATA

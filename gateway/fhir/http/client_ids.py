@@ -134,8 +134,8 @@ def check_unused(gateway: Gateway, named: Mapping[Name, Entry]) -> dict[Name, li
 
 
 def _outlives_patient(gateway: Gateway, alias: bytes) -> bool:
-    """Returns whether the record `alias` still exists although its Patient has been erased. An
-    import writes such a record to give an already known Patient another client-assigned id."""
+    """Returns whether `alias`, a record that an import wrote to give a known Patient another
+    client-assigned id, still exists although that Patient has been erased."""
     state = decoded(gateway.submitter.backend.store.state)
     owners = same_person(state, owner_of(alias))
     patients = (record for each in owners for record, _ in gateway.vault.patients_of(each))
@@ -250,7 +250,7 @@ def _target_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
 
 
 def _is_from_elsewhere(entry: Entry, base: str) -> bool:
-    """Returns whether the entry's `fullUrl` is on another server (FHIR R4 §2.36.4.1)."""
+    """Returns whether a bundle entry's `fullUrl` is outside this server's URL, `base`."""
     url = entry.full_url or ""
     return "://" in url and not url.startswith(f"{base}/")
 

@@ -27,7 +27,7 @@ _Found = Mapping[Lookup, Sequence[str]]
 
 
 class _Unresolved(Exception):  # noqa: N818 - internal control flow
-    """A condition names an entry whose own condition has not been searched yet."""
+    """Raised if a search refers to a bundle entry whose own conditional search has not run yet."""
 
 
 async def match_entries(
@@ -75,7 +75,8 @@ async def match_entries(
 
 
 def _stored_target(entry: Entry, found: _Found, people: People) -> str:
-    """Returns the `Type/id` by which stored resources refer to the resource of `entry`."""
+    """Returns the `Type/id` of the stored resource that a bundle entry matches, or an unused id if
+    there is none. `found` has the results of the conditional searches that have run so far."""
     request = entry.request
     assert request is not None, "a validated bundle entry must have a request"
     fhir_id, query = request.id, request.if_none_exist or request.query
@@ -109,7 +110,7 @@ def with_ids(search: Lookup, names: EntryNames, target: Callable[[str], str | No
 
 
 def _target_types(resource_type: str, name: str) -> set[str]:
-    """Returns the types that the parameter `name` can refer to, if it is a reference."""
+    """Returns the resource types that the search parameter `name` can point to, if any."""
     *chain, last = _LINK.split(name)
     stem, _, modifier = last.partition(":")
     types = (resource_type,) if resource_type in TYPES and not chain else TYPES

@@ -135,7 +135,8 @@ class OmittedRecords:
 
 
 class Caller(Protocol):
-    """The party that `TransactionWriter` writes for: a request, or the HL7 v2 intake."""
+    """The source of a write, as `TransactionWriter` sees it: a FHIR request or an HL7 v2
+    message."""
 
     @property
     def gateway(self) -> Gateway: ...
@@ -196,7 +197,7 @@ class RequestContext:
 
     @property
     def source(self) -> str:
-        """The `meta.source` of the resources that this request writes."""
+        """The URI that names the caller as the author, in `meta.source` of written resources."""
         return source_of(self.gateway.submitter.member, self.requester.principal)
 
     @property
@@ -229,8 +230,8 @@ class RequestContext:
         return replace(self.fresh(), call=replace(self.call, arguments=arguments), entry=entry)
 
     def fresh(self) -> "RequestContext":
-        """Returns a copy of this context with its own list of omitted records, for one batch
-        entry."""
+        """Returns a copy of this context that has not yet noted any unreadable records (`omitted`),
+        so that one batch entry's warnings do not appear in another's."""
         return replace(self, omitted=OmittedRecords())
 
     async def in_thread(self, work: Callable[[], T]) -> T:
@@ -246,7 +247,8 @@ class RequestContext:
     async def read(
         self, versions: Sequence[tuple[bytes, int | None]]
     ) -> Sequence[Opened | ReadError]:
-        """Authorizes, logs and decrypts each (record, version), with None for the latest."""
+        """Authorizes, logs and decrypts each (record id, version number) in `versions`. A version
+        number of None means the latest."""
         return await self.gateway.reader.versions(self.requester, versions)
 
     async def pseudonyms(self, patients: Collection[bytes]) -> tuple[bytes, ...]:
@@ -296,8 +298,9 @@ class RequestContext:
 
     @contextmanager
     def view(self, *, logged_only: bool = True) -> Iterator[View]:
-        """Opens the part of the record index that the caller may search. If some permissions are
-        not evaluated yet, the response will include a warning. Does blocking I/O."""
+        """Opens the part of the record index that the caller may search. With `logged_only`, this
+        is limited to `searchable`, the records for which an access has been logged. If some
+        permissions are not evaluated yet, the response will include a warning. Blocking."""
         only = self.searchable if logged_only else None
         with self.gateway.record_index.view(self.requester, only) as view:
             self.omitted.undecided |= view.row_filter.incomplete
@@ -307,9 +310,9 @@ class RequestContext:
             yield view.written_by(own, with_public=True) if self.omitted.unconfirmed else view
 
     def random_for(self, entry: Entry, owner: bytes = b"") -> Random:
-        """Returns the random source for the ids of what the bundle `entry` creates. If the request
-        has an idempotency key, repeating it yields the same ids, which the ledger accepts only
-        once."""
+        """Returns the random number generator for the ids of what the bundle `entry` creates. If
+        the request has an idempotency key, repeating it yields the same ids, which the ledger
+        accepts only once."""
         key = self.request.headers.get(IDEMPOTENCY_HEADER)
         if not key:
             return self.gateway.submitter.random
@@ -318,7 +321,7 @@ class RequestContext:
         return seeded(hmac.digest(self.gateway.vault.derive_for_ids(b"repeats"), named, "sha256"))
 
     def may_read(self, record: bytes) -> bool:
-        """Returns whether the access decision permits reading an existing `record`. Blocking."""
+        """Returns whether the caller is permitted to read the existing `record`. Blocking."""
         with self.gateway.reader.permissions_for(self.requester) as permissions:
             if permissions.hides(record):
                 return False
@@ -326,7 +329,8 @@ class RequestContext:
         return decision is None or decision.permit
 
     def permissions(self, state: StateReader) -> Permissions:
-        """Returns the caller's access decisions in `state`."""
+        """Returns an object that decides which records the caller may read, given the ledger
+        `state`."""
         submitter = self.gateway.submitter
         return Permissions(state, self.requester, submitter.member, submitter.next_block_ms())
 
@@ -370,7 +374,8 @@ class RequestContext:
         return await self.in_thread(lambda: parse(raw))
 
     async def resource(self, *types: str) -> Resource:
-        """Returns the resource in the body. Raises `FhirProblem` if its type is not in `types`."""
+        """Returns the resource in the request body. Raises `FhirProblem` (400) unless it has one of
+        the given resource types."""
         value = await self.body()
         if not isinstance(value, dict):
             raise problem(400, "fhir.not_a_resource", "expected a FHIR resource", "http.body")

@@ -175,7 +175,6 @@ def _place(found: Problem) -> str:
 
 
 def _with_expression(error: FhirProblem) -> FhirProblem:
-    """Returns `error` with `http.body` as the location of each issue that has none."""
     if all(each.expression for each in error.issues):
         return error
     issues = (

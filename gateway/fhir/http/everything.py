@@ -56,8 +56,8 @@ _CARE_DATES: Final = (
 
 @dataclass(frozen=True, slots=True)
 class _Parameters:
-    """The parsed parameters of `$everything`. `outside` is a date search value that matches the
-    records outside the requested date range, which are excluded."""
+    """The parsed parameters of `$everything`. `outside` is a search value, such as `eb2024`, for
+    the dates outside the requested range. Records that match it are excluded."""
 
     owner: bytes
     since_ms: int | None

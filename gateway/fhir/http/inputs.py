@@ -82,7 +82,8 @@ class Inputs:
         return open_position(self.values[PAGE], *self._binding()) if PAGE in self.values else None
 
     def links(self, following: Position | None) -> list[Value]:
-        """Returns the Bundle's `self` link, plus a `next` link if given the cursor `following`."""
+        """Returns the paging links of the result Bundle: `self`, and `next` if there is a next
+        page. `following` is the position at which that page starts."""
         pages = {"self": self.values.get(PAGE)}
         if following is not None:
             pages["next"] = seal_position(following, *self._binding())

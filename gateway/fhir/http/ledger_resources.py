@@ -149,8 +149,8 @@ class _ResourceBuilder:
         return is_known and self._without_restricted(access, entry) is not None
 
     def _without_restricted(self, access: bytes, entry: AccessEntry) -> AccessEntry | None:
-        """Returns an access without the restricted records that are hidden from the requester, or
-        None if nothing remains. Privacy officers must be able to review every access."""
+        """Returns an access log entry without the restricted records that are hidden from the
+        requester, or None if no record remains. Privacy officers get the whole entry."""
         if self._is_auditing:
             return entry
         if entry.records:
@@ -683,8 +683,8 @@ def _visible_records(context: RequestContext, owner: bytes) -> tuple[bytes, ...]
 
 
 def _provenances(context: RequestContext, records: Sequence[bytes]) -> list[_Candidate]:
-    """Returns the Provenance of the visible, indexed `records`. Receipts are omitted here and added
-    only for the results on a page."""
+    """Returns a Provenance for each version of those `records` that are indexed and visible.
+    Transaction receipts are added later, only to the Provenances on the returned page."""
     found: list[_Candidate] = []
     with context.view() as view:
         builder = _ResourceBuilder(context, view.state, view)

@@ -125,8 +125,9 @@ class PatientEntries:
         return (*holders, *sent)
 
     def duplicate_of(self, entry: Entry) -> tuple[str, bool] | None:
-        """Looks for a stored Patient that a bundle entry duplicates, in the category that the entry
-        would be stored in. Returns its id and whether the caller may update it, or None."""
+        """Looks for a stored Patient resource that describes the same person as a bundle entry, in
+        the category that the entry would go to. Returns its id and whether the entry may replace
+        it, or None if there is none."""
         person = self._people[entry.index]
         try:
             records = self._gateway.known_patients.records_of(person)
@@ -253,8 +254,8 @@ class PatientEntries:
             raise _conflict(entry, AnotherPerson(("identifier",)), *_MATCHED_ANOTHER)
 
     def _check_bundle_agrees(self, entry: Entry, record: bytes) -> None:
-        """Raises `FhirProblem` (409) if two people in the bundle match one stored Patient,
-        which is possible if it has few details."""
+        """Raises `FhirProblem` (409) if the Patient in `entry` and a different person earlier in
+        the bundle both match the stored Patient `record`, as can happen if it has few details."""
         person, earlier = self._people[entry.index], self._matched.setdefault(record, set())
         if differing := contradictions(person, *earlier):
             raise _conflict(entry, AnotherPerson(differing), *_KNOWN_NUMBER)

@@ -186,13 +186,14 @@ def is_lookup(query: Query) -> bool:
 
 
 def is_unlogged(context: RequestContext, query: Query) -> bool:
-    """Returns whether the result of `query` can depend on patients whose access is not logged, even
-    after the accesses to the patients whom it names have been logged."""
+    """Returns whether `query` can reach patients whom it does not name, and for whom no access is
+    therefore logged. This is true of Patient lookups and of searches by a service."""
     return context.searchable is None or is_lookup(query)
 
 
 def may_search(context: RequestContext, view: View, query: Query) -> bool:
-    """Returns whether the caller is a service, or `query` names a patient."""
+    """Returns whether the caller may run `query`. Only services may search without naming a
+    patient."""
     return not _is_person(context) or _names_patient(view.state, query)
 
 
@@ -297,7 +298,8 @@ def _is_by_id(wanted: Filter) -> bool:
 
 
 def _filters(resource_type: str, criterion: Criterion) -> Iterator[tuple[str, Filter]]:
-    """Yields the last condition of each chained search in `criterion`, with its resource type."""
+    """Yields (resource type, filter) for each simple filter in `criterion`, following chained
+    searches and `_has` to their ends."""
     match criterion:
         case Filter():
             yield resource_type, criterion
@@ -313,8 +315,8 @@ def _filters(resource_type: str, criterion: Criterion) -> Iterator[tuple[str, Fi
 
 
 def _relevant_branches(chain: Chain) -> list[tuple[str, Criterion]]:
-    """Returns a chained search's (target type, criterion) pairs. For a reference to the resource's
-    patient, only the Patient type is considered."""
+    """Returns the (target type, criterion) pairs of a chained search. If the chain follows the
+    reference to a resource's patient, returns only the pair for Patient."""
     return [
         each for each in chain.branches if each[0] == "Patient" or not chain.parameter.compartment
     ]

@@ -77,12 +77,10 @@ class StoredRecords:
                     yield record, each.version
 
     def followers_of(self, records: Collection[bytes]) -> Iterator[tuple[bytes, bytes]]:
-        """Yields (follower, record) for each stored resource that must move to the restricted
-        category along with one of `records`.
-
-        Followers are the Binaries whose securityContext is the record, and the Provenances and
-        AuditEvents about it. One whose references are only partly indexed counts as well.
-        """
+        """Yields (follower, record) for each stored resource that must become restricted along with
+        one of `records`: a Binary whose securityContext is the record, or a Provenance or
+        AuditEvent about it. A resource with too many references to index counts too, because it may
+        be one."""
         owners = {one for each in records for one in same_person(self.state, owner_of(each))}
         siblings = [it for each in owners for it, _ in RECORD.scan(self.state, each)]
         for kind, name in _FOLLOWERS:

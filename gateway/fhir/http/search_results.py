@@ -55,8 +55,8 @@ class Scope:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Page:
-    """A page of decrypted search results. `denials` has a reason for each patient left out
-    entirely."""
+    """A page of decrypted search results. `denials` has the access decision for each patient in the
+    search none of whose records the caller may read."""
 
     found: SearchResult
     opened: Mapping[bytes, Opened]
@@ -287,9 +287,10 @@ async def read_page(
 async def match_conditions(
     context: RequestContext, conditions: Sequence[Lookup]
 ) -> dict[Lookup, tuple[str, ...]]:
-    """Runs each search in `conditions` as the caller, and returns at most two matching ids for
-    each. A Patient who was merged into another counts only if nothing else matches. Only this
-    organization's records match, so that another member cannot redirect or suppress a write."""
+    """Runs the searches of conditional requests (`conditions`) as the caller, and returns at most
+    two matching ids for each. A Patient who was merged into another counts only if nothing else
+    matches. Only this organization's records match, so that another member cannot redirect or
+    suppress a write."""
     if not conditions:
         return {}
     # Other conditional writes are waiting, so do not queue behind the caller's own searches.

@@ -91,9 +91,10 @@ class TransactionWriter:
     def __init__(
         self, context: Caller, entries: Sequence[Entry], mark: GatewayMark | None = None
     ) -> None:
-        """`mark` is a ledger action that records the acceptance of an HL7 v2 message. It is
-        committed even if the entries change nothing. It is left out if a new resource turns out to
-        be stored already, because the caller then has to start over."""
+        """Prepares to write the bundle `entries`. `mark`, if given, is a ledger action that records
+        the acceptance of an HL7 v2 message. It is committed even if the entries change nothing, but
+        not if a new resource turns out to be stored already, because the caller must then start
+        over."""
         self._mark = mark
         self._exchange = context
         self._gateway = context.gateway
@@ -107,7 +108,7 @@ class TransactionWriter:
 
     @property
     def _request(self) -> RequestContext:
-        """The FHIR request, which is needed only for conditions and access requests."""
+        """The HTTP request being served. The HL7 v2 intake has none, and must not use this."""
         assert isinstance(self._exchange, RequestContext), "this entry must come from a request"
         return self._exchange
 
@@ -174,8 +175,9 @@ class TransactionWriter:
             _reject_unknown([it for it in wanted if (it.type, it.id, it.version) not in kept])
 
     async def _with_citation(self, change: _Change) -> _Change:
-        """Keeps the patient's response with a CarePlan whose update changes only its metadata. The
-        comparison is authorized and logged as a read."""
+        """Returns `change`, adjusted so that the patient's response to a CarePlan survives an
+        update of only its metadata. Reading the stored plan for comparison is authorized and
+        logged."""
         if (change.step.type, change.step.action) != ("CarePlan", "update"):
             return change
         gateway, context = self._gateway, self._exchange
@@ -361,7 +363,8 @@ class TransactionWriter:
     def _revision(
         self, state: DecodedState, step: Step, chosen: Mapping[bytes, bytes | None]
     ) -> _Change | None:
-        """Returns the change for an update or delete, or None if the record is already deleted."""
+        """Returns the new record version that an update or delete `step` writes, or None if the
+        step deletes an already deleted record. `chosen` maps record ids to their new categories."""
         record, entry = self._existing_record(state, step)
         if entry.retracted:
             if step.action == "update":
@@ -447,9 +450,10 @@ class TransactionWriter:
         *,
         is_guarded: bool,
     ) -> dict[int, StepResult]:
-        """Commits `changes`, the access requests in `drafts` and `mark` as one ledger transaction,
-        and returns the results by entry index. `is_guarded` means that a retried request would look
-        these records up, so the transaction is tracked as a pending write until it settles."""
+        """Commits `changes`, the access requests in `drafts` and the HL7 v2 message `mark` as one
+        ledger transaction, and returns the results by entry index. `is_guarded` means that a retry
+        of the request would search for these records, so the gateway tracks the transaction until
+        its outcome is known."""
         if not changes and not drafts and mark is None:
             return {}
         gateway = self._gateway
@@ -532,7 +536,8 @@ class TransactionWriter:
 
 
 def _check_put_creates(steps: Sequence[Step]) -> None:
-    """Rejects PUTs of new resources that have If-Match or duplicate a stored resource."""
+    """Raises `FhirProblem` if a PUT with an unused client-assigned id has an If-Match header, or
+    describes a patient who is already stored under another id."""
     known = []
     for step in steps:
         request, place = step.entry.request, step.entry.request_expression

@@ -101,7 +101,8 @@ def _of_json(stream: BufferedIOBase, name: str) -> Iterator[Item]:
 
 
 def _is_container(value: Parsed) -> TypeGuard[dict[str, Value]]:
-    """Returns whether `value` is a Bundle that only carries resources, unlike a document."""
+    """Returns whether `value` is a Bundle whose entries are imported one by one. A document Bundle
+    is instead imported as a single resource."""
     return (
         isinstance(value, dict)
         and value.get("resourceType") == "Bundle"

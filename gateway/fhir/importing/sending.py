@@ -101,7 +101,8 @@ class Sender:
                 tasks.create_task(work())
 
     def _groups(self) -> Iterator[list[str]]:
-        """Yields batches of patients that fit into one transaction. A large patient goes alone."""
+        """Yields lists of patients whose resources together fit into one transaction. A patient
+        with more resources than that is yielded alone."""
         owners = [ORGANIZATION]
         # On a test network, each new patient's demo wallet approves the transaction.
         while found := self._spool.run(_NEXT_OWNERS, owners[-1], APPROVALS_MAX):
@@ -155,7 +156,8 @@ class Sender:
                 self._fail(row, cycle, code, f"{code}{where}: {issue['details']['text']}")
 
     async def _commit(self, rows: list[Row], known: set[str]) -> list[Any]:
-        """Posts one transaction. Returns the issues if the gateway rejects it."""
+        """Posts `rows` as one FHIR transaction, and returns the issues if the gateway rejects it.
+        `known` names the Patients among them that the gateway already has under another id."""
         entries = [self._entry(each, is_known=each.name in known) for each in rows]
         entries += [_alias(each) for each in rows if each.name in known]
         body = compact({"resourceType": "Bundle", "type": "transaction", "entry": entries})

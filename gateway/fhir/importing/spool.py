@@ -353,7 +353,8 @@ class Spool:
 
 
 def _pointers(resource: Resource) -> Iterator[tuple[Resource, str]]:
-    """Yields (object, key) for each reference and each URL that may name a Binary."""
+    """Yields (JSON object, field name) for each reference in `resource`, and for each `url` field
+    that may point to a Binary."""
     pending: list[Value] = [resource]
     for value in pending:
         if type(value) is dict and value.get("resourceType") != "Bundle":
@@ -371,8 +372,8 @@ def _plain(reference: str) -> str:
 
 
 def _subjects(resource: Resource) -> Iterator[str]:
-    """Yields the references that may name the resource's patient. A reference by patient number
-    gets the prefix `~`, because the gateway can resolve it only after that Patient is imported."""
+    """Yields the references that may name the resource's patient. A reference by search or by
+    patient number gets the prefix `~`, to mark that its Patient must be imported first."""
     for _, each, is_subject in mentions(resource):
         if isinstance(text := each.get("reference"), str):
             yield f"~{text}" if text.startswith("Patient?") else text
@@ -385,7 +386,7 @@ def _by_identifier(kind: str, identifier: Resource) -> str:
 
 
 def _with_labels(resource: Resource, bundle_meta: Value) -> Resource:
-    """Returns a patient's resource with the security labels of its Bundle."""
+    """Adds the security labels of the enclosing Bundle to `resource`, if it is about a patient."""
     labels = [each for _, each in objects_at({"meta": bundle_meta}, ("meta.security",))]
     if not labels or (resource["resourceType"] in SHAREABLE_TYPES and not any(subjects(resource))):
         return resource

@@ -76,7 +76,8 @@ class Conditions:
         self._named: dict[str, list[tuple[int, str]]] = {}
 
     def condition_for(self, resource_type: str, criterion: Criterion, number: str) -> str:
-        """Returns an SQL condition for `criterion` on the resource whose row id is in `number`."""
+        """Returns an SQL condition that is true if a resource matches `criterion`. `number` is the
+        SQL expression for that resource's row id."""
         match criterion:
             case Missing(parameter=parameter, absent=absent):
                 place = places(resource_type)[parameter.name]
@@ -374,8 +375,8 @@ def _union_all(selects: tuple[str, ...]) -> str:
 
 
 def _updated(wanted: DateOperand, number: str) -> str:
-    """Returns the SQL condition for `_lastUpdated`. Row ids start with a timestamp, so this is a
-    range on the id column named by `number`."""
+    """Returns the SQL condition for a `_lastUpdated` search. Row ids start with a timestamp, so it
+    compares `number`, the SQL expression for the row id, with the range `wanted`."""
     low, high = map(first_id, wanted.range)
     match wanted.prefix:
         case "eq" | "ap":

@@ -57,8 +57,8 @@ class PastVersion(NamedTuple):
 
 
 class Index:
-    """The FHIR search index of one organization. `keyed` replaces the function that hashes stored
-    values."""
+    """The FHIR search index of one organization. It stores codes and references as keyed hashes.
+    `keyed`, if given, computes them instead of the database's own hash function."""
 
     def __init__(self, database: Database, organization: bytes, keyed: Hash | None = None) -> None:
         database.declare(SCHEMA)
@@ -95,9 +95,8 @@ class Index:
         return [record for (record,) in rows.all(select, (*suffixes, self._organization))]
 
     def with_identifier(self, rows: Rows, probe: Entry, owner: bytes) -> list[bytes]:
-        """Returns this organization's records with the same resource type and identifier as the
-        index entry `probe`, which must have exactly one. Only record ids that start with `owner`
-        count."""
+        """Returns this organization's records that have the resource type and the single identifier
+        in `probe`, a set of search values. Only records of `owner` count, or all if it is empty."""
         ((system, value),) = probe.tokens["identifier"]
         term = (self.keys.value(probe.type, "identifier", value), self.keys.word(system))
         found = rows.all(
@@ -140,10 +139,8 @@ class Index:
         return self.database.keys.seal(packed, _SEALED) if is_clear else packed
 
     def add(self, rows: Rows, listings: Iterable[SearchItem], groups: Mapping[Group, int]) -> None:
-        """Indexes the given record versions, replacing older ones.
-
-        `groups` maps each item's (owner, category, author) to its permission group.
-        """
+        """Indexes the record versions in `listings`, replacing older ones. `groups` maps each
+        record's (owner, category, author) to its permission group."""
         latest, stamp = {each.record: each for each in listings}, next_stamp(rows)
         for known in self.known(rows, list(latest)).values():
             self._delete(rows, known)
@@ -190,7 +187,8 @@ class Index:
         return dict(sorted(numbered.items()))
 
     def withdraw(self, rows: Rows, known: IndexedRecord) -> None:
-        """Removes a record from search results, but remembers that it was indexed."""
+        """Removes the record `known` from search results. Its main row stays, to show that the
+        record was indexed."""
         if not known.searchable:
             return
         rows.many("DELETE FROM terms WHERE key = ? AND id = ?", self._terms(rows, known.id))
@@ -233,7 +231,8 @@ class Index:
         rows.run(delete, (owner, category))
 
     def regroup(self, rows: Rows, owner: bytes, category: bytes, author: bytes, grp: int) -> None:
-        """Changes the permission group of the indexed records of one owner, category and author."""
+        """Moves the indexed records of one owner, category and author to the permission group
+        `grp`."""
         found = rows.all(
             "SELECT id, has FROM resource WHERE record BETWEEN ? AND ? AND category = ?"
             " AND author = ? AND grp <> ?",
@@ -251,9 +250,9 @@ class Index:
     def relink(
         self, rows: Rows, owner: bytes, persons: Sequence[bytes], aliases: Iterable[bytes]
     ) -> None:
-        """Makes the Patient resources of `owner` the target of references to the other pseudonyms
-        in `persons` and to the Patient ids in `aliases`. Chained searches, `_has` and includes then
-        work across merges and joins."""
+        """Makes references to a person's other pseudonyms (`persons`) and former Patient ids
+        (`aliases`) lead to the Patient resources of the pseudonym `owner`. Chained searches, `_has`
+        and includes then work across merges and joins."""
         others = [self.keys.compartment(each) for each in persons if each != owner]
         others += [self.keys.literal("Patient", each.hex()) for each in aliases if each != owner]
         select = "SELECT id, grp FROM names WHERE key = ? AND merged = 0"

@@ -107,7 +107,7 @@ class Matches:
 
     @property
     def references(self) -> set[int]:
-        """The index hashes that the query's reference parameters were resolved to."""
+        """The hashes under which the index lists the targets of the references in this search."""
         return self._conditions.references
 
     def newest_ms(self) -> int:
@@ -129,8 +129,8 @@ class Matches:
 
     @property
     def _offset(self) -> int:
-        """How many matches to skip, if the previous page's last match is gone and cannot mark the
-        position."""
+        """How many matches to skip to reach this page. It is used if the previous page's last
+        resource no longer matches, and so cannot mark the position."""
         return 0 if self._position is None else self._position.offset - 1
 
     def _walk(self, count: int, after: int | None, *, descending: bool) -> list[int]:
@@ -158,7 +158,8 @@ class Matches:
         return [each for (each,) in found]
 
     def _with_keys(self, only: int | None = None) -> str:
-        """Returns SQL that selects the matches with their sort keys, or `only` the given row."""
+        """Returns SQL that selects each match's row id and sort keys, or just those of row
+        `only`."""
         selects = []
         for resource_type, (select, number) in self._whole.items():
             keys = ", ".join(
@@ -188,7 +189,8 @@ class Matches:
         return f"(SELECT {value} WHERE id = found.id AND param + 0 = {param}{only})"
 
     def _beyond(self, after: int, values: Sequence[int | str | None]) -> str:
-        """Returns the SQL condition for rows that sort after the previous page's last match."""
+        """Returns the SQL condition for rows that sort after the previous page's last match, whose
+        row id is `after` and whose sort keys are `values`."""
         condition = f"id < {after}"
         for place, value in reversed(list(enumerate(values))):
             key = f"k{place}"

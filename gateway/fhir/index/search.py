@@ -51,9 +51,9 @@ _CHECKSUM: Final = f"COALESCE(sum((id >> {TIME_SHIFT}) & {_SUMMED_BITS}), 0)"
 
 
 class Compartment(NamedTuple):
-    """A selection of the records of `owners`. `since_ms` excludes those last updated earlier, and
-    `without` those that match the criterion for their type. `types`, if given, and `allows`
-    restrict the types."""
+    """The records to list for one person, whose pseudonyms are `owners`. Records last updated
+    before `since_ms` are left out, as are those that match their type's criterion in `without`. A
+    record's type must be in `types`, if any are given, and pass the function `allows`."""
 
     owners: Sequence[bytes]
     since_ms: int | None = None
@@ -108,8 +108,8 @@ class Search:
         return SearchResult(records, total, included, truncated, following, changed)
 
     def _stamp(self, position: Position | None, *, changed: bool) -> int:
-        """Returns the change number (see `stamps`) for the next page's cursor. If the results have
-        `changed`, the old number is kept, so that later pages also warn about the change."""
+        """Returns the index change number to put in the next page's cursor, normally the latest. If
+        the results have `changed`, keeps the one in `position`, so that later pages also warn."""
         return position.stamp if position is not None and changed else latest_stamp(self._rows)
 
     def _has_gained(self, query: Query, position: Position) -> bool:
@@ -257,9 +257,9 @@ def _time(number: int) -> int:
 
 
 def _counted(sql: Statements, matches: Matches) -> tuple[int, int]:
-    """Returns the number of matches, and a checksum by which later pages detect a change in them.
-    With more than `TOTAL_MAX` matches, the checksum covers only the targets of the query's
-    references."""
+    """Returns the number of search matches, and a checksum by which later pages detect a change in
+    them. Counting stops just past `TOTAL_MAX`. The checksum then covers only what the search's
+    reference parameters resolve to."""
     limited = f"({matches.select} LIMIT {TOTAL_MAX + 1}) counted"
     ((count, checksum),) = sql.all(f"SELECT count(*), {_CHECKSUM} FROM {limited}")
     if count > TOTAL_MAX:
@@ -319,7 +319,8 @@ def _resources(sql: Statements, numbers: Sequence[int]) -> list[_Resource]:
 def _newest(
     sql: Statements, versions: str, resource_type: str, count: int
 ) -> list[tuple[int, Version]]:
-    """Returns the time and number of the `count` newest versions in the subquery `versions`."""
+    """Returns (time in Unix ms, version) for the `count` newest record versions in `versions`,
+    which is the SQL of a FROM and WHERE clause."""
     newest = sql.all(f"SELECT id FROM {versions} ORDER BY id DESC LIMIT {count}")
     if not newest:
         return []

@@ -81,7 +81,8 @@ class Statements:
         return f"t{self._parts}"
 
     def spend(self, parts: int) -> None:
-        """Adds `parts` to the query's complexity. Raises `SearchProblem` above `PARTS_MAX`."""
+        """Counts `parts` more values or chained parameters toward the search's complexity limit.
+        Raises `SearchProblem` once the total exceeds `PARTS_MAX`."""
         self._parts += parts
         if self._parts > PARTS_MAX:
             cause = (

@@ -130,8 +130,8 @@ class Keys:
         self._hash = keyed
 
     def place(self, record: bytes, updated_ms: int) -> int:
-        """Returns the row id to try first for a record version. It may collide with another
-        record's."""
+        """Returns the preferred row id for the version of `record` written at `updated_ms`. Another
+        record may already have that id."""
         return first_id(updated_ms) | self._hash("place", record) >> (63 - TIME_SHIFT)
 
     def type(self, resource_type: str) -> int:
@@ -174,8 +174,8 @@ class Keys:
         return self._hash("id", name)
 
     def chosen(self, resource_type: str, own_id: str, owner: bytes, author: bytes) -> int:
-        """Returns the hash of a resource id that its author assigned. The type is `""` for a
-        UUID."""
+        """Returns the index hash for finding a resource of `owner` by `own_id`, the id that its
+        `author` gave it. `resource_type` is `""` if that id is a UUID."""
         return self._hash("chosen", resource_type, own_id, owner, author)
 
 
@@ -217,14 +217,14 @@ def sortable(number: Decimal) -> str:
 
 @lru_cache(maxsize=256)
 def places(resource_type: str) -> Mapping[str, int]:
-    """Maps each search parameter of a resource type to its position, from 1, in the digit string
-    that records which parameters have a value."""
+    """Numbers the search parameters of a resource type alphabetically, from 1. The number is the
+    parameter's position in the string of digits that `has` returns."""
     return {name: place for place, name in enumerate(sorted(parameters_of(resource_type)), 1)}
 
 
 def has(entry: Entry) -> str:
-    """Returns a digit for each search parameter of the resource's type: `1` if it has a value, else
-    `0`."""
+    """Returns a string with one digit for each search parameter of a resource's type: `1` if the
+    resource's search values (`entry`) include that parameter, and otherwise `0`."""
     present = entry.present()
     return "".join(["1" if name in present else "0" for name in places(entry.type)])
 
@@ -340,7 +340,8 @@ def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
 
 
 def _is_assigned(name: str, resource: Indexed) -> bool:
-    """Returns whether the id `name` was assigned by a gateway, not by the resource's author."""
+    """Returns whether the FHIR id `name` was assigned by a gateway and not chosen by an author.
+    Such an id starts with the ID of the owner or author of `resource`."""
     return name.startswith((resource.record[:OWNER_BYTES].hex(), resource.author.hex()))
 
 

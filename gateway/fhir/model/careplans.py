@@ -23,7 +23,8 @@ _DOCUMENT: Final = "document"
 def with_answer(
     resource: Resource, plan: bytes, entry: CarePlanEntry, answered_by: Party | None
 ) -> Resource:
-    """Adds the plan's ledger id and version to a CarePlan, and the patient's response, if any."""
+    """Returns the CarePlan `resource` with an extension for its ledger `entry`: the ledger id
+    `plan`, the version, and the patient's response, if any."""
     parts = [
         part("plan", valueId=case_id(plan)),
         part("version", valuePositiveInt=Number(str(entry.version))),
@@ -45,8 +46,8 @@ def with_citation(resource: Resource, document: bytes) -> Resource:
 
 
 def citations(resource: Resource) -> set[str]:
-    """Returns the hashes, in hex, that a stored CarePlan carries to identify its earlier encryption
-    on the ledger (see `with_citation`). The set is usually empty."""
+    """Returns the hashes, in hex, that `with_citation` has added to a CarePlan. They tie it to the
+    patient's response on the ledger after it is encrypted again. Most plans have none."""
     return {
         str(inner.get("valueString"))
         for _, outer in objects_at(resource, ("extension",))

@@ -62,7 +62,8 @@ class Stored(Protocol):
 
 
 def tagged_category(owner: bytes, resource: Resource) -> bytes | None:
-    """Returns the category that the author chose with a tag, which has its name or hex id."""
+    """Returns the id of the category that a `meta.tag` of `resource` selects by name or by hex id,
+    or None if there is no such tag."""
     found = (derived_categories(owner).get(code, to_pseudonym(code)) for code in _tags(resource))
     return next(filter(None, found), None)
 
@@ -73,8 +74,9 @@ def _tags(resource: Resource) -> list[str]:
 
 
 def parts_of(content: bytes) -> dict[bytes, str]:
-    """Returns the type of each Binary and Medication that a resource's JSON mentions, by record id.
-    It matches text, because a link can use any of the server's host names or be in a narrative."""
+    """Maps the record id of each Binary and Medication that the JSON `content` mentions to its
+    type. It searches the raw text, because a link can use any of the server's host names or be in a
+    narrative."""
     if any(f'"{each}"'.encode() in content for each in TRAILS):
         with suppress(InvalidMessage):
             if isinstance(it := parse(content), dict) and str(it.get("resourceType")) in TRAILS:
@@ -200,7 +202,8 @@ def _codes(resource: Resource | None) -> set[str]:
 
 
 def _records(resource: Resource | None, element: str) -> Iterator[bytes]:
-    """Yields the records that `element` refers to, except Patients and those on other servers."""
+    """Yields the ids of this server's non-Patient records that `element` of `resource` refers
+    to."""
     for _, each in objects_at(resource or {}, (element,)):
         local = relative(str(each.get("reference")))
         if local is not None and local[0] != "Patient" and (record := to_record(local[1])):

@@ -219,7 +219,7 @@ class _ConsentReader:
             raise FhirProblem(422, *self._issues)
 
     def expect_status(self, *expected: str) -> None:
-        """Raises `FhirProblem` (422) unless the Consent's status is one of `expected`."""
+        """Raises `FhirProblem` (422) unless the Consent has one of the given statuses."""
         if self._resource.get("status") not in expected:
             raise problem(
                 422,

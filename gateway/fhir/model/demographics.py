@@ -83,8 +83,8 @@ def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | No
 
 
 def contradictions(one: Demographics, *others: Demographics) -> tuple[str, ...]:
-    """Returns the details, such as `birthDate`, in which two people differ. `others` are all
-    Patient resources of the second person, because each of them may lack some details."""
+    """Returns the details, such as `birthDate`, in which the person `one` differs from a second
+    person. That person is described by all further arguments, each of which may lack details."""
 
     def differs(detail: str) -> bool:
         ours = one.values(detail)
@@ -130,8 +130,8 @@ def says_less(current: Demographics, new: Demographics, systems: Collection[str]
 
 
 def _implies(detail: str, precise: Collection[str], vague: Collection[str]) -> bool:
-    """Returns whether any `precise` value equals a `vague` one. For birth dates and given names, it
-    is enough to start with one."""
+    """Returns whether a value in `precise` confirms one in `vague` for a `detail` such as
+    `birthDate`. They must be equal, but a birth date or given name also confirms its prefixes."""
     if detail in {"birthDate", "name.given"}:
         return any(each.startswith(tuple(vague)) for each in precise)
     return not set(precise).isdisjoint(vague)
@@ -171,12 +171,10 @@ def issued_by(numbers: Iterable[str], systems: Collection[str]) -> frozenset[str
 def identity_conflicts(
     current: Demographics, new: Demographics, systems: Collection[str], *, changes_max: int
 ) -> tuple[str, ...]:
-    """Returns the Patient elements for which `new` may not replace `current`.
-
-    If both have patient numbers from `systems`, they must share one, even a former one. At most
-    `changes_max` details may change, and losing the last number counts as one. Of a person whose
-    family name, birth date and sex are known, some detail must remain.
-    """
+    """Returns the Patient elements whose change from `current` to `new` suggests another person, or
+    nothing if the update is plausible. If both have patient numbers from `systems`, they must share
+    one, even a former one. At most `changes_max` details may change, and losing the last number
+    counts as one. An update may never change all of the name, birth date and sex at once."""
     found = changes(current, new)
     before = issued_by(current.numbers, systems)
     if before and before.isdisjoint((*new.numbers, *new.former)):
@@ -206,7 +204,8 @@ def _number(identifier: dict[str, Value]) -> str | None:
 
 
 def _assigner(reference: Value) -> str:
-    """Returns the assigning organization's identifier, or else its display name."""
+    """Returns the identifier, or else the name, of the organization that issued a patient
+    number."""
     if not isinstance(reference, dict):
         return ""
     identifier = reference.get("identifier")

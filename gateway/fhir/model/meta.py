@@ -53,7 +53,8 @@ def with_origin(resource: Resource) -> Resource:
 
 
 def is_ledgers(resource: Resource) -> bool:
-    """Returns whether a resource claims to be built from the ledger, and so cannot be a record."""
+    """Returns whether `resource` looks like a Consent, AuditEvent or Provenance that the gateway
+    builds from the ledger. Clients may not store such a resource as a record."""
     return is_privacy_consent(resource) or any(
         resource.get("resourceType") == kind and each.get(name) == mark
         for kind, path, name, mark in _LEDGER_MARKS

@@ -106,7 +106,7 @@ def extension(name: str, **value: Value) -> Resource:
 
 
 def extensions(name: str, *parts: Resource) -> Resource:
-    """Returns a complex Medlock extension. Its parts have relative URLs (FHIR R4 §2.5.1.0)."""
+    """Returns the Medlock extension `name`, made of nested extensions that `part` has built."""
     return {"url": EXTENSION + name, "extension": list(parts)}
 
 

@@ -253,7 +253,7 @@ def from_denial(decision: Decision, *expression: str) -> FhirProblem:
 
 
 def from_denial_reason(why: Why, *expression: str) -> FhirProblem:
-    """Returns the FHIR error for a read that was denied for `reason`: 403, or 410 if erased."""
+    """Returns the FHIR error for a read denied for the reason `why`: 403, or 410 if erased."""
     if why == "scope.erased":
         return problem(410, why, WHY[why], *expression)
     return problem(403, f"access.denied.{why}", WHY[why], *expression, fix=_fix_for(why))

@@ -128,7 +128,8 @@ class People(Protocol):
 
 
 class Referent(NamedTuple):
-    """The target of a reference: a bundle `entry` index, or the owner id of a `stored` record."""
+    """The target of a reference: either a bundle entry, whose index is `entry`, or a stored record,
+    whose owner ID is `stored`."""
 
     type: str | None
     entry: int | None = None
@@ -348,7 +349,8 @@ class Ownership:
         return {self._person(self._owner(each)): each for each in map(_holder, holders)}
 
     def _follow_references(self) -> None:
-        """Gives each resource the same owner as the record that it refers to, transitively."""
+        """Gives each resource without an owner the owner of a record that it is about,
+        transitively."""
         waiting: defaultdict[int | None, list[int]] = defaultdict(list)
         ready = self._open()
         for index in ready:
@@ -387,8 +389,9 @@ class Ownership:
         self._follow_references()
 
     def _guess(self, index: int, only: Owner | None) -> None:
-        """Picks an owner for a resource that names no patient. This is the bundle's `only` patient
-        if there is one, or else the organization if the resource's type allows that."""
+        """Picks an owner for the bundle entry at `index`, which names no patient. This is `only`,
+        the bundle's single patient if it has one, or else the organization if the type allows
+        that."""
         entry = self._written[index]
         if self._evidence[index].unclear:
             raise _no_patient(entry.resource_expression)
@@ -459,7 +462,8 @@ class Ownership:
                 raise _matched_another(f"{entry.resource_expression}.{path}")
 
     def _is_bare_match(self, index: int | None) -> bool:
-        """Returns whether an entry's condition found a resource, and the entry names no patient."""
+        """Returns whether the bundle entry at `index` selected a stored resource by a search,
+        without itself saying which patient the resource is about."""
         if index not in self._stored or index not in self._evidence:
             return False
         request = self._written[index].request

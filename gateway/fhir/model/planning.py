@@ -117,7 +117,8 @@ class EntryNames:
         self.entries = unique | self.entries
 
     def find(self, reference: str, source: Entry) -> Entry | None:
-        """Returns the entry that `reference` means in the entry `source`, if any."""
+        """Returns the bundle entry that `reference`, found in the entry `source`, points to, if
+        any."""
         names = _candidate_names(reference, source)
         return next((self.entries[each] for each in names if each in self.entries), None)
 
@@ -210,7 +211,8 @@ class _Planning:
         return action, existing_id
 
     def one(self, resource_type: str, query: str, place: str) -> str | None:
-        """Returns the id that a conditional search found, or None. Records an error for several."""
+        """Returns the id that the conditional search `query` found, or None. If it found several,
+        also records an error at the FHIRPath `place`."""
         matches = self.found[Lookup(resource_type, query)]
         if len(matches) > 1:
             self.conflicts.append(_several(place))
@@ -362,8 +364,8 @@ class _Planning:
         return Step(entry, action, request.type, fhir_id, without_server_elements(written), owner)
 
     def replace(self, text: str, use: Use, path: str, source: Entry) -> Target | Issue | None:
-        """Returns what a reference, URI or link must be rewritten to, an issue, or None to keep
-        it."""
+        """Returns the new value for `text`, a reference, URI or link in the bundle entry `source`.
+        Returns an issue if it is invalid, or None if it stays as it is."""
         if use != "reference":
             name = split_suffix(text)[0]
             named = self.names.entries.get(name)

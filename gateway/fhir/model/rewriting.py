@@ -147,8 +147,8 @@ def split_suffix(text: str) -> tuple[str, str]:
 
 
 def by_table(targets: Mapping[str, Target], text: str) -> Target | None:
-    """Looks up the replacement for a URL in a table, keeping its `#` or `|` suffix. None if
-    absent."""
+    """Returns the replacement that `targets` has for the URL `text`, or None. A `#fragment` or
+    `|version` suffix is ignored in the lookup and kept in the result."""
     name, suffix = split_suffix(text)
     found = targets.get(name)
     return None if found is None else Target(found.text + suffix, found.type)

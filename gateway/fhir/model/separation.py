@@ -80,8 +80,9 @@ def _decide(
     known: Mapping[str | bytes, set[bool]],
     names: Callable[[StoredRecord], Iterable[str | bytes]],
 ) -> None:
-    """Assigns each record to one of the two people being separated, if all the identifiers that
-    `names` returns for it belong to that person."""
+    """Records in `sides` which of the two people being separated each record belongs to. `names`
+    returns a record's clues, such as its references, and `known` maps each clue to the people whom
+    it indicates. A record is decided only if its clues indicate exactly one person."""
     for each in records:
         found = {side for name in names(each) for side in known.get(name, ())}
         if len(found) == 1:

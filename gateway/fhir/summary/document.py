@@ -46,8 +46,9 @@ _NO_RESULTS: Final = ("vital-signs", "survey", "social-history", "activity")
 
 
 def _current_first(searches: Sequence[str], status: str, *past: str) -> tuple[str, ...]:
-    """Splits each of `searches` in two, by whether the parameter `status` has one of the `past`
-    values. Searches for current entries come first, so that a long history cannot displace them."""
+    """Splits each of `searches` into one for current entries and one for past entries, whose
+    `status` parameter has one of the remaining arguments as its value. Searches for current entries
+    come first, so that a long history cannot displace them."""
     parts = ("&".join(f"{status}:not={each}" for each in past), f"{status}={','.join(past)}")
     return tuple(f"{search}&{part}" for part in parts for search in searches)
 
@@ -107,9 +108,9 @@ _COLUMNS: Final = {
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Summary:
-    """The content of a patient summary. `resources` maps record ids to resources. `sections` has
-    each section's record ids, and its notes on what is missing. `pseudonyms` all belong to
-    `patient`."""
+    """The content of a patient summary. `patient` is the Patient resource, and `pseudonyms` are all
+    of that person's pseudonyms. `resources` maps record ids to resources. `sections` has each
+    section's record ids, and its notes on what is missing."""
 
     patient: Resource
     pseudonyms: Sequence[bytes]

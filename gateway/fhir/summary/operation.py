@@ -100,7 +100,8 @@ async def _patient(context: RequestContext) -> bytes:
 
 
 def _select(context: RequestContext, persons: Sequence[bytes]) -> tuple[list[bytes], _Selection]:
-    """Returns the person's Patient records, and each section's records and notes."""
+    """Searches the records of one person, whose pseudonyms are `persons`. Returns the ids of their
+    Patient records and, for each summary section, its record ids and notes on what is missing."""
     named = ("patient", ",".join(f"Patient/{each.hex()}" for each in persons))
     selected: _Selection = {each: ([], []) for each in SECTIONS}
     with context.view() as view:

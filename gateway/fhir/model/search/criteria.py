@@ -64,7 +64,8 @@ class Filter:
 
 @dataclass(frozen=True, slots=True)
 class Composite:
-    """Matches if all filters of one of the `alternatives` match (FHIR R4 §3.1.1.4.17)."""
+    """A search criterion on paired values, such as a code and a quantity (FHIR R4 §3.1.1.4.17). It
+    matches if all filters in one of the `alternatives` match."""
 
     parameter: Parameter
     alternatives: tuple[tuple[Filter, ...], ...]
@@ -116,8 +117,9 @@ class Include(NamedTuple):
 
 
 def by_number(wanted: Filter) -> Chain | None:
-    """Returns the chain `patient.identifier`, which a search by `patient:identifier` also tries.
-    Otherwise, a list by patient number would omit the records that refer to the Patient by id."""
+    """Converts a `patient:identifier=x` filter to the chained search `patient.identifier=x`, and
+    returns None for other filters. Searches try both, because the filter alone misses the records
+    that refer to their Patient by id."""
     if wanted.modifier != "identifier" or not wanted.parameter.compartment:
         return None
     number = Filter(parameters_of("Patient")["identifier"], "", wanted.operands)

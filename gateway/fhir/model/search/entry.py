@@ -56,5 +56,6 @@ _READ: Final = msgspec.msgpack.Decoder(Entry).decode
 
 
 def decode_trusted(raw: bytes) -> Entry:
-    """Decodes an entry that this gateway encoded, skipping the check for canonical form."""
+    """Decodes a resource's search values. It skips the check for canonical MessagePack, so `raw`
+    must come from this gateway's own index."""
     return _READ(memoryview(raw)[1:])

@@ -85,7 +85,8 @@ class Version(NamedTuple):
 
 
 class History(NamedTuple):
-    """One page of versions, newest first. `changed` means that earlier pages may lack one."""
+    """One page of record versions, newest first. `changed` warns that earlier pages may be missing
+    a version, because the index has changed since they were returned."""
 
     versions: tuple[Version, ...]
     next: Position | None

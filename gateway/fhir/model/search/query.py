@@ -295,8 +295,8 @@ class _Parser:
         return Filter(parameter, checked, tuple(resolved))
 
     def _resolve_aliases(self, parameter: Parameter, operand: Operand) -> list[Operand]:
-        """Resolves a client-assigned id in a reference. An untyped id may give one result per
-        type."""
+        """Replaces a client-assigned id in a reference search value (`operand`) with the ledger id.
+        An id without a resource type can match one resource of each type."""
         if not isinstance(operand, ReferenceOperand):
             return [operand]
         any_of = ("Patient",) if parameter.compartment else reference_types(parameter)
