@@ -46,8 +46,8 @@ _PUBLIC_FILES: Final = (
 
 
 class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The content of a backup. `files` is keyed by the paths below the node's directory,
-    `passphrase` opens the keys among them, and `entries` is the gateway's data by namespace."""
+    """The content of a backup. `files` is keyed by path within the node's directory, `passphrase`
+    decrypts the key files, and `entries` has the saved `EncryptedMap` contents by namespace."""
 
     time_ms: int
     files: dict[str, bytes]
@@ -79,7 +79,7 @@ def collect(directory: Directory, config: NodeConfig, time_ms: int) -> Backup:
 
 
 def configured_files(config: NodeConfig) -> list[Path]:
-    """Returns the files that the settings name, such as the API's TLS certificate."""
+    """Returns the existing files whose paths are in `config`, such as the API's TLS certificate."""
     values = (getattr(config, name) for name in SETTINGS)
     return [each for each in values if isinstance(each, Path) and each.is_file()]
 
@@ -119,10 +119,9 @@ def read_backup(path: Path, passphrase: bytes) -> Backup:
 
 
 def restore_files(directory: Directory, backup: Backup) -> NodeConfig:
-    """Fills an empty directory, and returns its configuration. After an error, it is empty again.
-
-    The directory has no vote record, so the node abstains until voting is safe.
-    """
+    """Writes the files in `backup` to the empty node `directory`, and returns the node's
+    configuration. After an error, the directory is empty again. No vote record is restored, so the
+    node abstains until voting is safe."""
     directory.create()
     try:
         set_aside(directory.path / GATEWAY_FOLDER, RealDisk())

@@ -42,7 +42,8 @@ class FailurePosition(Record, frozen=True):
 
 
 class _StoredFailure(Record, frozen=True):
-    """A failed action as stored. It counts against the quota of the transaction's `sender`."""
+    """A block consumer's failure on one action, as stored in the database. `sender` signed the
+    action's transaction. At the size limit, the sender with the most failures loses one."""
 
     place: FailurePosition
     sender: Annotated[bytes, Meta(max_length=32)]
@@ -87,8 +88,8 @@ class Failures:
             self._waiting.put(stored.sender, stored.place, _PendingRetry(stored.error, 1, 0.0))
 
     async def add(self, place: FailurePosition, sender: bytes, error: str) -> None:
-        """Durably records a failure of the action at the chain position `place` and doubles its
-        retry delay."""
+        """Durably records that a block consumer failed on the action at the chain position `place`,
+        and schedules a retry. The delay doubles with each failure."""
         known = self._waiting.get(sender, place)
         if known is None or known.error != error:
             raw = _STORED.encode(_StoredFailure(place, sender, error))
@@ -104,8 +105,7 @@ class Failures:
             await self._remove_dropped()
 
     async def _remove_dropped(self) -> None:
-        """Deletes from the database the failed actions that were evicted from the in-memory
-        table."""
+        """Deletes from the database the failures that were dropped from memory to make room."""
         stored = dict(await run_with_retries(self._backend, self._storage.items))
         kept = {_POSITION.encode(place) for _, place, _ in self._all()}
         for name in stored.keys() - kept:
@@ -119,8 +119,8 @@ class Failures:
         self._waiting.pop(sender, place)
 
     def next(self, consumer: str) -> tuple[float, FailurePosition, bytes] | None:
-        """Returns the due time, position and sender of the failed action that `consumer` retries
-        next."""
+        """Returns the failed action that `consumer` must retry next, or None. The result has the
+        event loop time of the retry, the action's position on the chain, and its sender."""
         return min(
             (
                 (waiting.due_s, place, sender)

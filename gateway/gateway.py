@@ -279,9 +279,9 @@ class Gateway:
         return epoch is not None and patient_queries.is_erased(state, epoch.seals)
 
     async def _update_wallet(self) -> None:
-        """Removes erased category keys from the service wallet, and switches to the keys that the
-        ledger lists. The wallet file may be older than the database, so block consumers may not
-        repeat this work."""
+        """Removes erased category keys from the service wallet, and switches to the gateway keys
+        that are registered on the ledger. This runs at startup because the wallet file may be an
+        older copy, and the blocks with those changes are not processed again."""
 
         def forget_erased() -> None:
             for key in self.submitter.wallet.category_keys:
@@ -315,7 +315,7 @@ class Gateway:
         return max((each.heights().get(name, 0) for each in self._followers), default=0)
 
     def usage(self) -> Iterator[Usage]:
-        """Yields the usage and limit of each gateway queue, log and table that clients can fill."""
+        """Yields the usage and limit of each queue, log and table that API clients can fill."""
         yield self.reader.access_logger.usage()
         yield self.local_log.usage()
         yield self.failures.usage()

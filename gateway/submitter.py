@@ -71,9 +71,11 @@ class Submitter:
 
     @property
     def recipient(self) -> Recipient:
-        """The organization as a recipient of sealed keys. Raises `Busy` if the gateway lacks the
-        organization key that is registered on the ledger, because that key may belong to an
-        attacker."""
+        """This organization's ID and public key, for sealing category keys to it.
+
+        Raises `Busy` if the gateway lacks the private half of the organization key on the ledger,
+        because that key may belong to an attacker.
+        """
         key = self._registered_key()
         if key is None:
             raise Busy(FOREIGN_KEY.code, FOREIGN_KEY.cause)
@@ -114,7 +116,8 @@ class Submitter:
         return queries.parameters(self.backend.store.state)
 
     def may_send(self) -> bool:
-        """Returns False if the gateway's service is suspended or its key is blocked. Blocking."""
+        """Returns whether the ledger accepts this gateway's transactions: its signing key is valid
+        and it is not suspended. Blocking."""
         state, service = decoded(self.backend.store.state), self.wallet.principal
         keys = queries.sender_keys(self.backend.store.state, service, self.next_block_ms())
         is_valid = self.wallet.signing_key.public in keys
@@ -177,7 +180,8 @@ class Submitter:
         return ()
 
     def _upload(self, built: BuiltTransaction, parameters: Parameters) -> list[bytes]:
-        """Checks the transaction's limits, stores its attachments and returns their hashes."""
+        """Checks the transaction `built` against the network's limits, stores its attachments on
+        this node, and returns their hashes."""
         prepare(built.raw, parameters)
         items = {sha256(raw).digest(): raw for raw in built.attachments}
         store = self.backend.attachments

@@ -133,7 +133,8 @@ async def await_ready(
     progress: Callable[[int], None],
     timeout_s: float = READY_S,
 ) -> None:
-    """Waits until every node is ready. Raises `NetworkNotReady` on a timeout or if one exits."""
+    """Waits until every node is ready, reporting the number of ready nodes to `progress`. Raises
+    `NetworkNotReady` on a timeout, or if one of the `started` processes exits."""
     deadline_s = time.monotonic() + timeout_s
     async with aiohttp.ClientSession() as session:
         while True:
@@ -214,7 +215,8 @@ async def operating(
     deadline_s: float = RESPONSE_TIMEOUT_S,
     wallet: Wallet | None = None,
 ) -> AsyncIterator[Transport]:
-    """Opens a connection to a node's API, as its organization's service unless given a `wallet`."""
+    """Yields a connection to the API of node `name`, signed in with `wallet` or, by default, as the
+    service of that node's organization."""
     wallet = wallet or testnet.directory(name).load_wallet(NodeConfig())
     async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as session:
         yield Transport(
@@ -268,7 +270,8 @@ async def _heal(testnet: Testnet, name: str) -> None:
 
 
 async def _call_development_api(testnet: Testnet, name: str, call: Request) -> None:
-    """Calls an endpoint that only nodes in development mode have."""
+    """Sends `call` to an endpoint of node `name` that exists only in development mode. Raises
+    `NotADevelopmentNode` in any other mode."""
     try:
         async with operating(testnet, name) as transport:
             await transport.call(call)

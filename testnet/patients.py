@@ -42,7 +42,8 @@ PEOPLE: Final = (
 
 
 class _Measure(NamedTuple):
-    """A measurement that drifts from `first` to `last` over the demo patient's history."""
+    """A clinical measurement, such as cholesterol, whose sample value moves from `first` at the
+    demo patient's first visit to `last` at the latest. `normal` is its reference range."""
 
     code: str
     name: str
@@ -69,7 +70,7 @@ _DAYS_BETWEEN_VISITS: Final = 365
 
 
 def bundle(resources: list[Resource]) -> bytes:
-    """Returns a FHIR Bundle, in which `reference(resource)` refers to each resource."""
+    """Returns a FHIR Bundle of `resources` as JSON, keeping the references between them valid."""
     entries = [{"fullUrl": reference(each)["reference"], "resource": each} for each in resources]
     return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
 
@@ -79,7 +80,8 @@ def reference(resource: Resource) -> Resource:
 
 
 def records_of(person: Person, now: dt.datetime) -> list[Resource]:
-    """Returns a person's records at their own hospital, starting with the Patient."""
+    """Returns the FHIR resources that a fictitious person's own hospital has about them, starting
+    with the Patient."""
     number = PEOPLE.index(person)
     patient = _resource(
         "Patient",
@@ -109,7 +111,9 @@ def history_at(hospital: str, subject: Resource, now: dt.datetime) -> Iterator[R
 def _visit(
     subject: Resource, hospital: str, when: dt.datetime, number: int, tests: tuple[_Measure, ...]
 ) -> Iterator[Resource]:
-    """Yields an Encounter, a blood pressure and the results of `tests`."""
+    """Yields the FHIR resources of a sample patient's visit to `hospital`: an Encounter, a blood
+    pressure and the results of `tests`. `number` is the visit's position in the patient's
+    history."""
     noise = random.Random(number)  # noqa: S311 - sample data, not a secret
     start = when.replace(hour=9, minute=15, second=0, microsecond=0)
 

@@ -21,7 +21,8 @@ PORT_TRIES_MAX: Final = 1_000
 
 @dataclass(frozen=True, slots=True)
 class PlannedMember:
-    """A member organization, which is a validator if it has a node."""
+    """A member organization of a test network that is yet to be created. If `with_node` is true, it
+    runs a node, which is a validator."""
 
     id: str
     name: str

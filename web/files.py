@@ -45,7 +45,8 @@ class File:
 
 @cache
 def files() -> Mapping[str, File]:
-    """Returns all files by their path below `/app/`, or nothing if the libraries are missing.
+    """Returns the web app's files by their path below `/app/`. The result is empty if its
+    JavaScript libraries are not installed.
 
     Four files are generated: the schemas that the web app uses to encode ledger actions, genesis
     files and checkpoints, and `files.json`, which lists the digests of all other files.

@@ -49,8 +49,8 @@ _SECRET: Final = re.compile("[0-9a-f]{96}")
 
 
 class Code(msgspec.Struct, frozen=True):
-    """An OAuth authorization code's conditions: the app must present the same redirect URI and the
-    verifier for the PKCE `challenge` (RFC 7636) before the code expires."""
+    """The conditions for using an OAuth authorization code. Before `expires_ms`, the app must
+    present the same `redirect_uri`, and the secret whose hash is `challenge` (PKCE, RFC 7636)."""
 
     redirect_uri: str
     challenge: str
@@ -93,11 +93,11 @@ class Connections:
             return self._renew(rows, secrets.token_bytes(_ID_BYTES), approval, code)
 
     def redeem(self, form: Mapping[str, str]) -> tuple[bytes, Approval, str | None] | None:
-        """Checks the authorization code or refresh token in an app's token request, and invalidates
-        it.
+        """Checks and uses up the authorization code or refresh token in an app's token request
+        `form`.
 
-        Returns the connection's ID, the patient's approval and the next refresh token (None without
-        offline access). Returns None if the request is denied.
+        Returns the connection's ID, the patient's approval and the next refresh token, which is
+        None unless the app may stay connected. Returns None if the request is denied.
         """
         is_code = form["grant_type"] == "authorization_code"
         secret = form.get("code" if is_code else "refresh_token", "")
@@ -171,8 +171,9 @@ class Connections:
         return is_fresh and sent == (client_id, code.redirect_uri, code.challenge)
 
     def _is_valid(self, approval: Approval) -> bool:
-        """Returns whether the app is still in `apps.toml`, the patient's consent permits it, and
-        the person who granted that consent still has the same key and may read what it covers."""
+        """Returns whether a patient's approval of an app still holds: the app is in `apps.toml`,
+        the consent is active, and the patient or proxy who granted it has the same key and may
+        still read the records that it covers."""
         consent, person, at_ms = approval.consent, approval.person, self._submitter.next_block_ms()
         patient = owner_of(consent)
         with self._submitter.backend.store.snapshot() as snapshot:
@@ -205,7 +206,8 @@ class Connections:
         return msgspec.msgpack.decode(self._keys.open(row[0], "app", tag), type=_Connection)
 
     def _renew(self, rows: Rows, connection: bytes, approval: Approval, code: Code | None) -> str:
-        """Stores the connection with a new authorization code or refresh token, and returns it."""
+        """Stores an app's connection with a new secret, and returns the secret: an authorization
+        code if `code` is given, and otherwise a refresh token."""
         secret, tag = connection.hex() + secrets.token_hex(32), self._tag(connection)
         plain = msgspec.msgpack.encode(_Connection(approval, _digest(secret), code))
         consent, owner = self._tag(approval.consent), self._tag(owner_of(approval.consent))

@@ -79,7 +79,7 @@ class Connection(Rows):
         """Disconnects and rolls back any open transaction."""
 
     def check_deadline(self) -> None:
-        """Raises `TooCostly` if the time limit for the current statements has passed."""
+        """Raises `TooCostly` if the time limit given to `Database.reading` has passed."""
         if self.is_past_deadline():
             raise TooCostly
 
@@ -348,7 +348,8 @@ class Database(ABC):
 
     @contextmanager
     def _reporting_problems(self, *, writes: bool) -> Iterator[None]:
-        """Records a `DatabaseProblem` for `status`, and logs it once."""
+        """Logs a `DatabaseProblem` raised in this context, unless it repeats the last one, and
+        saves it for the node status. The exception is then raised again."""
         try:
             yield
         except DatabaseProblem as problem:

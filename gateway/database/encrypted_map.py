@@ -33,7 +33,7 @@ class EncryptedMap:
             return None if row is None else self._opened(place[1], row[1])[1]
 
     def items(self) -> list[tuple[bytes, bytes]]:
-        """Returns all (name, value) pairs in insertion order."""
+        """Returns all (key, value) pairs in insertion order."""
         with self._database.reading() as rows:
             query = "SELECT tag, sealed FROM item WHERE shelf = ? ORDER BY number"
             return [self._opened(*row) for row in rows.all(query, (self._namespace,))]

@@ -40,7 +40,7 @@ class Keys:
         return state.digest()
 
     def number(self, *parts: bytes | str) -> int:
-        """Returns a 63-bit keyed hash, which fits in a `bigint` column."""
+        """Returns a keyed hash of `parts` as a 63-bit integer, which fits in a `bigint` column."""
         return int.from_bytes(self.tag(*parts)[:8]) >> 1
 
     def seal(self, plain: bytes, *context: bytes | str) -> bytes:

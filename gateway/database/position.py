@@ -1,7 +1,7 @@
-"""Ties the gateway's database to one history of the chain.
+"""Detects a gateway database that was built from different blocks than the node now has.
 
-Every write stores the chain's tip in the same transaction. All cursors and all other rows are thus
-derived from that block or earlier ones, and checking one block hash checks them all.
+Every database write also stores the chain's tip. All rows are thus derived from that block or
+earlier ones, so comparing that one block's hash with the node's chain checks them all.
 """
 
 from typing import TYPE_CHECKING, Final

@@ -16,8 +16,8 @@ T = TypeVar("T")
 
 
 async def watch(backend: Backend, database: Database) -> None:
-    """Notices when an idle database fails or recovers. Runs until canceled, which also cuts all
-    waits for the database short."""
+    """Checks the database periodically, to notice when it fails or recovers while idle. Runs until
+    canceled, and then marks the database as stopping, so that nothing waits for it any longer."""
     database.is_stopping = False
     can_commit = False
     try:

@@ -92,7 +92,7 @@ class _Request:
 
     @property
     def types(self) -> dict[str, str]:
-        """The resource type of each supported scope that the app has asked for."""
+        """Maps each supported scope that the app asked for to its FHIR resource type."""
         scopes = patient_scopes(self._requested)
         known = (it for it in scopes if it.resource_type in {ANY_TYPE, *SUPPORTED})
         return {each.value: each.resource_type for each in known}

@@ -25,7 +25,8 @@ from node.api.server.routing import Extension, Route
 
 
 def _await_complete_index(gateway: Gateway, route: Route) -> Route:
-    """Makes `route` wait for a complete record index, unless it is public or reads by ID."""
+    """Returns a copy of `route` that first waits until the record index is complete. Public routes
+    and reads by ID do not need the index, and are returned unchanged."""
     is_read = route.method == "GET" and route.path.endswith(("{id}", "{version}"))
     if is_read or (route.access is not None and route.access.public):
         return route

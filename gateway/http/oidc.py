@@ -36,7 +36,8 @@ OIDC_ROUTES: Final = Router()
 
 
 class ProviderDocument(Record, frozen=True):
-    """The identity provider for staff sign-in. `issuer` is null if none is configured."""
+    """The organization's identity provider for staff sign-in. `issuer` is its OpenID Connect issuer
+    URL, or null if no provider is configured."""
 
     issuer: str | None
 
@@ -58,7 +59,8 @@ class FinishSignIn(Record, frozen=True):
 
 
 class StaffSession(Record, frozen=True):
-    """A session token and the principal kinds that the signed-in user may act as."""
+    """The result of a staff sign-in. `session` is the secret session token, and `kinds` lists the
+    staff roles, such as clinician, in which the user may act."""
 
     session: _Secret
     kinds: tuple[LeasedKind, ...]

@@ -63,7 +63,8 @@ class Duplicates(Record, frozen=True):
 
 
 class Merge(Record, frozen=True):
-    """A request to merge or join `patient` into `into`, the pseudonym that is used from then on."""
+    """A request to merge or join two pseudonyms of one person. `patient` is the pseudonym to give
+    up, and `into` is the one to use from then on."""
 
     patient: PrincipalId
     into: PrincipalId
@@ -227,8 +228,8 @@ async def separate_patients(call: Call) -> web.Response:
 
 
 def _readable_patients(call: Call, *patients: bytes) -> list[bytes] | None:
-    """Returns the IDs of this organization's Patient records for `patients`, or None if the caller
-    is denied any of them. Blocking."""
+    """Returns the IDs of this organization's Patient records for the pseudonyms `patients`, or None
+    if the caller may not read one of those records. Blocking."""
     gateway = gateway_of(call)
     records = [record for each in patients for record, _ in gateway.vault.patients_of(each)]
     with gateway.reader.permissions_for(Requester(call.authenticated.principal, "TREAT")) as rules:

@@ -147,8 +147,8 @@ async def read_note(call: Call) -> web.Response:
 
 
 async def _is_care_plan_response(call: Call, patient: bytes, digest: bytes) -> bool:
-    """Returns whether the note is a response to a care plan of the caller's organization and the
-    patient is visible to the caller."""
+    """Returns whether the note with the hash `digest` is the response of `patient` to a care plan
+    from the caller's organization, and the caller may see that patient."""
     plans = await read_state(call, lambda state: CARE_PLAN.page(state, patient, CARE_PLANS_MAX))
     wanted = (call.authenticated.member, digest)
     is_response = any((plan.organization, plan.note) == wanted for _, plan in plans)

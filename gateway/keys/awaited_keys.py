@@ -87,7 +87,8 @@ class AwaitedKeys:
     async def _wait_for_grants(
         self, awaited: Sequence[CategoryName], found: Found, after: int
     ) -> None:
-        """Adds granted keys to `found` as new blocks arrive, until all are found or time is up."""
+        """Waits for grants of the `awaited` category keys in the blocks above height `after`, and
+        adds the keys to `found`. Returns when all are found or the wait times out."""
         height = after
         try:
             async with asyncio.timeout(self._grant_timeout_s):

@@ -35,7 +35,8 @@ SCHEMA: Final = Schema(
 
 
 class ConsentEnd(NamedTuple):
-    """The block time at which a reader's right to one of this organization's keys expires."""
+    """The block time `at_ms` at which a consent to read `category` of the patient `owner` expires,
+    so that the category key must be rotated."""
 
     at_ms: int
     owner: bytes
@@ -99,8 +100,8 @@ class ConsentExpiry:
         self._is_resumed = True
 
     def _assigned(self, height: int, failed: int) -> list[ConsentEnd]:
-        """Returns a page of the consent expiries that became due in the block at `height`. `failed`
-        is the number to skip, because they have already been tried."""
+        """Returns a page of the consent expiries that became due in the block at `height`. It skips
+        the first `failed` ones, whose key rotations have already been tried without success."""
         with self._database.reading() as rows:
             found = []
             for at_ms, sealed, *tags in rows.all(

@@ -53,8 +53,9 @@ class Inheritance:
         return tuple((owner, key) for owner, each in found.items() for key in self._keys_of(each))
 
     async def find(self, name: CategoryName, member: str) -> CategoryKey | None:
-        """Returns a category key of the predecessor `member`, or None if it was erased or never
-        sealed to that member. Raises `Busy` or `Tampered`."""
+        """Returns the category key `name`, using the private keys inherited from the former
+        `member`. Returns None if it was erased or never sealed to that member. Raises `Busy` or
+        `Tampered`."""
         return await self._submitter.backend.in_thread(lambda: self._open(name, member))
 
     def _open(self, name: CategoryName, member: str) -> CategoryKey | None:
@@ -88,8 +89,9 @@ class Inheritance:
                 _LOG.info("verified and accepted the key handover from %s", member)
 
     def _acceptable(self, offer: HandoverOffer) -> str | None:
-        """Returns the departing member if the key handover `offer` is for this organization,
-        pending and valid."""
+        """Returns the ID of the member that is handing over its keys in `offer`. Returns None
+        unless the offer is still open, is meant for this organization, and has the keys that it
+        lists."""
         state = decoded(self._submitter.backend.store.state)
         proposal = governance_queries.proposal(state, offer.proposal)
         latest = HANDOVER.get(state, offer.proposal)
@@ -118,8 +120,8 @@ class Inheritance:
         return None
 
     def _keys_of(self, member: str) -> tuple[PrivateKey, ...]:
-        """Returns the private keys of the former `member`, inherited directly or through its
-        successors."""
+        """Returns the private organization keys of the former `member`. They were handed over to
+        this organization, either directly or through a chain of successors."""
         if member == self._submitter.member:
             return self._submitter.wallet.organization_keys
         left = former_member(decoded(self._submitter.backend.store.state), member)

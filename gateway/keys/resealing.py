@@ -106,8 +106,8 @@ class KeyResealer:
             await self._reseal_all(name.owner, [name])
 
     def _first_epochs(self, block: FollowedBlock) -> list[CategoryName]:
-        """Returns the key name of this organization's first key in each category that `block`
-        creates."""
+        """For each category that `block` creates, returns the key name of this organization's first
+        epoch in that category."""
         return [
             CategoryName(action.owner, action.category, self._submitter.owner, FIRST_EPOCH)
             for action in (each.action for each in block.actions)
@@ -115,8 +115,8 @@ class KeyResealer:
         ]
 
     def _raced_epochs(self, block: FollowedBlock) -> list[CategoryName]:
-        """Returns the category keys created in `block` that may be sealed to a patient's old
-        key."""
+        """Returns the names of the category keys that were created in `block` so soon after a
+        patient got a new encryption key that they may be sealed to the old one."""
         state = decoded(self._submitter.backend.store.state)
         return [
             name
@@ -169,9 +169,9 @@ class KeyResealer:
             )
 
     def _needs_rotation(self, patient: bytes, current: Sequence[CategoryName]) -> bool:
-        """Returns whether the patient's `current` category keys must still be rotated after the
-        patient got a new encryption key. That is the case until the patient has been granted one of
-        them since."""
+        """Returns whether the category keys `current` must still be rotated because `patient` got a
+        new encryption key. A grant of one of them to the patient after that change shows that the
+        rotation is done."""
         state = decoded(self._submitter.backend.store.state)
         changed_ms = key_changes.changed_ms(state, patient)
         return not any(
@@ -214,7 +214,8 @@ async def complete_changes(submitter: Submitter) -> None:
 
 
 async def complete_due_changes(submitter: Submitter) -> None:
-    """Completes or withdraws the identity changes that are due, skipping any that fail."""
+    """Completes or withdraws this member's identity changes whose deadlines have come. A change
+    that cannot be committed now is left for the next call."""
 
     def find_due() -> list[bytes]:
         with submitter.backend.store.snapshot() as state:

@@ -53,7 +53,8 @@ def changes_in(state: DecodedState, block: FollowedBlock) -> dict[bytes, Identit
 
 
 def reader_of(access: AccessEntry) -> bytes:
-    """Returns who receives the keys for `access`: the reader's organization, or else the reader."""
+    """Returns the ID to which the keys for the logged read `access` are granted: the reader's
+    organization, or the reader personally if they belong to none."""
     if access.organization is None:
         return access.actor
     return organization_owner(access.organization)
@@ -113,7 +114,8 @@ def _epochs_of_records(
 
 
 def epochs_in_use(state: DecodedState, patient: bytes, content: AccessedContent) -> set[int]:
-    """Returns the epochs of a category key that encrypt at least one record version."""
+    """Returns the key epochs that still encrypt at least one record version of `patient`, for the
+    category and author in `content`."""
     found: set[int] = set()
     after = b""
     while page := RECORD.page(state, patient, PAGE, after):
@@ -145,7 +147,8 @@ def has_epoch_ended(state: DecodedState, name: CategoryName, at_ms: int) -> bool
 
 
 def is_opened_by(state: DecodedState, name: CategoryName, principal: bytes) -> bool:
-    """Returns whether `principal` generated the latest epoch's key of the category in `name`."""
+    """Returns whether `principal` generated the newest key for the owner, category and author in
+    the key name `name`."""
     entry = CATEGORY.get(state, name.owner, name.category, name.author)
     return entry is not None and entry.opened_by == principal
 
@@ -173,7 +176,7 @@ def current_name(
 
 
 def current_names(state: DecodedState, owner: bytes, author: bytes) -> list[CategoryName]:
-    """Returns the latest epoch of every category key that `author` has for `owner`."""
+    """Returns the key name of the newest key of `author` in each category of `owner`."""
     found: list[CategoryName] = []
     after: tuple[bytes, bytes] | None = None
     while page := queries.categories_of(state, owner, PAGE, after):
@@ -187,7 +190,7 @@ def current_names(state: DecodedState, owner: bytes, author: bytes) -> list[Cate
 
 
 def reader_grants(state: DecodedState, name: CategoryName) -> list[GrantedKey]:
-    """Returns the grants of all epochs of a category key, except those to the patient."""
+    """Returns the key grants for every epoch of the key `name`, except those to its owner."""
     return [each for each in all_grants(state, name) if each.reader != name.owner]
 
 
@@ -232,8 +235,8 @@ def standing_readers(state: DecodedState, name: CategoryName, at_ms: int) -> lis
 
 
 def next_end_ms(state: DecodedState, name: CategoryName, at_ms: int) -> int | None:
-    """Returns the earliest time after `at_ms` at which a consent behind a grant of this key
-    expires, or None. Emergencies are not considered."""
+    """Returns the next time after `at_ms` at which a reader who was granted the category key `name`
+    loses access because a consent expires, or None. The end of an emergency does not count."""
     ends = []
     for grant in reader_grants(state, name):
         if grant.epoch == name.epoch or grant.entry.consent is not None:

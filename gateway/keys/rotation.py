@@ -98,7 +98,8 @@ class KeyRotator:
         return any(type(each.action) in self.kinds for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Rotates the keys of readers who lost access in `block`, and tracks consent expiries."""
+        """Rotates the category keys of the patients whose readers lost access in `block`, and
+        schedules further rotations for when their remaining consents expire."""
         relinked = await self._submitter.backend.in_thread(lambda: self._relinked(block))
         patients = (*_patients(block.actions), *relinked)
         names = [name for each in patients for name in await self._own_keys(each)]
@@ -116,8 +117,8 @@ class KeyRotator:
         return [it for each in changes if each.signing_key is None for it in each.patients]
 
     async def _seal_to_patient(self, names: Sequence[CategoryName]) -> None:
-        """Rotates those of a patient's keys that are not sealed to the patient. Raises
-        `InvalidMessage` while the patient's encryption key is unusable."""
+        """Rotates those of the category keys `names` that are not sealed to the patient who owns
+        them. Raises `InvalidMessage` while that patient's encryption key is unusable."""
         unsealed = await self._submitter.backend.in_thread(
             lambda: self._not_sealed_to_patient(names)
         )
@@ -228,8 +229,7 @@ class KeyRotator:
             return overdue, current
 
     async def _commit(self, overdue: Sequence[OverdueRotation]) -> bool:
-        """Submits key rotations to the chain. Returns False if the ledger rejected them as
-        outdated."""
+        """Commits and stores new keys for `overdue`. Returns False if the ledger rejects them."""
         builder = self._submitter.builder()
 
         def seal() -> list[CategoryKey]:

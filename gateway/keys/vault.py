@@ -73,7 +73,8 @@ class Correction(Redacted, frozen=True):
 
 
 class PatientEntry(Redacted, frozen=True):
-    """The demographics in a Patient record. `is_ours` is true if this organization wrote it."""
+    """A Patient record as the vault stores it: the `person`'s demographics and their past
+    `corrections`. `is_ours` is true if this organization wrote the record."""
 
     record: RecordId
     version: Version
@@ -123,8 +124,8 @@ class Vault(Cursors):
         return max(ours, key=lambda key: key.name.epoch, default=None)
 
     def store_write_keys(self, *keys: CategoryKey) -> None:
-        """Stores category keys for new records. An owner's first stored key sets its general
-        category."""
+        """Stores category keys that encrypt new records. The vault takes the category of the first
+        key that it gets for an owner to be that owner's general category."""
         with self.database.writing() as rows:
             for key in keys:
                 name = key.name
@@ -232,8 +233,8 @@ class Vault(Cursors):
         return [each for each in found if each.is_ours and number in each.person.former]
 
     def patients_like(self, person: Demographics) -> set[bytes]:
-        """Returns the owners of this organization's Patient records with the family name and birth
-        date of `person`."""
+        """Returns the pseudonyms of this organization's patients who have the same family name and
+        birth date as `person`."""
         found = (self._with_term(_SIMILARITY, each) for each in person.similarity_keys())
         return {owner_of(each.record) for entries in found for each in entries}
 

@@ -89,8 +89,9 @@ class StaffSessions:
     async def finish(
         self, redirect: str, ticket: bytes, state: str, code: str, signing_key: bytes
     ) -> tuple[bytes, Person]:
-        """Creates a staff session for `signing_key` and returns its token and user. Raises
-        `NoRole`."""
+        """Completes a sign-in with the `ticket` from `begin`, and the `state` and `code` from the
+        identity provider. Returns the token and user of a new staff session that will sign with
+        `signing_key`. Raises `NotAccepted` or `NoRole`."""
         now_ms = self._submitter.clock.wall_ms()
         expected, nonce, verifier = self._derive_secrets(ticket)
         is_ours = state.isascii() and hmac.compare_digest(state, expected)
@@ -211,5 +212,6 @@ class StaffSessions:
 
 
 def _table_key(token: bytes) -> tuple[bytes, bytes]:
-    """Returns the user ID and token hash under which the session for `token` is stored."""
+    """Returns the keys under which the staff session with `token` is stored: its user's ID, and the
+    token's hash."""
     return token[:_ID_BYTES], sha256(token).digest()

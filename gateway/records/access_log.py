@@ -38,7 +38,7 @@ _FRAME_BYTES: Final = 1_024
 
 @dataclass(frozen=True, slots=True)
 class Logged:
-    """A committed access: its on-chain ID, transaction ID and block height."""
+    """Where a read was logged on the chain: its access ID, transaction ID and block height."""
 
     access: bytes
     transaction: bytes
@@ -115,8 +115,8 @@ class AccessLogger:
         return tuple(_outcome(entry) for entry in call.entries)
 
     async def _send_next(self) -> None:
-        """Sends one batch of waiting accesses, then wakes their callers and the caller that will
-        send the next batch."""
+        """Commits one batch of queued access log entries. Then wakes the callers of `log` who were
+        in the batch, and the first one still queued, who sends the next batch."""
         self._is_sending = True
         batch = self._take()
         try:
@@ -189,7 +189,7 @@ class AccessLogger:
 
 
 def action_of(claim: AccessClaim, access: bytes) -> AccessLog:
-    """Returns the `access.log` action that logs the read `claim` under the ID `access`."""
+    """Returns the `access.log` action for the read that `claim` describes, with the ID `access`."""
     return AccessLog(
         access,
         claim.actor,

@@ -31,7 +31,7 @@ WHOLE_BYTES_MAX: Final = 64 << 20
 
 @dataclass(frozen=True, slots=True)
 class Sealed:
-    """A record version and the key that decrypts it."""
+    """An encrypted record version's ledger entry, and the category key that decrypts it."""
 
     record: bytes
     entry: RecordEntry
@@ -63,7 +63,7 @@ class Contents:
         self._chain_id = chain_id
 
     def size(self, entry: RecordEntry) -> int:
-        """Returns the ciphertext size of a record version, or 0 if it is awaited or erased."""
+        """Returns the bytes of ciphertext in a record version, or 0 if this node lacks it."""
         if entry.content is None:
             return 0
         try:

@@ -135,8 +135,8 @@ def _deferred(line: AccessLog) -> Deferred:
 
 
 def _merged(part: Sequence[AccessLog]) -> Iterator[AccessLog]:
-    """Yields the `access.log` actions for one transaction's local log lines, combining repeated
-    reads into as few actions as possible."""
+    """Yields the `access.log` actions in `part`, a run of local log lines for one transaction, with
+    repeated reads combined into as few actions as possible."""
     for is_repeated, lines in groupby(part, lambda line: bool(_deferred(line).repeats)):
         run = list(lines)
         if not is_repeated:

@@ -1,6 +1,7 @@
 """Remembers the client-assigned ids of erased records, so that no import brings them back.
 
-The table holds only the keyed hash that ends each record id, which is on the chain anyway.
+A record's ID on the chain ends with a keyed hash of its client-assigned id. Only that hash is
+stored, so the table reveals nothing that the chain does not.
 """
 
 from collections.abc import Iterable, Sequence
@@ -23,7 +24,8 @@ SCHEMA: Final = Schema(
 
 
 def is_erased_record(state: DecodedState, record: bytes) -> bool:
-    """Returns whether an erasure covers `record`. A record that was moved does not count."""
+    """Returns whether `record` was erased, alone or with its category or patient. The original that
+    is deleted when a record moves to another pseudonym does not count as erased."""
     tombstone = ERASED_RECORD.get(state, record)
     if tombstone and patient_queries.erasure(state, tombstone.erasure) is not None:
         return True
@@ -35,8 +37,8 @@ def is_erased_record(state: DecodedState, record: bytes) -> bool:
 
 
 def remember(rows: Rows, state: DecodedState, erased: Iterable[bytes]) -> None:
-    """Stores the hashed client-assigned ids of the `erased` records, each with whether all of its
-    patient's data is erased."""
+    """Stores the hashed client-assigned ids of the `erased` records, so that they are not reused.
+    Each row also says whether the record's patient was erased entirely."""
     rows.many(
         "INSERT INTO erased_names VALUES (?, ?)"
         " ON CONFLICT (suffix) DO UPDATE SET patient = excluded.patient",

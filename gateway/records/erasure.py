@@ -62,9 +62,9 @@ class Eraser:
         has_former_database: Callable[[], bool],
         indexed: Callable[[], Awaitable[None]],
     ) -> None:
-        """`submitter` attests erasures on the chain. It holds back while `has_former_database()` is
-        true, because an old database file then still has the data. `database` is purged after each
-        erasure. `indexed()` waits for the record index to catch up."""
+        """`submitter` attests erasures on the chain, but not while `has_former_database()` is true,
+        because a leftover SQLite file then still has the data. `database` is wiped of deleted rows
+        after each erasure. `indexed()` waits for the record index to catch up."""
         self._indexed = indexed
         self._has_former_database = has_former_database
         self._database = database

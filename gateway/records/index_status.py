@@ -28,9 +28,9 @@ class IndexStatus:
     def __init__(
         self, backend: Backend, database: Database, indexed: Callable[[int], int], first_live: str
     ) -> None:
-        """`indexed(needed)` returns the height that the index has reached, and asks it to hurry to
-        the height `needed`. `first_live` names the database cursor that stores the first height
-        after the index's initial build."""
+        """`indexed(needed)` returns the block height that the index has reached, and speeds up
+        indexing until the height `needed`. `first_live` is the name under which the database stores
+        the height of the first block after those that the index was initially built from."""
         self._backend = backend
         self._database = database
         self._cursors = Cursors(database)
@@ -43,8 +43,11 @@ class IndexStatus:
         self._wanted = 0
 
     async def start(self) -> None:
-        """Records how far the search index must get before it is complete. Waits until the node has
-        caught up, because the missing blocks may contain this gateway's earlier writes."""
+        """Notes the chain's tip at startup as the height that the index must reach to be complete.
+
+        It first waits for the node to catch up with its peers, because the blocks that the node
+        lacks may contain this gateway's earlier writes.
+        """
         first = await run_with_retries(
             self._backend, partial(self._cursors.cursor, self._first_live)
         )
@@ -63,7 +66,8 @@ class IndexStatus:
         return max(self._wanted, self._missed_at, self._or_tip(self._started_at))
 
     def note_missed_write(self) -> None:
-        """Records that a write was committed to the chain but could not be indexed."""
+        """Notes that a committed write could not be indexed at once, so that later requests wait
+        for the index to reach the current tip."""
         self._missed_at = tip_height(self._backend)
 
     async def wait_until_complete(self) -> None:

@@ -68,9 +68,9 @@ class Inventory:
         return tuple(each.record for each in permissions.plans_of(owner, sorted(unindexed)))
 
     def covering(self, permissions: Permissions, owner: bytes) -> list[ReadPlan]:
-        """Returns the reads to log so that the access log covers every record of `owner` that the
-        requester may read. If all records of a category and author are permitted, one read stands
-        for them all."""
+        """Returns the reads to enter in the access log for a search of all records of `owner` that
+        `permissions` allows. If whole categories are allowed, one record for each category and
+        author is enough."""
         groups = permissions.readable_groups(owner)
         if all(each.permit for each in groups.values()):
             samples, _ = self._look(owner, ())
@@ -87,7 +87,7 @@ class Inventory:
         return any(scope is None or not is_erased(scope, each.category) for each in samples)
 
     def forget(self, owner: bytes) -> None:
-        """Makes the next request list the records of `owner` again."""
+        """Drops the cached list of the records of `owner`, so that the next request rebuilds it."""
         with self._lock:
             self._owners.pop(owner, None)
 
@@ -130,8 +130,9 @@ class Inventory:
     def _look(
         self, owner: bytes, groups: Sequence[GroupKey]
     ) -> tuple[dict[GroupKey, bytes], list[bytes]]:
-        """Updates the cache for `owner`. Returns a sample record for each category and author, and
-        the records in `groups` that are not indexed."""
+        """Updates the cached list of the records of `owner`. Returns one record ID for each
+        category and author, and the IDs of the unindexed records of the (owner, category, author)
+        `groups`."""
         self._catch_up()
         with self._lock:
             if owner not in self._owners:

@@ -70,8 +70,9 @@ class KnownPatients:
         self._claims = Claims()
 
     def claimed(self, people: Iterable[Demographics]) -> AbstractAsyncContextManager[None]:
-        """Locks the identifiers of `people` during registration, so that a concurrent request for
-        the same person waits and then finds the new patient."""
+        """Returns a context manager that locks the patient numbers of `people` while they are
+        registered. A concurrent request for the same person waits, and then finds the new
+        patient."""
         return self._claims.claimed(number for each in people for number in self.numbers(each))
 
     @property
@@ -88,8 +89,9 @@ class KnownPatients:
     ) -> bytes | None:
         """Returns the pseudonym of the known patient who matches `person`, or None.
 
-        The patients in `more`, whom the current transaction registers, also count as known. Raises
-        `AnotherPerson` if an identifier matches only patients with conflicting demographics.
+        `more` has the (pseudonym, demographics) of patients who are still being registered, and who
+        also count as known. Raises `AnotherPerson` if a patient number of `person` belongs only to
+        patients with conflicting demographics.
         """
         numbers, state = self.numbers(person), self._state()
         known = [each for number in numbers for each in self._with_number(state, number)]
@@ -118,9 +120,9 @@ class KnownPatients:
     def records_of(self, person: Demographics) -> list[bytes]:
         """Returns the IDs of the Patient records of the known patient who matches `person`.
 
-        If `person` lacks details that are already known, the records under the patient's merged
-        pseudonyms are appended. The caller then finds one of those, instead of creating an
-        incomplete Patient under the pseudonym that is still in use.
+        If `person` lacks details that are already known, the list also has the Patient records
+        under pseudonyms that were merged into this patient. That keeps the caller from creating a
+        new, incomplete Patient for someone who already has one.
         """
         patient, state = self.recognize(person), self._state()
         if patient is None:
@@ -136,8 +138,8 @@ class KnownPatients:
         return sorted(found, key=lambda each: (owner_of(each) != patient, each))
 
     def holders(self, number: str) -> set[bytes] | None:
-        """Returns the pseudonyms with this patient number, or None if the number's identifier
-        system is not configured for matching patients."""
+        """Returns the pseudonyms of the patients who have the patient number `number`. Returns None
+        if its identifier system is not one of those configured for matching patients."""
         if not issued_by((number,), self._systems):
             return None
         return {patient for patient, _ in self._with_number(self._state(), number)}
@@ -274,9 +276,9 @@ class KnownPatients:
             yield survivor(state, owner_of(record)), person
 
     def _retired(self, state: DecodedState, person: Demographics) -> Iterator[bytes]:
-        """Yields the Patient records that list a patient number of `person` as a former one, since
-        data that arrives late may still use it. A Patient with conflicting personal details is left
-        out, because the number may have been reassigned."""
+        """Yields the IDs of the Patient records that list a patient number of `person` as a former
+        number, which data that arrives late may still use. A Patient whose personal details
+        conflict with `person` is left out, because the number may have been reassigned."""
         for number in self.numbers(person):
             for each in self._vault.patients_who_had(number):
                 self.check_moved(state, each.record)
@@ -290,7 +292,8 @@ class KnownPatients:
         return entry.person
 
     def _details(self, state: DecodedState, patient: bytes) -> list[Demographics]:
-        """Returns the demographics in all of this organization's Patients of one person."""
+        """Returns the demographics in this organization's Patient records for `patient`, including
+        those under merged pseudonyms."""
         ids = same_person(state, patient)
         return [person for each in ids for _, person in self._vault.patients_of(each)]
 

@@ -137,9 +137,10 @@ class LocalLog:
     def append(
         self, actions: Sequence[AccessLog], accessed_ms: int, repeats: bytes | None = None
     ) -> None:
-        """Durably logs accesses that were authorized at `accessed_ms` and are about to happen. For
-        repeated reads, `repeats` is the ID of the earlier access on the chain.
+        """Durably adds to the local log the reads in `actions`, which were authorized at
+        `accessed_ms` and are about to happen.
 
+        If they repeat a read that is already on the chain, `repeats` is the ID of that access.
         Raises `LocalLogBroken`, `LocalLogFull` or `OSError`.
         """
         with self._changing:
@@ -172,7 +173,7 @@ class LocalLog:
 
     @property
     def waiting(self) -> int:
-        """The number of lines that are not known to be on the chain."""
+        """The number of local log lines that are not yet known to be committed to the chain."""
         return len(self._lines) - self._committed
 
     def has_room_for_repeats(self) -> bool:
@@ -232,8 +233,8 @@ class LocalLog:
         _LOG.warning("recovered %d lines from a local log that was set aside", len(found))
 
     def follow(self, known: LocalLogEntry) -> None:
-        """Checks the local log against `known`, its last line on the chain, and marks the lines up
-        to that one as committed."""
+        """Marks the local log's lines as committed up to `known`, the last line that the chain has.
+        If the log contradicts `known`, marks the log as broken instead."""
         with self._changing:
             if self.problem is not None and not self._is_file_damaged:
                 return
@@ -283,7 +284,8 @@ class LocalLog:
         self._reset_if_committed()
 
     def _reset_if_committed(self) -> None:
-        """Starts a new local log file once at least half of its lines are on the chain."""
+        """Drops the lines that are on the chain from the local log file, once they are at least
+        half of its lines."""
         done = self._committed
         if self.problem is None and done and 2 * done >= len(self._lines):
             self._advance_mark()  # The file must never start after the synced mark.
@@ -360,8 +362,8 @@ class LocalLog:
         self._advance_mark()
 
     def _check_mark(self, durable: int) -> None:
-        """Verifies the local log's first `durable` lines against the MAC saved when they were
-        written to disk."""
+        """Verifies the local log's first `durable` lines against the authentication code in the
+        separate file that marks how much of the log was synced. Raises `LocalLogBroken`."""
         if durable == 0 and not self._lines:
             return  # Nothing was ever deferred here, though the chain may have an earlier log.
         position = durable - self._base.entries

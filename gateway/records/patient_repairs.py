@@ -79,8 +79,9 @@ _Contents: TypeAlias = dict[tuple[bytes, int], Opened]
 
 
 class Separation(NamedTuple):
-    """A proposed separation. `other` will receive the `moved` records. `unclear` records could not
-    be attributed to either person and will stay."""
+    """A proposal to separate two people who share a pseudonym. The second person's pseudonym,
+    `other`, gets the `moved` records. `unclear` records fit neither person for certain, and
+    stay."""
 
     change: bytes
     other: bytes
@@ -90,8 +91,6 @@ class Separation(NamedTuple):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Record:
-    """A record with all its versions, oldest first."""
-
     id: bytes
     versions: tuple[RecordEntry, ...]
 
@@ -100,7 +99,7 @@ class _Record:
         return self.versions[-1].retracted
 
     def sealed(self) -> list[tuple[bytes, int]]:
-        """Returns the ID and number of each version that has content."""
+        """Returns (record ID, version number) for each version that is not a retraction."""
         return [(self.id, each.version) for each in self.versions if not each.retracted]
 
 
@@ -191,8 +190,9 @@ class PatientRepairs:
     async def _patients(
         self, actor: bytes, records: Sequence[_Record], *, required: bool
     ) -> AsyncIterator[list[tuple[_Record, dict[str, Value]]]]:
-        """Reads `records` in batches, oldest first, and yields the Patients of each batch that has
-        any. Only the content shows a record's type. Raises `ReadError`."""
+        """Reads `records` in the name of `actor`, oldest first, and yields the Patient resources
+        among them in batches. Records that `actor` may not read are skipped, unless `required` is
+        true. Raises `ReadError`."""
         for chunk in _chunks(sorted(records, key=lambda each: each.versions[0].timestamp_ms)):
             ids = {each.id: each for each in chunk}
             last = [each.sealed()[-1] for each in chunk]
@@ -201,7 +201,8 @@ class PatientRepairs:
                 yield [(ids[record], resource) for record, resource in found]
 
     async def _corrections(self, actor: bytes, patients: Sequence[_Record]) -> tuple[Signer, ...]:
-        """Returns who changed the names or the birth date in these Patients, and when."""
+        """Returns who changed a name or birth date in the Patient records `patients`, and when.
+        Their versions are read in the name of `actor`."""
         opened = await self._read(actor, [one for each in patients for one in each.sealed()])
         versions = sorted(opened.values(), key=lambda it: (it.entry.timestamp_ms, it.entry.version))
         return tuple(
@@ -261,8 +262,8 @@ class PatientRepairs:
         return is_change or bool(self._late_joins(block))
 
     def _late_joins(self, block: FollowedBlock) -> set[bytes]:
-        """Returns the IDs of the joins that must move more records, because this gateway wrote to
-        an already joined pseudonym in `block`."""
+        """Returns the IDs of the completed joins that must move more records, because in `block`
+        this gateway wrote to a pseudonym whose records had already been moved away."""
         state, own = decoded(self._backend.store.state), self._submitter.wallet.principal
         owners = {
             owner_of(each.action.record)
@@ -293,9 +294,9 @@ class PatientRepairs:
                     raise Busy(unavailable.code, unavailable.cause) from None
 
     def _remaining(self, entry: IdentityChangeEntry) -> tuple[list[_Record], dict[bytes, bytes]]:
-        """Returns the records that the separation `entry` still has to move, and a map from old to
-        new IDs for rewriting references. The map covers all separations between the same two
-        people."""
+        """Returns the records that the separation `entry` still has to move to the second person,
+        and a map from old to new IDs for rewriting references. The map covers all separations
+        between the same two people."""
         patient, other = entry.patients[:2]
         listed = set(entry.records)
         records = [each for each in self._records(patient) if each.id in listed]
@@ -319,7 +320,8 @@ class PatientRepairs:
     def _remaining_of_join(
         self, change: bytes, entry: IdentityChangeEntry
     ) -> tuple[list[_Record], dict[bytes, bytes]]:
-        """Returns the records that a join still has to move, and the new IDs of all its records."""
+        """Returns the records that the join with the ID `change` still has to move, and a map from
+        old to new IDs for rewriting references, which includes the records already moved."""
         state, (patient, into) = decoded(self._backend.store.state), entry.patients[:2]
         link, owners = join_of(state, patient), same_person(state, patient)
         if link is None or link.change != change:
@@ -377,7 +379,9 @@ class PatientRepairs:
     async def _move(
         self, change: bytes, actor: bytes, records: Sequence[_Record], ids: Mapping[bytes, bytes]
     ) -> None:
-        """Copies all versions of `records` to their new IDs and erases the originals."""
+        """Moves `records` to another pseudonym for the identity change `change`. It reads all their
+        versions in the name of `actor`, copies them to the new IDs in `ids`, and erases the
+        originals."""
         opened = await self._read(actor, [one for each in records for one in each.sealed()])
         readable = [each for each in records if opened.keys() >= set(each.sealed())]
         if len(readable) < len(records):
@@ -420,7 +424,7 @@ class PatientRepairs:
 
 
 def _chunks(records: Iterable[_Record]) -> Iterator[list[_Record]]:
-    """Splits `records` into batches of one transaction each, preserving their order."""
+    """Splits `records`, in order, into batches that one transaction each can move."""
     chunk: list[_Record] = []
     for each in records:
         if chunk and sum(len(one.versions) for one in (*chunk, each)) > _CHUNK_VERSIONS:

@@ -33,7 +33,7 @@ class PendingWrites:
     def __init__(self, submitter: Submitter, folder: Path, on_settled: Callable[[], None]) -> None:
         """Loads the pending transactions that were saved in `folder` before a restart. Blocking.
 
-        `on_settled` is called whenever one that no request is waiting for may have been committed.
+        `on_settled` is called when a transaction may have been committed after its request ended.
         """
         self._submitter = submitter
         self._folder = folder
@@ -49,7 +49,8 @@ class PendingWrites:
                     self._unconfirmed[signed.id] = signed
 
     async def send(self, built: BuiltTransaction, timeout_s: float = COMMIT_S) -> Committed:
-        """Does the same as `Submitter.send`, and keeps the transaction if it may still commit."""
+        """Submits the transaction `built` and waits until it is committed. If the wait ends with
+        the outcome unknown, the transaction stays tracked, so that `settle` waits for it."""
         try:
             await self._submitter.backend.in_thread(lambda: self._save(built))
             committed = await self._submitter.send(built, timeout_s)

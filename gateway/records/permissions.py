@@ -87,7 +87,8 @@ class Group:
 
 @dataclass(frozen=True, slots=True)
 class Basis:
-    """The legal basis for a read, as cited by its `access.log` action."""
+    """What permits a read, such as a consent or an emergency. `cited` identifies that consent or
+    emergency, if any, for the access log."""
 
     kind: BasisKind
     cited: Cited | None
@@ -136,9 +137,9 @@ class Permissions:
         return tuple(self._groups[owner].values())
 
     def searchable(self, only: Collection[GroupKey] | None) -> Collection[GroupKey] | None:
-        """Returns the (owner, category, author) groups that a search may see, where None means all.
-        For an app, that is the part of `only` that its consent covers. For anyone else, it is
-        `only`."""
+        """Returns the (owner, category, author) groups to which a search is limited, or None for no
+        limit. `only` is the caller's own limit, which is narrowed for an app to what its consent
+        covers."""
         if self._requester.consent is None:
             return only
         groups = self.groups(owner_of(self._requester.consent))
@@ -150,8 +151,9 @@ class Permissions:
         return {each for each in keys if only is None or each in only}
 
     def covers_whole_record(self, patient: bytes) -> bool:
-        """Returns whether consents let the requester read what any author writes about `patient`.
-        The result does not depend on which records exist, and ignores restricted ones."""
+        """Returns whether consents let the requester read every category of the records of
+        `patient`, from any author and whether or not any exist. The restricted category is
+        ignored."""
         ids = same_person(self._state, patient)
         named = {it for each in ids for entry in self._consents(each) for it in entry.categories}
         decisions = (
@@ -209,8 +211,8 @@ class Permissions:
         return Group(owner, category, author, decision, per_record)
 
     def _has_data_period(self, target: Target) -> bool:
-        """Returns whether an active consent with a data period may permit some records of this
-        category and author."""
+        """Returns whether the patient in `target` has given the requester an active consent that is
+        limited to the records written in some period."""
         consents = self._consents(target.patient)
         return any(each.effect == "permit" and each.data_period is not None for each in consents)
 
@@ -413,7 +415,8 @@ class Permissions:
         )
 
     def _denial(self, target: Target) -> Decision | None:
-        """Returns a denial if the requester is blocked from reading `target` at all, else None."""
+        """Returns a denial if something overrides all consents for `target`, such as a suspension
+        of the requester. Otherwise returns None."""
         why = blocking_reason(self._state, self._actor, target)
         return None if why is None else Decision(False, None, None, why, ())
 
@@ -429,8 +432,8 @@ def _cited(decision: Decision | None) -> Basis | None:
 
 
 def _error_for_groups(groups: Collection[Group]) -> ReadError:
-    """Returns the most informative error for a patient whose records are all denied, preferring one
-    that cites consents."""
+    """Returns the error to raise when a read is denied for all `groups` of a patient's records. It
+    prefers a denial that involved consents, which tells the reader the most."""
     usual = [each for each in groups if each.category != restricted_category(each.owner)]
     decisions = [each.decision for each in usual or groups if each.decision is not None]
     decisions.sort(key=lambda each: (each.why == "scope.erased", -len(each.considered)))

@@ -42,10 +42,8 @@ class GroupKey(NamedTuple):
 
 
 def named_staff(state: DecodedState, member: str, patient: bytes) -> list[bytes]:
-    """Returns the clinicians of `member` who are named in one of the patient's consents.
-
-    Raises `OverflowError` if there are more than `GRANTEES_MAX` grantees.
-    """
+    """Returns the staff of `member` whom an active consent of `patient` names individually. Raises
+    `OverflowError` if the patient's consents have more than `GRANTEES_MAX` grantees."""
     grantees: dict[bytes, None] = {}
     for each in same_person(state, patient):
         prefix = ACTIVE_CONSENTS.key(each, b"")
@@ -109,7 +107,8 @@ class PermittedPeriods:
         self.cost = (len(self._ends) - 1) * each_period
 
     def of(self, purpose: Purpose) -> dict[GroupKey, Periods]:
-        """Maps each category and author to the periods whose records may be read for `purpose`."""
+        """Maps each category and author to the ranges of write times of the records that may be
+        read for the purpose of use `purpose`."""
         found: dict[GroupKey, Periods] = {}
         for groups in self._alike:
             found |= dict.fromkeys(groups, self._periods(groups[0], purpose))

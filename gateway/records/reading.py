@@ -97,8 +97,8 @@ class _Permitted:
 
 
 class Listed(NamedTuple):
-    """A record version in a bulk export. `access` is the ID of the access log entry for reading it,
-    or empty if there is none."""
+    """A record version that a bulk export will include. `access` is the ID of the access log entry
+    that covers the read, or empty if the read needs none."""
 
     record: bytes
     version: int
@@ -171,9 +171,11 @@ class AuditedReader:
     async def continue_groups(
         self, requester: Requester, records: Sequence[bytes]
     ) -> tuple[_Outcome, ...]:
-        """Reads `records` as a later page of a result that `open_groups` has logged. Each read is
-        authorized again, but gets no new log entry if a recent one covers its whole category and
-        author."""
+        """Reads `records` for a later page of results, after `open_groups` logged the first page.
+
+        Each read is authorized again, but gets no new access log entry if a recent one covers its
+        whole category and author.
+        """
         owners = set(map(owner_of, records))
         logged = await self._log(
             requester,
@@ -262,12 +264,12 @@ class AuditedReader:
         patients: Collection[bytes],
         covering: _Covering = Permissions.plans_of,
     ) -> tuple[frozenset[GroupKey], dict[bytes, ReadError]]:
-        """Logs that a search reads the records of `patients`, with one access per category and
-        author, unless the same access was just logged. The callback `covering` chooses the reads to
-        log.
+        """Writes to the access log that `requester` is searching the records of `patients`.
 
-        Returns the (owner, category, author) groups that may now be searched, and an error for each
-        record whose read could not be logged.
+        It logs one access per category and author, unless the same one was just logged.
+        `covering(permissions, patient)` returns the reads to log for one patient. Returns the
+        (owner, category, author) groups that may now be searched, and an error for each record
+        whose read could not be logged.
         """
         groups: set[GroupKey] = set()
         due: list[ReadPlan] = []
@@ -325,8 +327,8 @@ class AuditedReader:
         listed: Sequence[Listed],
         includes: Callable[[Permissions, bytes], bool],
     ) -> tuple[int, dict[Listed, _Outcome]]:
-        """Decrypts the next 1 MiB or so of a bulk export from the start of `listed`, checking
-        access again.
+        """Decrypts about 1 MiB of the record versions at the start of `listed`, which `log_export`
+        has logged for a bulk export. Access is checked again.
 
         Returns how many items of `listed` it consumed, and the content or error of each. Records
         that may no longer be exported, or whose owner the callback `includes` rejects, are left
@@ -490,8 +492,8 @@ class AuditedReader:
         may_repeat: bool,
         is_continued: bool = False,
     ) -> list[_Permitted | ReadError]:
-        """Plans and logs reads of the records of `owners`, and returns each with its log entry, or
-        else an error."""
+        """Logs the reads that the callback `planner` chooses among the records of `owners`. Returns
+        each read with its access log entry, or the error that prevents it."""
 
         def decide(permissions: Permissions) -> list[ReadPlan | _Permitted | ReadError]:
             plans = planner(permissions)
@@ -570,9 +572,9 @@ class AuditedReader:
     def _not_covered(
         self, requester: Requester, plans: Sequence[ReadPlan], first: Logged
     ) -> list[ReadPlan]:
-        """Returns those of `plans` that need a new log entry. A read needs none if a recent entry
-        covers its whole category and author, and its version is older than the on-chain access
-        `first`."""
+        """Returns those of the reads `plans` that need a new access log entry. A read needs none if
+        a recent entry covers its whole category and author, and the record version already existed
+        when `first`, the reader's earlier access, was committed."""
         header = self._backend.store.header(first.height)
         since_ms = header.timestamp_ms if header else 0
         whole = [replace(each, whole_group=True) for each in plans]
@@ -623,7 +625,8 @@ class AuditedReader:
     async def _defer(
         self, claims: Sequence[tuple[AccessClaim, Sequence[ReadPlan]]]
     ) -> "dict[ReadPlan, ReadPlan | _Permitted | ReadError]":
-        """Logs reads locally if they are allowed without a quorum and their keys are available."""
+        """Writes the reads in `claims` to the local log while there is no quorum. Maps each to its
+        outcome, which is an error if that kind of read needs a quorum or its key is missing."""
         settled: dict[ReadPlan, ReadPlan | _Permitted | ReadError] = {}
         lines: list[tuple[AccessClaim, Sequence[ReadPlan]]] = []
         for claim, plans in claims:
@@ -665,7 +668,7 @@ class AuditedReader:
         return None
 
     def _committed_local_log(self) -> LocalLogEntry:
-        """Returns the on-chain state of this organization's local log."""
+        """Returns the ledger's count and last hash of this gateway's committed local log lines."""
         return patient_queries.local_log(self._backend.store.state, self._submitter.member)
 
 
@@ -687,8 +690,8 @@ def _wanted(permitted: _Permitted) -> WantedKey:
 
 
 def _plan_under(permissions: Permissions, requester: Requester, line: Listed) -> ReadPlan | None:
-    """Returns the plan for exporting the record version `line`, or None unless the export is
-    permitted and the access that `line` cites is this requester's logged read of it."""
+    """Authorizes exporting the record version `line`. Returns None if `permissions` denies it, or
+    if `line.access` is not this requester's access log entry for that record."""
     plan = permissions.export_plan(line.record, line.version)
     if plan is None or plan.basis is None:
         return plan

@@ -86,7 +86,7 @@ class IndexItem:
 
 
 def index_item(record: bytes, entry: RecordEntry, content: bytes) -> IndexItem:
-    """Returns the data to index for a record version and its decrypted `content`."""
+    """Returns the `IndexItem` for a record version, given its decrypted `content`."""
     assert entry.content is not None, "a decrypted record version must have content"
     return IndexItem(
         record,
@@ -197,7 +197,7 @@ class RecordIndex:
             yield View(self._index, rows, row_filter, state, permissions, tip_ms, only)
 
     def known(self, records: Sequence[bytes]) -> dict[bytes, IndexedRecord]:
-        """Returns the index entries of `records`, without checking permissions."""
+        """Maps each of `records` that is indexed to its index entry. Does not check permissions."""
         with self._reading() as rows:
             return self._index.known(rows, records)
 
@@ -213,7 +213,7 @@ class RecordIndex:
             return self._index.with_suffix(rows, suffixes)
 
     def own_patients(self) -> list[bytes]:
-        """Returns this organization's Patient records, without checking permissions."""
+        """Returns the IDs of this organization's Patient records, without checking permissions."""
         with self._reading() as rows:
             return self._index.own_patients(rows)
 
@@ -269,8 +269,8 @@ class RecordIndex:
             return await self._backend.in_thread(lambda: [opened(*each) for each in found])
 
     def entries(self, records: Sequence[bytes], resource_type: str) -> dict[bytes, Entry]:
-        """Returns the search values of those `records` that have this type, without checking
-        permissions."""
+        """Maps each of `records` that is a `resource_type` to its indexed search parameter values.
+        Does not check permissions."""
         with self._reading() as rows:
             return {
                 record: self._index.entry(rows, known.id)
@@ -294,9 +294,9 @@ class RecordIndex:
     def add(
         self, items: Sequence[IndexItem], outdated: Sequence[bytes] = (), height: int = 0
     ) -> None:
-        """Indexes the `items` that are still current, and hides the replaced versions of the record
-        IDs in `outdated`. The same durable transaction saves `height`, if given, as the last
-        indexed block."""
+        """Indexes the decrypted record versions `items`, unless they have since been replaced or
+        erased. For the record IDs in `outdated`, hides replaced versions from searches. If `height`
+        is given, it is saved as the last indexed block in the same database transaction."""
         if not items and not outdated:
             return
         with self._backend.store.snapshot() as snapshot:
@@ -491,7 +491,8 @@ class RecordIndex:
     def _select(
         self, records: Sequence[bytes], *, force: bool
     ) -> tuple[list[tuple[bytes, RecordEntry]], list[bytes]]:
-        """Returns the records to decrypt and the records that may have an outdated index entry."""
+        """Returns which of `records` must be decrypted and indexed, and which may have an outdated
+        version in the index. `force` includes records whose current version is already indexed."""
         wanted, outdated, indexed = [], [], self.known(records)
         with self._backend.store.snapshot() as snapshot:
             state = decoded(snapshot)

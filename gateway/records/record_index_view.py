@@ -50,14 +50,15 @@ class View:
         self._only = permissions.searchable(only)
 
     def written_by(self, author: bytes | None, *, with_public: bool = False) -> "View":
-        """Returns a view whose searches find only the records of `author`, if one is given.
-        `with_public` adds the records that organizations own."""
+        """Returns a copy of this view that finds only the records that `author` wrote (None:
+        anyone). With `with_public`, it also finds the records that belong to organizations, not
+        patients."""
         view = copy(self)
         view.author, view.with_public = author, with_public
         return view
 
     def find(self, query: Query, position: Position | None = None) -> SearchResult:
-        """Returns a page of visible `query` results, starting at the cursor `position`."""
+        """Runs the FHIR search `query` on visible records. Returns the page at `position`."""
         return self._search().find(query, position)
 
     def history(
@@ -94,8 +95,8 @@ class View:
     def compartment(
         self, wanted: Compartment, count: int, position: Position | None = None
     ) -> SearchResult:
-        """Returns a page of the visible records of the patients that `wanted` selects, starting at
-        the cursor `position`."""
+        """Returns up to `count` visible records of the patients that `wanted` selects, continuing
+        from `position`. FHIR calls the records about a patient that patient's compartment."""
         return self._search().compartment(wanted, count, position)
 
     def visible_type(self, record: bytes) -> str | None:

@@ -80,7 +80,8 @@ def read_names(raw: bytes) -> dict[bytes, str]:
 
 
 class _Introduction(NamedTuple):
-    """A staff name to reveal to a patient. `access` is the ID of a read by that staff member."""
+    """A staff member's `name`, to be sealed to `readers`: a patient and the patient's proxies.
+    `access` is the ID of a logged read of that patient's records by the staff member."""
 
     access: bytes
     name: str
@@ -162,8 +163,8 @@ class ReaderIntroducer:
 
 
 def _accesses(state: DecodedState, block: FollowedBlock) -> Iterator[tuple[bytes, bytes]]:
-    """Yields (access, reader) for each access whose reader's name may need sealing: new accesses,
-    and all accesses to patients whose keys changed."""
+    """Yields (access ID, reader ID) for the reads whose reader's name may have to be sent to the
+    patient: those logged in `block`, and all reads about patients who got new keys in it."""
     for each in block.actions:
         if isinstance(each.action, AccessLog):
             yield access_id(each.action.access, block.timestamp_ms), each.action.actor

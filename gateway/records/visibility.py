@@ -189,9 +189,9 @@ class _Decisions:
     failed: bool = False
 
     def shared_groups(self, author: bytes) -> dict[GroupKey, int]:
-        """Finds the groups of `author`'s records that all staff may read, and which therefore need
-        no permission rows. Maps each to permission group 0 (any purpose) or -1 (any but
-        research)."""
+        """Finds the categories written by `author` that all staff may read at all times, and which
+        therefore need no permission rows. Maps each to the shared permission group 0 (any purpose
+        of use) or -1 (any but research)."""
         masks: defaultdict[GroupKey, list[int]] = defaultdict(list)
         for (group, *_), purposes in self.permitted.items():
             masks[group].append(purposes)
@@ -243,7 +243,8 @@ class Visibility:
     def groups(
         self, rows: Rows, keys: Iterable[tuple[bytes, bytes, bytes]]
     ) -> dict[tuple[bytes, bytes, bytes], int]:
-        """Returns the permission group for the index rows of each (owner, category, author)."""
+        """Maps each (owner, category, author) in `keys` to its permission group, the number that
+        controls who finds those records in a search. Missing groups are created."""
         by_owner: defaultdict[bytes, set[GroupKey]] = defaultdict(set)
         for key in keys:
             by_owner[key[0]].add(GroupKey(*key))
@@ -309,7 +310,8 @@ class Visibility:
             yield rows, RowFilter(purpose, reader if named else 0, withholds, incomplete)
 
     def _decide_postponed(self, requester: Requester, parameters: tuple[int, int, int]) -> None:
-        """Computes the requester's access decisions that were postponed as too expensive."""
+        """Computes, up to a work limit, the requester's access to the patients whose consents were
+        too expensive to evaluate in advance. Their records stay hidden from searches until then."""
         first = f"{_UNDECIDED} AND u.failed = 0 LIMIT 1"
         with self._database.reading() as rows:
             if rows.one(first, parameters) is None:
@@ -346,8 +348,8 @@ class Visibility:
                 await self._catch_up()
 
     def _can_skip(self, height: int) -> bool:
-        """Returns True if the block at `height` is known, without disk reads, to change no
-        permission."""
+        """Returns whether the block at `height` needs no permission updates: it is already applied,
+        or it is the next block, is still in memory, and has no relevant action."""
         if height <= self.height:
             return True
         fresh = self._backend.fresh(height) if height == self.height + 1 else None
@@ -454,8 +456,9 @@ class Visibility:
         wanted: Callable[[], dict[bytes, int]],
         cost_max: int,
     ) -> _Decisions:
-        """Computes the access decisions of the `wanted` readers, within a work limit. Any error
-        results in denied access."""
+        """Computes which of one patient's records each reader may see. `wanted()` maps the readers
+        to bit masks of the purposes of use to evaluate. The work stops at `cost_max`, counted in
+        consents examined. If the evaluation fails, all access is denied."""
         member, at_ms = self._submitter.member, self._submitter.next_block_ms()
         try:
             decided = _Decisions(wanted())
@@ -505,8 +508,8 @@ class Visibility:
 
 
 def _schedule_affected(rows: Rows, state: DecodedState, actions: Sequence[Action]) -> bool:
-    """Schedules permission updates for the patients affected by `actions`. Returns whether any is
-    indexed."""
+    """Schedules permission updates for the patients whose access rules `actions` may change.
+    Returns whether any of those patients has records in the search index."""
     named = {patient for each in actions for patient in AFFECTED_PATIENTS[type(each)](each)}
     changes = (
         IDENTITY_CHANGE.get(state, it.change) for it in actions if isinstance(it, ChangeStep)
@@ -547,7 +550,8 @@ def _groups_of(rows: Rows, owner: bytes) -> dict[GroupKey, tuple[int, int]]:
 
 
 def _permitted(rows: Rows, owner: bytes) -> set[tuple[Any, ...]]:
-    """Returns the permission rows of a patient's groups, each starting with category and author."""
+    """Returns the stored permissions for the records of `owner`, as tuples of (category, author,
+    permission group, reader, period start, period end, purposes of use)."""
     select = (
         "SELECT category, author, carried, reader, low, high, purposes FROM grp"
         " LEFT JOIN permission ON permission.grp = id WHERE owner = ?"
@@ -560,7 +564,8 @@ def _named_readers(rows: Rows, owner: bytes) -> set[tuple[int]]:
 
 
 def group_numbers(rows: Rows, groups: Iterable[GroupKey]) -> list[int]:
-    """Returns the IDs in the `grp` table of those of `groups` that have indexed records."""
+    """Returns the permission group number reserved for each (owner, category, author) in `groups`,
+    leaving out those that have no indexed records."""
     select = "SELECT id FROM grp WHERE owner = ? AND category = ? AND author = ?"
     return [number for each in groups for (number,) in rows.all(select, each)]
 

@@ -52,7 +52,7 @@ class Destination(NamedTuple):
 
 
 class NewPatient(NamedTuple):
-    """The pseudonym of a patient who is about to be registered."""
+    """A patient who is about to be registered: a pseudonym and, on a test network, a wallet."""
 
     principal: bytes
     demo_wallet: Wallet | None
@@ -84,8 +84,8 @@ class Draft:
         """The function that commits this transaction instead of `Submitter.send`."""
 
     def register(self, patient: NewPatient, author: Recipient) -> None:
-        """Registers a new patient and creates a general category that this transaction can write
-        to."""
+        """Adds the actions that register `patient` and create their general category, so that this
+        transaction can already write their records. `author` is the registering organization."""
         wallet = patient.demo_wallet
         if wallet is None:
             key = self.builder.register_without_keys(patient.principal, author)
@@ -178,7 +178,8 @@ class RecordWriter:
         return (await self._keys([Destination(owner, category)]))[Destination(owner, category)]
 
     async def last_key(self, destination: Destination) -> CategoryKey | None:
-        """Returns the key of the latest epoch of `destination`, or None if it is not available."""
+        """Returns this organization's newest category key for `destination`, even if it is retired.
+        Returns None if there is none, or if the gateway cannot obtain it."""
         found = await self._submitter.backend.in_thread(lambda: self._resolve(destination))
         name = found if isinstance(found, CategoryName) else found.ended
         return None if name is None else await self._keyring.find(name)
@@ -197,7 +198,8 @@ class RecordWriter:
         self._renewed[destination] = members
 
     def _outdated_epoch(self, destination: Destination) -> "_PendingOpen | None":
-        """Returns the rotation to perform if an intended reader lacks the current key."""
+        """Returns the key rotation that `destination` needs because a member that should read the
+        category lacks its current key, or None if there is no such member."""
         name = self._resolve(destination)
         sealed_to = self._keyring.recipients(name) if isinstance(name, CategoryName) else None
         if not isinstance(name, CategoryName) or sealed_to is None:
@@ -218,8 +220,8 @@ class RecordWriter:
         return await self._submitter.backend.in_thread(look)
 
     def new_patient(self, random: Random | None = None, *, demo_wallet: bool = True) -> NewPatient:
-        """Generates the pseudonym of a new patient. On a test network, it also generates a
-        `demo_wallet`, which `write` saves before submitting anything."""
+        """Generates the pseudonym of a new patient. On a test network, if `demo_wallet` is true, it
+        also generates the patient's wallet, which `write` saves later."""
         random = random or self._submitter.random
         if self._wallets is None or not demo_wallet:
             return NewPatient(random(OWNER_BYTES), None)

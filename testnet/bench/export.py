@@ -12,7 +12,8 @@ from testnet.state import Testnet
 
 
 def allow_export(testnet: Testnet, member: str) -> None:
-    """Lists the service of `member` under `[gateway.export]`. Call it before the node starts."""
+    """Permits the gateway service of `member` to run bulk exports, by adding it to
+    `[gateway.export]` in node.toml. Call it before the node starts."""
     directory = testnet.directory(member)
     service = directory.load_wallet(NodeConfig()).principal
     with directory.config_path.open("a", encoding="utf-8") as file:

@@ -97,7 +97,8 @@ async def _post(transport: Transport, body: bytes) -> None:
 
 
 async def _permitted(testnet: Testnet, home: str, away: str) -> Request:
-    """Creates a record at `home` with consent for `away`, and returns the request to read it."""
+    """Writes a record at hospital `home`, whose patient permits hospital `away` to read it. Returns
+    the FHIR request that reads the record."""
     member = Member.of(testnet, home)
     patient = new_wallet("patient", None, os.urandom, suite=Suite.X25519)
     builder = member.builder(member.wallet)
@@ -115,7 +116,7 @@ async def _permitted(testnet: Testnet, home: str, away: str) -> Request:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """Builds transactions with the wallet of a member's node."""
+    """A benchmark's means of building transactions as a member: its network and service wallet."""
 
     network: Network
     wallet: Wallet

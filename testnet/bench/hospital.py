@@ -50,7 +50,8 @@ def written_ms(number: int) -> int:
 
 
 def records_of(number: int) -> list[IndexItem]:
-    """Returns the records of synthetic patient `number`. 10% of patients are from elsewhere."""
+    """Returns the records of synthetic patient `number`. Every tenth patient's records are written
+    by another hospital."""
     random, owner = Random(number), pseudonym(number)  # noqa: S311 - the same data in each run
     records = [owner + random.randbytes(16) for _ in range(PATIENT_RESOURCES)]
     author = organization_owner(_THEIRS if number % 10 == 9 else _OURS)
@@ -136,7 +137,7 @@ class Hospital:
         self.record_index = RecordIndex(submitter, self._vault, Keyring(submitter, self._vault))
 
     def admit(self, numbers: range) -> None:
-        """Indexes the records of the given patients in one database transaction."""
+        """Generates and indexes the records of the synthetic patients with these `numbers`."""
         self._state = _State(self._staff)
         items: list[IndexItem] = []
         content = RecordContent(_CATEGORY, 0, bytes(32), bytes(32))

@@ -41,12 +41,13 @@ class VerificationMeter:
         return self._spent_s / self._count * 1e6
 
     def in_verifications(self, ms: float) -> float:
-        """Converts milliseconds to multiples of the time of one verification."""
+        """Returns how many signature verifications this machine can do in `ms` milliseconds."""
         return ms * 1_000 / self.us
 
     def per_kv(self, per_s: float) -> float:
-        """Returns the rate `per_s` relative to this machine's speed: per thousand signature
-        verifications that one core can do in a second."""
+        """Returns how many operations at the rate `per_s` (per second) fit in the time of a
+        thousand signature verifications. The result is comparable between fast and slow
+        machines."""
         return per_s * self.us / 1_000
 
     def _measure(self) -> None:

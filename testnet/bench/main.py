@@ -118,11 +118,11 @@ def _rate(name: str, per_s: float, meter: VerificationMeter, aim: float | None) 
 async def measure(
     scale: float, grow_to: int | None, items_to: int | None, progress: Progress
 ) -> dict[str, Any]:
-    """Runs the benchmarks and returns the report. `scale` multiplies the load (1 takes a few
-    minutes).
+    """Runs the benchmarks and returns the report.
 
-    `grow_to` measures the CPU time per transaction again once the chain has that many (a million
-    take ten minutes). `items_to` also measures events and traces with that many supply chain items.
+    `scale` multiplies the load (1 takes a few minutes). If `grow_to` is given, the CPU time per
+    transaction is measured again on a chain of that many transactions (a million take ten minutes).
+    If `items_to` is given, supply chain events and traces are also measured with that many items.
     """
     curves: dict[str, list[tuple[float, float]]] = {}
     with tempfile.TemporaryDirectory(prefix="medlock-bench-") as directory_name:
@@ -312,7 +312,7 @@ async def _storage(path: Path, scale: float, progress: Progress) -> list[Figure]
 
 
 def stock_list() -> Figure:
-    """Measures the stock list of a large member. It needs no network."""
+    """Measures the time to list the stock of a member with many lots. Starts no node."""
     # In one process, the list and the meter would slow each other down over the interpreter lock.
     with ProcessPoolExecutor(1, get_context("spawn")) as pool, VerificationMeter() as meter:
         taken = pool.submit(stock_list_ms).result()

@@ -92,10 +92,9 @@ async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: in
 async def _commit_share(
     testnet: Testnet, name: str, batches: Sequence[bytes], signed: Sequence[BuiltTransaction]
 ) -> None:
-    """Posts `batches` to a node and waits for the last of the `signed` transactions in them.
-
-    Polling the node's metrics instead would take a tenth of the CPU time that is being measured.
-    """
+    """Posts `batches`, the request bodies with the `signed` transactions, to node `name`, and waits
+    until the last transaction is committed. Polling the node's metrics instead would take a tenth
+    of the CPU time that is being measured."""
     async with operating(testnet, name, WAIT_S) as transport:
         await post_batches(transport, batches)
         await Client(transport).submit(signed[-1].raw, signed[-1].attachments)
@@ -157,8 +156,8 @@ async def latency_ms(testnet: Testnet, author: Author, count: int) -> list[float
 async def under_load(
     testnet: Testnet, author: Author, clients: int, each: int
 ) -> tuple[float, float]:
-    """Returns the transactions per second and their median latency in ms, with `clients` concurrent
-    callers. Every caller sends `each` transactions, one after another."""
+    """Returns the transactions per second and their median latency in ms, when `clients` callers
+    run concurrently. `each` is the number of transactions that one caller sends in sequence."""
     signed, taken = author.transactions(clients * each, 1), []
 
     async def call(api: Client, number: int) -> None:
@@ -209,10 +208,12 @@ async def failover_s(testnet: Testnet, author: Author) -> float:
 
 
 async def catch_up(testnet: Testnet, author: Author, count: int) -> tuple[float, float]:
-    """Returns the transactions per second of the network and of a node that is catching up.
+    """Stops one node while the others commit `count` transactions, and then restarts it. Returns
+    the transactions per second at which they committed, and at which that node caught up.
 
-    One node is down while the others commit `count` transactions. Its timer starts when it opens
-    its port for peers, to exclude Python's startup time. Its API may respond only after it is done.
+    The restarted node is timed from when it opens its port for peers, which excludes Python's
+    startup. Its API cannot mark the start, because it may respond only after the node has caught
+    up.
     """
     names = [node.name for node in testnet.nodes]
     primary = await _primary(testnet)
@@ -330,7 +331,7 @@ def _total_cpu_time_s(testnet: Testnet) -> float:
 
 
 async def _until_idle(testnet: Testnet) -> None:
-    """Waits for post-commit work to finish, so that it is not charged to the next measurement."""
+    """Waits until the nodes are idle, so that leftover work does not skew the next measurement."""
     async with asyncio.timeout(WAIT_S):
         before_s = _total_cpu_time_s(testnet)
         while True:

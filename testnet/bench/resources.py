@@ -66,7 +66,8 @@ def measure_resources(count: int, progress: Progress) -> dict[str, Any]:
 
 
 def _fill(folder: Path, patients: int, progress: Progress) -> float:
-    """Indexes that many synthetic `patients` and returns the peak resident memory, in MB."""
+    """Indexes the records of `patients` synthetic patients in a database in `folder`. Returns this
+    process's peak resident memory, in MB."""
     most_mb = 0.0
     with closing(Hospital(folder)) as hospital:
         for batch, start in enumerate(range(0, patients, BATCH_PATIENTS)):

@@ -51,8 +51,8 @@ async def search_cpu_ms(path: Path, sizes: tuple[int, ...], searches: int) -> li
 
 
 async def _admit(transport: Transport, member: Member, size: int) -> Request:
-    """Writes and indexes `size` records of a new patient, and returns the search for their allergy.
-    The records skip FHIR validation, which would take most of the time."""
+    """Registers a patient with `size` records, one of them an allergy, and returns the FHIR search
+    that finds it. The records skip FHIR validation, which would take most of the time."""
     patient = new_wallet("patient", None, os.urandom, suite=Suite.X25519)
     builder = member.builder(member.wallet)
     ours = Recipient(member.wallet.author, member.wallet.organization_keys[0].public)

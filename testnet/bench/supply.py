@@ -118,7 +118,7 @@ class Goods:
 
 
 async def commission(goods: Goods, count: int) -> Throughput:
-    """Commits `count` commissioning events of `EVENT_ITEMS` packs each."""
+    """Commits `count` events that each commission `EVENT_ITEMS` packs. Returns the throughput."""
     made = await asyncio.to_thread(goods.commissionings, count)
     return await load(goods.testnet, made, EVENT_ITEMS)
 
@@ -154,7 +154,8 @@ async def _commit_capture(goods: Goods, member: str, event: Event) -> None:
 
 
 async def trace_ms(goods: Goods, pack: str, count: int) -> list[float]:
-    """Returns the sorted times of `count` requests for the full trace of `pack`."""
+    """Requests the full history of `pack` from the API `count` times, and returns the response
+    times in milliseconds, sorted."""
     taken: list[float] = []
     async with operating(goods.testnet, MANUFACTURER, WAIT_S) as transport:
         api = Client(transport)
@@ -169,7 +170,7 @@ async def trace_ms(goods: Goods, pack: str, count: int) -> list[float]:
 
 
 async def fill(goods: Goods, present: int, target: int, progress: Callable[[str], None]) -> None:
-    """Commissions packs until their number grows from `present` to `target`."""
+    """Grows the number of packs on the benchmark's ledger from `present` to at least `target`."""
     while present < target:
         count = min(STEP_EVENTS, -(-(target - present) // EVENT_ITEMS))
         step = await commission(goods, count)
@@ -198,7 +199,8 @@ async def recall_s(goods: Goods) -> float:
 
 
 async def event_cost(goods: Goods) -> Throughput:
-    """Returns the median CPU time that all nodes spend per event. Adds `SAMPLED_ITEMS` packs."""
+    """Commits several batches of commissioning events, `SAMPLED_ITEMS` packs in all. Returns the
+    measurements of the batch with the median CPU time per event."""
     taken = [await commission(goods, SAMPLE_EVENTS) for _ in range(SAMPLES)]
     return sorted(taken, key=lambda cost: cost.verifications)[SAMPLES // 2]
 

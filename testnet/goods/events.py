@@ -37,7 +37,8 @@ def commissioning(
 
 
 def making(member: str, item_class: str, quantity: str, uom: str, expiry: str, at_ms: int) -> Event:
-    """Returns an event that creates a quantity of a lot that has no serial numbers."""
+    """Returns an EPCIS event that commissions `quantity` of the lot `item_class`, whose goods have
+    no serial numbers. `uom` is the unit of measure, and `expiry` an ISO date."""
     return {
         **_event("ObjectEvent", member, "commissioning", "active", at_ms),
         "action": "ADD",

@@ -33,7 +33,8 @@ def gln(member: str) -> str:
 
 
 def sscc(number: int, member: str = "manufacturer") -> str:
-    """Returns the ledger identifier of a member's logistic unit `number`, below a billion."""
+    """Returns the canonical name (`00/SSCC`) of a pallet or case of `member`. `number` tells that
+    member's containers apart, and must be below a billion."""
     body = f"3{PREFIXES[member][0]}{number:09}"
     return f"00/{body}{check_digit(body)}"
 

@@ -35,7 +35,8 @@ class Volumes:
 
 @dataclass(frozen=True, slots=True)
 class Capture:
-    """The EPCIS events of one transaction. `packs` counts the packs that they affect."""
+    """The generated EPCIS events that `member` submits in one transaction. `packs` is the number of
+    drug packs that the events affect."""
 
     member: str
     events: tuple[Event, ...]
@@ -198,7 +199,8 @@ def _each(
     packs: int,
     event: Callable[[str], Event],
 ) -> Round:
-    """Returns a step with one event for each pallet or case, batched into transactions."""
+    """Returns the transactions in which `member` performs the supply chain `step` on each pallet or
+    case in `units`. `event(name)` builds the event for one unit, which holds `packs` packs."""
     return Round(
         step,
         tuple(

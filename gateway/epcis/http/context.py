@@ -96,7 +96,7 @@ class RequestContext:
 
     @property
     def declared_prefixes(self) -> names.Prefixes:
-        """The namespace prefixes that the client declared, excluding the standard ones."""
+        """The JSON-LD prefixes in the request's `GS1-Extensions` header, except standard ones."""
         standard = names.STANDARD_PREFIXES
         return {name: at for name, at in self.prefixes.items() if standard.get(name) != at}
 
@@ -127,7 +127,8 @@ class RequestContext:
         return value
 
     def behaviour(self) -> Behaviour:
-        """Returns the `GS1-Capture-Error-Behaviour` header: `rollback` (default) or `proceed`."""
+        """Returns what to do if an event cannot be captured, from the `GS1-Capture-Error-Behaviour`
+        header: stop (`rollback`, the default) or continue with the other events (`proceed`)."""
         requested = self.request.headers.get("GS1-Capture-Error-Behaviour", "rollback").strip()
         if requested not in get_args(Behaviour):
             raise _wrong_header("GS1-Capture-Error-Behaviour", "rollback or proceed")
@@ -182,7 +183,8 @@ class RequestContext:
 def served(
     work: Callable[[RequestContext], Awaitable[web.StreamResponse]], media_types: Sequence[str]
 ) -> Callable[[Call], Awaitable[web.StreamResponse]]:
-    """Wraps an EPCIS handler as a route that first negotiates formats and versions."""
+    """Wraps the EPCIS handler `work` so that it runs only after the request's `Accept` and `GS1-…`
+    headers have been validated. `media_types` are the formats that it can respond in."""
     accepted = frozenset({*media_types, "application/*", "*/*"})
 
     async def respond(call: Call) -> web.StreamResponse:

@@ -32,7 +32,7 @@ _OF_STATUS: Final[dict[int, EpcisException]] = {
 
 
 def respond(error: Exception, explain: problems.Explain) -> web.Response:
-    """Returns the EPCIS problem response for `error`."""
+    """Returns the HTTP response that reports `error` to an EPCIS client."""
     response = of(error).explained(explain).response()
     response.headers.update(VERSION_HEADERS)
     return response

@@ -58,8 +58,7 @@ async def shipment_file(context: RequestContext) -> web.Response:
 
 
 def paged(query: Query, context: RequestContext) -> Query:
-    """Returns a copy of the named query `query` with the page size and page token of the
-    request."""
+    """Returns a copy of `query` with the page size and page token from the request's URL."""
     token = dict(context.query).get("nextPageToken")
     return replace(query, per_page=per_page(context), token=token)
 
@@ -67,7 +66,8 @@ def paged(query: Query, context: RequestContext) -> Query:
 async def found(
     context: RequestContext, query: Query, name: str = SIMPLE_EVENT_QUERY
 ) -> web.Response:
-    """Responds with one page of the results of `query`, reported under the query name `name`."""
+    """Runs the event query `query` and responds with one page of events. The response gives `name`
+    as the name of the query."""
     events = context.gateway.supply.events
     if query.max_event_count is not None and query.token is None:
         await events.check_count(context.caller, query, query.max_event_count)

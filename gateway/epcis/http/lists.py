@@ -81,8 +81,8 @@ def listing(top: TopLevel) -> Handler:
 def _listed(
     context: RequestContext, found: Sequence[str], following: tokens.Numbers | None
 ) -> web.Response:
-    """Responds with the values in `found`, using the client's EPC format and prefixes. `following`
-    is the position of the next page, or None on the last page."""
+    """Responds with the identifiers or vocabulary terms in `found`, spelled as the client asked.
+    `following` is the position of the next page, or None on the last page."""
     shown, used = list[str](), dict[str, str]()
     for each in found:
         text, prefix = names.shortened(
@@ -103,7 +103,8 @@ async def epcs(context: RequestContext) -> web.Response:
 
 
 def member(top: TopLevel) -> Handler:
-    """Returns the handler that lists the subresources of a path such as `/bizSteps/{bizStep}`."""
+    """Returns the handler for a path with one value, such as `/bizSteps/shipping`. If the value is
+    known, the response lists the only path below it, `events`."""
 
     async def respond(context: RequestContext) -> web.Response:
         per_page(context)

@@ -132,8 +132,8 @@ def _route(  # noqa: PLR0913, PLR0917 - one line of a table
 
 
 def _below(top: TopLevel) -> list[Route]:
-    """Returns the routes that list a resource such as `/bizSteps`, show one value, and query its
-    events."""
+    """Returns the three routes of a top-level EPCIS resource, such as `/bizSteps`,
+    `/bizSteps/{bizStep}` and `/bizSteps/{bizStep}/events`."""
     one = f"/{top.path}/{{{top.parameter}}}"
     kind = top.parameter[0].upper() + top.parameter[1:]
     work = lists.epcs if top.parameter == "epc" else lists.listing(top)

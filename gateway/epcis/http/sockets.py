@@ -26,7 +26,8 @@ MESSAGE_BYTES_MAX: Final = 1 << 12
 
 @dataclass(frozen=True, slots=True)
 class Controls:
-    """The options of a WebSocket subscription. Without `initial_ms`, only new events are sent."""
+    """The options of a WebSocket subscription. `initial_ms` is the earliest record time of the
+    events to send, or None to send only new events."""
 
     schedule: Schedule | None
     report_if_empty: bool

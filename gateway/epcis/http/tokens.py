@@ -33,7 +33,8 @@ def read(context: RequestContext, text: str, count: int) -> Numbers:
 
 
 def position(context: RequestContext, count: int) -> Numbers:
-    """Decodes the request's `nextPageToken` into `count` integers, or zeros if absent."""
+    """Returns the position of the requested page as `count` integers, decoded from the request's
+    `nextPageToken`. They are all zero for the first page."""
     text = dict(context.query).get("nextPageToken")
     return (0,) * count if text is None else read(context, text, count)
 

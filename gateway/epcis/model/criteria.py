@@ -79,8 +79,8 @@ class Matching:
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """The (field, value) pairs to look up in the event index. For a pattern that covers a whole
-        company, the value is empty, which matches any."""
+        """The (field, value) pairs to look up in the event index. A pattern for all of a company's
+        products gives an empty value, which finds every event that has the field."""
         wanted = [(facet, value) for facet in self.facets for value in self.values]
         for facet in self.facets:
             for pattern in self.patterns:

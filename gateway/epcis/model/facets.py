@@ -106,7 +106,8 @@ class Facets:
 
 
 def extension(scope: Scope, inner: bool, name: str) -> str:  # noqa: FBT001 - part of the name
-    """Returns the name under which a user-defined field is indexed. `inner` means it is nested."""
+    """Returns the name under which the user-defined field `name` is indexed. `scope` is the part of
+    the event that has the field, and `inner` is true if it is nested in another such field."""
     return f"{scope}/{'inner' if inner else 'top'}/{name}"
 
 
@@ -118,8 +119,8 @@ def facets_of(event: Event) -> Facets:
 
 
 def list_members(event: Event) -> Iterator[tuple[str, str, str]]:
-    """Yields (field, canonical name, original text) for each value in `event` that routes such as
-    `GET /bizSteps` and `GET /readPoints` list."""
+    """Yields the event's type, business step, disposition and locations, which routes such as `GET
+    /bizSteps` list. Each is a tuple of (field name, canonical name, text to show)."""
     prefixes = names.prefixes_of(event.get("@context"))
     for facet, member in (
         ("eventType", event.get("type")),
@@ -312,7 +313,8 @@ class _Walk:
     # User-defined fields.
 
     def _fields(self, scope: Scope, part: Mapping[str, Value], *, every: bool = False) -> None:
-        """Collects the extension fields in one part of an event, or all its fields if `every`."""
+        """Collects the user-defined fields (`prefix:name`) in `part`, a JSON object of the event.
+        If `every` is true, fields without a prefix are collected too."""
         for name, value in part.items():
             if name.startswith("@") or not (every or ":" in name):
                 continue
@@ -341,8 +343,8 @@ class _Walk:
 
 
 def class_of(name: str) -> str:
-    """Returns the GS1 key that an item's identifier starts with, such as `01/GTIN`, or its URI
-    scheme."""
+    """Returns the first part of the identifier `name`: `01/GTIN` for `01/GTIN/21/SERIAL`, or the
+    scheme, such as `urn`, for a URI."""
     parts = name.split("/")
     return "/".join(parts[:2]) if parts[0].isdigit() else name.partition(":")[0]
 

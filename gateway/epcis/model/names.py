@@ -49,7 +49,8 @@ def parse_query_identifier(text: str, this_year: int) -> Identifier:
 
 
 def word(vocabulary: Vocabulary | None, text: str, prefixes: Prefixes = STANDARD_PREFIXES) -> str:
-    """Returns a standard term without its prefix (`shipping`), or a user-defined one as a URI."""
+    """Returns the canonical name of a vocabulary term: the bare word for a standard term
+    (`shipping`), or the full URI for a user-defined one."""
     if vocabulary is None:
         return _EVENT_TYPE.sub("", text) if _EVENT_TYPE.match(text) else expanded(text, prefixes)
     try:
@@ -72,7 +73,8 @@ def expanded(text: str, prefixes: Prefixes) -> str:
 
 
 def shortened(text: str, prefixes: Prefixes) -> tuple[str, str | None]:
-    """Shortens an IRI to `prefix:name` if possible. Returns the result and the prefix, or None."""
+    """Shortens the URI `text` to `prefix:name` using one of `prefixes`. Returns the short form and
+    its prefix, or (`text`, None) if no prefix fits."""
     fitting = [each for each in prefixes if text.startswith(prefixes[each])]
     prefix = max(fitting, key=lambda each: len(prefixes[each]), default=None)
     if prefix is None:

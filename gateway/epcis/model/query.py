@@ -299,8 +299,6 @@ def _texts(value: Value, field: str) -> list[str]:
 
 
 class _QueryParser:
-    """Builds a `Query` from one parameter at a time."""
-
     def __init__(self, query_context: QueryContext) -> None:
         self._context = query_context
         self._criteria: list[Criterion] = []
@@ -444,7 +442,8 @@ class _QueryParser:
         return OneOf((facet,), wanted)
 
     def _listed(self, vocabulary: Vocabulary | None, text: str, field: str) -> str:
-        """Normalizes a vocabulary term or custom URI. Raises `EpcisProblem` for other text."""
+        """Returns the canonical name of a term such as a business step. Raises `EpcisProblem`,
+        pointing to `field`, if `text` is neither in `vocabulary` nor a URI."""
         if vocabulary is None:
             return names.word(None, text, self._context.prefixes)
         try:

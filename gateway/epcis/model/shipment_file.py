@@ -131,7 +131,7 @@ class ShipmentFile:
                         _add(element, "attribute", text, id=f"{MASTER_DATA}#{attribute}")
 
     def _event(self, element: ET.Element, event: FileEvent) -> None:
-        """Fills in an event's element, in the order that the XML schema requires."""
+        """Writes the fields of `event` into the XML `element`, in the schema's order."""
         _, action, disposition = _STEPS[event.step]
         original, shipping = event.original, self.shipping if event.step == "shipping" else None
         _add(element, "eventTime", instant(event.time_ms))
@@ -197,7 +197,7 @@ class ShipmentFile:
 
 
 def _add(parent: ET.Element, path: str, text: str = "", **attributes: str) -> ET.Element:
-    """Adds the nested elements in `path` and returns the innermost."""
+    """Adds nested XML elements to `parent` for a `path` like `a/b`, and returns the innermost."""
     for name in path.split("/"):
         parent = ET.SubElement(parent, name)
     # XML cannot represent most control characters, even as references.

@@ -114,7 +114,8 @@ class Captures:
     async def accept(
         self, caller: bytes, raw: bytes, behaviour: Behaviour, options: CaptureOptions
     ) -> Job:
-        """Durably creates a capture job. Raises `EpcisProblem` for invalid input, or `Busy`."""
+        """Stores and queues a job that captures the events of the EPCIS document `raw`. Raises
+        `EpcisProblem` for invalid input, or `Busy` if `caller` has too many unfinished jobs."""
         events = await self._backend.in_thread(lambda: self._composer.read(raw, options))
         if behaviour == "rollback":
             async with self._recording_if_refused(events):
@@ -166,7 +167,7 @@ class Captures:
             self._quota.give_back((job.caller,), _size(job))
 
     async def _capture_job(self, job: Job) -> tuple[list[PlannedEvent], list[JobError]]:
-        """Returns the events that were captured, and why the others were not."""
+        """Commits a job's events. Returns the captured events, and errors for the others."""
         stops = job.behaviour == "rollback"
         captured, errors = list[PlannedEvent](), []
         for events in transactions(job.to_do) if stops else [[each] for each in job.to_do]:
@@ -183,8 +184,8 @@ class Captures:
         return captured, errors
 
     async def _is_kept(self, event: PlannedEvent) -> bool:
-        """Returns whether `event` came with an outside supplier's file, and that file has been
-        committed as a record."""
+        """Returns whether `event` came in an outside supplier's file, and the gateway's copy of
+        that file is already on the chain as a record."""
         record, state = event.record, decoded(self._backend.store.state)
         if record is None:
             return False
@@ -198,8 +199,8 @@ class Captures:
 
     @asynccontextmanager
     async def _recording_if_refused(self, events: Sequence[PlannedEvent]) -> AsyncIterator[None]:
-        """If the ledger rejects `events` in this context, tries to commit substitutes for them (see
-        `_record`). Raises `Recorded` if that succeeds, and the original error otherwise."""
+        """If the ledger rejects `events` in this context, tries to commit substitute events that
+        let a recall find the goods. Raises `Recorded` if that works, or else the original error."""
         try:
             yield
         except _REJECTIONS as error:
@@ -208,9 +209,8 @@ class Captures:
             raise
 
     async def _record(self, events: Sequence[PlannedEvent], code: str) -> bool:
-        """Commits substitutes for `events`, which the ledger rejected with `code`, and returns
-        whether any was committed. A recall must find goods that were handed out even if their event
-        was rejected."""
+        """Commits substitutes for `events`, which the ledger rejected with `code`, so that a recall
+        still finds the goods. Returns whether any substitute was committed."""
         recorded = False
         for event in events:
             candidates = await self._backend.in_thread(
@@ -291,11 +291,10 @@ class Captures:
                     raise InvalidMessage(error.code, field, error.cause) from None
 
     async def _corrected(self, events: Sequence[PlannedEvent]) -> dict[PlannedEvent, bytes]:
-        """Maps each error declaration in `events` to the ledger key of the event that it corrects.
+        """Maps error declarations in `events` to the ledger keys of the events that they correct.
 
-        This is needed only for events that just their trading parties can decrypt, because the
-        ledger key of such an event depends on the encryption key that was current when it was
-        captured.
+        Only events that are private to their trading partners need this lookup. Their ledger keys
+        depend on the encryption key that was current at capture, and so cannot be recomputed.
         """
 
         async def declares(document: bytes) -> bool:
@@ -410,8 +409,8 @@ _UNEXPECTED: Final = JobError(
 
 
 def _event_at(field: str, events: Sequence[PlannedEvent]) -> tuple[int | None, str]:
-    """Returns which of the request's events the error path `field` points to, together with
-    `field`."""
+    """Returns the position in the request of the event that an error is about (None if unknown),
+    and the unchanged `field`. `field` is the error's path, such as `events[2]`."""
     found = re.match(r"(?:/epcisBody/eventList/|events\[)(\d+)", field)
     if found is not None:
         return int(found[1]), field

@@ -114,8 +114,8 @@ class Composer:
             return 0
 
     def destination(self, event: PlannedEvent) -> Destination:
-        """Returns the category whose key encrypts the event's document. The choice depends on which
-        members may read the event."""
+        """Returns the owner and category under whose key the event's document is encrypted. Events
+        that different sets of members may read go into different categories."""
         owner = self._submitter.owner
         if event.visibility == "consortium":
             return Destination(owner, event_category())
@@ -171,8 +171,8 @@ class Composer:
         return event.action(parsed, named, content, parties, hidden)
 
     def recordings(self, event: PlannedEvent, code: str) -> tuple[PlannedEvent, ...]:
-        """Returns the substitutes that can be committed for an event that the ledger rejected with
-        `code`, so that a recall still finds its goods."""
+        """Returns substitute events to try for an `event` that the ledger rejected with `code`. A
+        substitute lets a recall find the goods despite the rejection."""
         parties = parties_of(self._submitter.backend.store.state, event.parsed())
         return recordings(event, code, parties, self._submitter.clock.wall_ms())
 

@@ -29,7 +29,7 @@ EVENT_BYTES_MAX: Final = 8 << 20
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Opened:
-    """A decrypted event with its ledger entry."""
+    """A decrypted EPCIS event, with its event number, ledger entry and category key."""
 
     number: int
     entry: EventEntry
@@ -45,7 +45,8 @@ class Opened:
 
 
 class Committed(NamedTuple):
-    """A committed event, identified by its transaction's `sender` and its ledger `key`."""
+    """Identifies a committed event by its transaction's `sender`, its ledger `key`, and whether it
+    is a `binding` event."""
 
     sender: bytes
     key: bytes
@@ -67,7 +68,7 @@ class EventDocuments:
         self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
 
     def numbers(self, committed: Iterable[Committed]) -> list[int]:
-        """Returns the sequence numbers of the given events that are on the chain. Blocking."""
+        """Returns the event numbers of the `committed` events that this node has. Blocking."""
         with self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
             found = []
@@ -81,8 +82,9 @@ class EventDocuments:
     async def open(
         self, numbers: Iterable[int], use: Callable[[Iterator[Opened | Missing]], T]
     ) -> T:
-        """Calls `use` in a thread with an iterator that decrypts the events, skipping those that
-        are invalid or not sealed to this organization."""
+        """Returns the result of calling `use`, in a thread, on the decrypted events with these
+        `numbers`. An event that is not downloaded yet appears as `Missing`. Events that are invalid
+        or not sealed to this organization are skipped."""
         entries, sealed = await self._backend.in_thread(lambda: self._entries(numbers))
         keys: dict[CategoryName, CategoryKey | None] = {}
         for name, is_here in sealed.items():

@@ -147,7 +147,8 @@ class EventIndex:
         return Progress(seen, awaited[0] - 1 if awaited else seen, indexed)
 
     def awaited(self, after: int, count_max: int) -> list[int]:
-        """Returns the first `count_max` event numbers above `after` that are not readable yet."""
+        """Returns up to `count_max` event numbers above `after` whose events could not be indexed
+        yet, because their documents or keys were not downloaded."""
         sql = "SELECT number FROM event_awaited WHERE number > ? ORDER BY number LIMIT ?"
         with self._database.reading() as rows:
             return [number for (number,) in rows.all(sql, (after, count_max))]
@@ -277,8 +278,8 @@ class _Planner:
         return self._select(f"{numbers} CROSS JOIN event e WHERE e.number = d.number", criteria, "")
 
     def _select(self, source: str, criteria: Sequence[Sequence[int]], walked: str) -> str:
-        """Builds a SELECT for candidate events that scans the index on the column `walked`, if
-        any."""
+        """Builds an SQL query for the events that may match `criteria`. `source` has its tables and
+        first condition. `walked` is the column whose index it should scan, or empty for none."""
 
         def column(name: str) -> str:
             return name if name == walked else f"({name} + 0)"

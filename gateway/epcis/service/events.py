@@ -66,10 +66,10 @@ class Events:
         )
 
     async def existing(self, event_id: str, key: CategoryKey | None = None) -> list[Opened]:
-        """Returns the readable events and error declarations with this eventID.
+        """Returns the events and error declarations with this `event_id` that the gateway can read.
 
-        An event that this gateway captured is found even before it is indexed, provided that all
-        members can read it or that it is encrypted with `key`.
+        This gateway's own captures are found even before they are indexed, if they are readable by
+        all members or encrypted with `key`.
         """
         names = [sha256(event_id.encode()).digest()]
         if key is not None:
@@ -185,8 +185,11 @@ class Events:
         )
 
     async def epcs(self, caller: bytes, after: tuple[int, int], names_max: int) -> "EpcPage":
-        """Returns a page of the distinct items in all events, each spelled as first captured.
-        `after` is the cursor: (event number, how many of that event's items were already listed).
+        """Returns up to `names_max` distinct item identifiers from all events, each spelled as it
+        was first captured.
+
+        `after` is where the previous page ended: an event number, and how many of that event's
+        items were already listed.
         """
         number, skipped = after
         candidates = await self._find(caller, Query(()), Position(0, number - 1))

@@ -101,7 +101,7 @@ class Job(Redacted, frozen=True):
         return sum(len(each.document) + len(each.file) for each in self.to_do)
 
     def finished(self, at_ms: int, captured: int, errors: tuple[JobError, ...]) -> "Job":
-        """Returns a finished copy of the job, without its event documents."""
+        """Returns a copy of the job that finished at `at_ms`, with no events left to do."""
         return replace(self, finished_ms=at_ms, to_do=(), captured=captured, errors=errors)
 
     def document(self) -> dict[str, Value]:

@@ -196,8 +196,8 @@ class _Documents:
             ) from None
 
     def event(self, load: Load, time_ms: int) -> FileEvent:
-        """Returns a packing event, without an ID, that puts the contents of `load` into its
-        container."""
+        """Returns a packing event for the shipment file, without an event ID. `load` is one
+        container of the shipment, with the items and quantities in it."""
         items = [self.identifier(each) for each in load.items]
         quantities = [
             Quantity(

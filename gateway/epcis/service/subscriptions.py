@@ -208,7 +208,7 @@ class Subscriptions:
         )
 
     async def _after(self, subscription: Subscription, sent: int) -> Subscription:
-        """Returns a copy of the subscription that has handled the events up to number `sent`."""
+        """Returns a copy of `subscription` with its progress set to the event number `sent`."""
         entry = await self._backend.in_thread(lambda: event(self._backend.store.state, sent))
         return replace(subscription, sent=sent, sent_ms=0 if entry is None else entry.recorded_ms)
 
@@ -341,8 +341,8 @@ class Subscriptions:
         subscription: Subscription,
         events: tuple[ResultEvent, ...],
     ) -> bool:
-        """Posts `events` to the webhook until it accepts them. Returns False if they are too
-        large."""
+        """Posts `events` to the subscription's webhook, retrying until it accepts them. Returns
+        False if there are several and it responds with 413, so that the caller can send fewer."""
         document = query_document(
             events,
             self._submitter.clock.wall_ms(),
@@ -371,7 +371,7 @@ class Subscriptions:
     async def _attempt(
         self, session: aiohttp.ClientSession, subscription: Subscription, body: bytes
     ) -> tuple[str, str]:
-        """Posts `body` once. Returns an error code and message, or empty strings on success."""
+        """Posts `body` to the webhook once. Returns (error code, message), empty on success."""
         if not await self._backend.in_thread(lambda: self._has_valid_key(subscription.caller)):
             return "epcis.caller_ended", "the subscriber no longer has a valid key on the ledger"
         headers = {"Content-Type": "application/json"}
@@ -400,8 +400,8 @@ class Subscriptions:
 
     @asynccontextmanager
     async def _connection(self, caller: bytes) -> AsyncIterator[None]:
-        """Reserves a webhook connection from the quota of `caller`, so slow receivers delay no one
-        else."""
+        """Holds one of the outgoing webhook connections that `caller` may use, waiting if none is
+        free. Each caller has a limit, so that one caller's slow webhooks delay no one else's."""
         path = (caller,)
         async with self._disconnected:
             await self._disconnected.wait_for(lambda: self._connections.available(path) > 0)

@@ -135,7 +135,7 @@ class Supply:
         }
 
     def _differs(self, document: bytes, entry: EventEntry, key: CategoryKey) -> bool:
-        """Returns whether a document contradicts its ledger entry or is not a valid event."""
+        """Returns whether an event's `document` is invalid or contradicts its ledger `entry`."""
         try:
             (event,) = parse_document(document).events
             parties = parties_of(self._submitter.backend.store.state, event)
