@@ -44,6 +44,8 @@ TESTS: Final = (
     "tests/ledger/test_prepare.py",
     "tests/ledger/governance/test_amendments.py",
     "tests/node/test_amendments.py",
+    "tests/node/test_checkpoints.py",
+    "tests/node/test_lost_quorum.py",
     "tests/consensus/test_view_change.py",
     "tests/consensus/test_rules.py",
 )
@@ -53,6 +55,8 @@ CHECKS: Final = re.compile(r"_?(check|verify|authenticate|await_attachments)")
 """Matches the names of functions that are called only to validate something."""
 TIMEOUT_FACTOR: Final = 5
 """A mutant that runs this many times longer than the unmodified tests counts as caught."""
+CAUGHT: Final = 10
+"""A fork in which a test fails exits with this number plus the index of that file in `TESTS`."""
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
@@ -184,6 +188,10 @@ def _codes(code: CodeType) -> Iterator[CodeType]:
             yield from _codes(each)
 
 
+def _file(item: pytest.Item) -> str:
+    return item.nodeid.partition("::")[0]
+
+
 class Mutation:
     """A pytest plugin that runs the selected tests once per mutant."""
 
@@ -193,6 +201,7 @@ class Mutation:
         self._jobs = jobs
         self._running: dict[int, Deletion] = {}
         self._survivors: list[Deletion] = []
+        self._files = list(TESTS)
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
@@ -222,14 +231,16 @@ class Mutation:
     def _reap(self) -> None:
         pid, status = os.wait()
         deletion = self._running.pop(pid)
-        assert os.waitstatus_to_exitcode(status) != 2, f"cannot create the mutant for {deletion}"
-        if status == 0:
+        code = os.waitstatus_to_exitcode(status)
+        assert code != 2, f"cannot create the mutant for {deletion}"
+        if code >= CAUGHT:  # The same file will probably catch the next mutant, so it runs first.
+            self._files.sort(key=lambda file: file != TESTS[code - CAUGHT])
+        elif code == 0:
             self._survivors.append(deletion)
         click.echo("." if status else f"\nno test fails without {deletion}", nl=status == 0)
 
     def _fork(self, session: pytest.Session, deletion: Deletion | None, limit_s: int) -> int:
-        """Forks a process that exits with 0 if all tests pass and 1 if one fails. Returns its
-        pid."""
+        """Forks a process that exits with 0 if all tests pass, and returns its pid."""
         sys.stdout.flush()
         if pid := os.fork():
             return pid
@@ -241,11 +252,14 @@ class Mutation:
                 os.dup2(silence, 1)
                 os.dup2(silence, 2)
                 install(deletion, self._trees[deletion.path])
-            for item, following in zip(session.items, [*session.items[1:], None], strict=True):
+            items = sorted(session.items, key=lambda item: self._files.index(_file(item)))
+            for item, following in zip(items, [*items[1:], None], strict=True):
                 session.config.hook.pytest_runtest_protocol(item=item, nextitem=following)
                 if session.testsfailed:
+                    outcome = CAUGHT + TESTS.index(_file(item))
                     break
-            outcome = min(session.testsfailed, 1)
+            else:
+                outcome = 0
         finally:
             os._exit(outcome)
 

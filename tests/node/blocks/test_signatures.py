@@ -53,7 +53,7 @@ from ledger.schema.consortium import (
     ProposalRecount,
     ProposalVote,
 )
-from node.blocks.authentication import checks
+from node.blocks.authentication import check_prepared, checks
 from p2p import wire
 from p2p.mesh import Channel
 from simulator.consortium import node_entry
@@ -295,6 +295,25 @@ def test_message_with_any_forged_signature_is_ignored(
             example(peers)
             one.settle()
         assert is_accepted(one) != nothing, "the unforged message must be accepted"
+
+
+def test_block_with_any_forged_prepare_is_not_adopted() -> None:
+    """After a lost quorum, a recovery statement can carry a block that was only prepared."""
+    with LoneValidator() as one:
+        peers, other = Peers(one), one.executed(one.transaction()).block
+        while True:
+            block = peers.forgery.choose(peers._block(), {"a different block": other})
+            prepared = peers._asked().prepared
+            assert prepared is not None
+            arguments = block, prepared, one.node.engine.tip.validators, peers.genesis_hash
+            wrong = peers.forgery.what
+            if not wrong:
+                break
+            if wrong != "a quorum plus a duplicate":  # That still proves a quorum.
+                with pytest.raises(InvalidMessage):
+                    check_prepared(*arguments)
+            peers.forgery = peers.forgery.next()
+        check_prepared(*arguments)
 
 
 def signed_in(shape: inspect.Type, place: str = "") -> Iterator[str]:
