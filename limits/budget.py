@@ -42,7 +42,8 @@ class FairBudget:
         return self._used.get(path, 0)
 
     def usage(self, name: str, filled_by: Producer) -> Usage:
-        """Returns a report, labeled `name`, of how much of the budget is used and its limits."""
+        """Returns the amount in use, one party's limit and the total limit, as a row named `name`
+        for the node's status. `filled_by` says who can use up this capacity."""
         return Usage(name, filled_by, self.used, self.total // 2, self.total)
 
     def available(self, path: Path) -> int:

@@ -20,9 +20,11 @@ from testnet.patients import PEOPLE, Person, bundle, history_at, records_of
 
 
 async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, bytes]:
-    """Commits the sample patients with their records, consents and requests. `enrolled` finishes
-    when the sample staff are enrolled. Returns the pseudonyms of the patient whom the web app's
-    demo signs in as, and of a patient who is registered twice."""
+    """Commits the sample patients with their records, consents and requests.
+
+    `enrolled` is the task that enrolls the sample staff, which is awaited before they act. Returns
+    two pseudonyms: the web app's demo patient, and a patient who is registered twice.
+    """
     has_other = any(node.name == OTHER for node in users.network.nodes)
     # Some patients have no keys yet, so that the demo's front desk can connect their phones.
     keyless = [each for each in PEOPLE[2:] if each.hospital == HOSPITAL]

@@ -121,8 +121,8 @@ def _check_own_card(found: Genesis, directory: Directory) -> None:
         if member.id == own.id and member != own:
             raise GenesisMismatch(
                 (
-                    f"the genesis file has a different card for {own.id}, with the fingerprint "
-                    f"{card_fingerprint(member)}"
+                    f"the card for {own.id} in the genesis file is not yours: it has the "
+                    f"fingerprint {card_fingerprint(member)}"
                 ),
                 why=(
                     f"your {directory.card_path} has the fingerprint {card_fingerprint(own)}; the "

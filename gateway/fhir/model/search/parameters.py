@@ -63,8 +63,8 @@ def qualified(parameter: Parameter, system: str | None, code: str) -> Parameter:
 
 
 def unqualified(name: str) -> str:
-    """Returns a search parameter's name without the code that the index appends for composite and
-    `:of-type` searches."""
+    """Returns the search parameter's own name, given its name in the index. For composite and
+    `:of-type` searches, the index uses the form NAME$SUFFIX."""
     return name.partition("$")[0]
 
 
