@@ -65,6 +65,7 @@ from tests.support.waiting import POLL_S_MAX, async_until
 pytestmark = [pytest.mark.network, pytest.mark.long]
 CONCURRENCY = 200
 READERS = 16
+PATIENTS_MIN = 200
 OPENERS = [f"hospital-b-nurse{number}" for number in range(16)]
 """Clinicians who take turns in emergency scenarios, because each has a share of ten."""
 RESOURCES = ("AuditEvent", "Consent")
@@ -108,6 +109,8 @@ class ScenarioRunner:
         """Maps the hash of each handover and record in a scenario to its hash on the chain."""
         self._openers = cycle(OPENERS)
         self._opened_by: dict[bytes, str] = {}
+        self.patients: set[bytes] = set()
+        """The patients that a scenario has tried to register. Most scenarios have none."""
         self._log = asyncio.Lock()
         """Serializes accesses, because each refers to the previous one in the local log."""
         self._slots = asyncio.Semaphore(CONCURRENCY)
@@ -148,8 +151,7 @@ class ScenarioRunner:
             self._pass_time()
             step = await self._until_example(api, case.scenario(self.harness, run))
             code, _ = await self._submit(api, case.change(step))
-            for afterwards in reversals(run):
-                await self._submit(api, afterwards)
+            await self._reverse(api, run)
             return code
 
     async def run_rejected(self, cases: list[Case], run: str) -> dict[Case, str]:
@@ -166,8 +168,7 @@ class ScenarioRunner:
                 return (await self._submit(api, case.change(step)))[0]
 
         codes = dict(zip(cases, await asyncio.gather(*map(submit, cases)), strict=True))
-        for afterwards in reversals(run):
-            await self._submit(api, afterwards)
+        await self._reverse(api, run)
         return codes
 
     async def replace_key(self, case: Case, member: str) -> str:
@@ -175,6 +176,11 @@ class ScenarioRunner:
         self._pass_time()
         step = case.change(next(rekey(self.harness, "")))._replace(sender=f"{member}-admin")
         return (await self._submit(next(self._apis), step))[0]
+
+    async def _reverse(self, api: Client, run: str) -> None:
+        if patient_of(run) in self.patients:
+            for step in reversals(run):
+                await self._submit(api, step)
 
     async def _until_example(self, api: Client, scenario: Scenario) -> Step:
         step = next(scenario)
@@ -238,6 +244,7 @@ class ScenarioRunner:
                 self._opened_by[first.emergency] = next(self._openers)
             step = step._replace(sender=self._opened_by[first.emergency])
         actions = tuple(self._attached(step.sender, each) for each in step.actions)
+        self.patients |= {each.patient for each in actions if isinstance(each, PatientRegister)}
         raw = self.harness.signed(step._replace(actions=actions))
         contents = []
         with suppress(InvalidMessage):  # Undecodable input is for the node to reject.
@@ -255,6 +262,10 @@ class ScenarioRunner:
         return done.result.code, RECEIPT.decode(done.receipt).header.timestamp_ms
 
 
+def patient_of(run: str) -> bytes:
+    return person(f"anna {run}")
+
+
 @cache
 def repeatable_trials() -> list[Trial]:
     return [each for each in try_all() if each.case.scenario not in UNREPEATABLE]
@@ -262,14 +273,15 @@ def repeatable_trials() -> list[Trial]:
 
 async def test_no_accepted_edge_case_stops_a_node(network: Testnet) -> None:
     accepted = [each for each in repeatable_trials() if each.outcome == "ok"]
-    codes = await submit_accepted(network, [each.case for each in accepted])
+    codes, patients = await submit_accepted(network, [each.case for each in accepted])
     rejected = {
         f"{each.tag} {each.case.field} {each.value!r:.80}: {code}"
         for each in accepted
         if (code := codes[each.case]) != "ok" and code not in RACE_CODES
     }
     assert rejected == set()
-    assert await unreadable(network, len(accepted)) == set()
+    assert len(patients) > PATIENTS_MIN
+    assert await unreadable(network, [*patients, patient_of("unregistered")]) == set()
     await check_all_nodes(network)
     network.down()
     network.up()
@@ -328,8 +340,10 @@ async def submit_rejected(network: Testnet, cases: list[Case]) -> dict[Case, str
     return {case: code for codes in found for case, code in codes.items()}
 
 
-async def submit_accepted(network: Testnet, cases: list[Case]) -> dict[Case, str]:
-    """Submits edge cases that the ledger accepts, and returns their result codes."""
+async def submit_accepted(
+    network: Testnet, cases: list[Case]
+) -> tuple[dict[Case, str], list[bytes]]:
+    """Submits edge cases that the ledger accepts. Returns their result codes and their patients."""
     async with scenario_runner(network) as runner:
         # Replacing a member's key ends the epochs of all other scenarios, so do that last.
         last = [case for case in cases if case.scenario is rekey]
@@ -339,10 +353,11 @@ async def submit_accepted(network: Testnet, cases: list[Case]) -> dict[Case, str
         await check_all_nodes(network)
         for case, member in zip(last, NODES[: len(last)], strict=True):
             codes[case] = await runner.replace_key(case, member)
-        return codes
+        patients = (patient_of(str(run)) for run in range(1, len(first) + 1))
+        return codes, [each for each in patients if each in runner.patients]
 
 
-async def unreadable(network: Testnet, runs: int) -> set[str]:
+async def unreadable(network: Testnet, patients: list[bytes]) -> set[str]:
     """Returns the requests about the scenarios' patients that fail at hospital A's node."""
     found = set()
 
@@ -354,9 +369,9 @@ async def unreadable(network: Testnet, runs: int) -> set[str]:
             except ApiError as error:
                 found.add(f"{path}: {error.status}")
 
-    patients = [person(f"anna {run}").hex() for run in range(1, runs + 1)]
-    lists = [f"/v1/patients/{patient}/{name}" for patient in patients for name in LISTS]
-    searches = [f"{BASE}/{kind}?patient={patient}" for patient in patients for kind in RESOURCES]
+    ids = [each.hex() for each in patients]
+    lists = [f"/v1/patients/{patient}/{name}" for patient in ids for name in LISTS]
+    searches = [f"{BASE}/{kind}?patient={patient}" for patient in ids for kind in RESOURCES]
     paths = iter(lists + searches)
     async with network.api("hospital-a") as api:
         await asyncio.gather(*(fetch(api, paths) for _ in range(READERS)))
