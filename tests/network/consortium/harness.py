@@ -34,8 +34,8 @@ ROOT = Path(__file__).parents[3]
 OLD_VERSION, NEXT_VERSION = "", "tests.support.next_version"
 """The modules that turn the product into each version (see `zygote.program`)."""
 POLL_S = 0.2
-PAUSE_S = 0.4
-"""The pause between a client's transactions, which leaves CPU time for the commands."""
+PAUSE_S = 0.8
+"""The interval at which all clients submit together, so that their transactions share blocks."""
 
 
 class Consortium:
@@ -181,7 +181,8 @@ class Consortium:
                             started_s = time.monotonic()
                             self.accepted.append((await api.submit(raw, wait="accepted")).id)
                             # Slow down on a busy machine, or restarted nodes never catch up.
-                            await asyncio.sleep(PAUSE_S + 10 * (time.monotonic() - started_s))
+                            await asyncio.sleep(10 * (time.monotonic() - started_s))
+                            await asyncio.sleep(PAUSE_S - time.monotonic() % PAUSE_S)
                 await asyncio.sleep(PAUSE_S)
 
         async with asyncio.TaskGroup() as tasks:
