@@ -18,6 +18,7 @@ from playwright.sync_api import sync_playwright
 from tests.cli.help_cost import check_help
 from tests.network.transcript import console_blocks, document_shell
 from tests.support import zygote
+from tests.support.programs import UV
 from tests.web.every_page import every_page
 from tests.web.harness import CHROMIUM, Consortium, Devices, launch
 from web.libraries import NODE_JS
@@ -27,11 +28,10 @@ ROOT = Path(__file__).parents[2]
 SCENARIO = ROOT / "configs" / "scenarios" / "power-cut.toml"
 EXAMPLE = ROOT / "docs" / "testing-on-medlock.md"
 TUTORIAL = ROOT / "docs" / "tutorial.md"
-UV = shutil.which("uv")
-"""Installs much faster than pip, which the test of the operator's guide still uses."""
 IMPORT = "import importlib, sys; [importlib.import_module(name) for name in sys.argv[1:]]"
 LEAKING = ("MEDLOCK_", "PYTEST_", "PYTHON", "VIRTUAL_ENV")
 """Prefixes of the environment variables that could point to the checkout."""
+BUILD = ("build", "--wheel", "--no-build-isolation")
 SDIST = "import setuptools.build_meta as backend; print(backend.build_sdist('dist'))"
 MISNAMED = """
 import node
@@ -76,24 +76,20 @@ class Project:
         assert done.returncode == exit_code, output
         return done.stdout
 
-    def pip(self, *arguments: str | Path, exit_code: int = 0) -> str:
-        quiet = ("--quiet", "--disable-pip-version-check")
-        return self.run("python", "-m", "pip", *arguments, *quiet, exit_code=exit_code)
+    def uv(self, *arguments: str | Path, exit_code: int = 0) -> str:
+        python = ("--python", self.programs / "python")
+        return self.run(UV, *arguments, *python, exit_code=exit_code)
 
     def install(self, *requirements: str | Path) -> None:
-        """Installs packages without compiling them, because few of their modules are imported."""
-        if UV is None:
-            self.pip("install", "--no-compile", *requirements)
-        else:
-            self.run(UV, "pip", "install", "--python", self.programs / "python", *requirements)
+        """Installs packages with uv. The test of the operator's guide installs with pip."""
+        self.uv("pip", "install", *requirements)
 
     def packages(self) -> set[str]:
         return {path.name for path in self.path.glob(".venv/lib/python*/site-packages/*")}
 
 
-def create_project(path: Path, *, with_pip: bool = True) -> Project:
-    options = () if with_pip else ("--without-pip",)
-    subprocess.run([sys.executable, "-m", "venv", *options, path / ".venv"], check=True)
+def create_project(path: Path) -> Project:
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", path / ".venv"], check=True)
     project = Project(path)
     (project.programs / "git").symlink_to(shutil.which("git") or "git")
     return project
@@ -121,7 +117,7 @@ def wheel(source: Project) -> Path:
 
 
 def build_wheel(source: Project, project: Path, folder: str) -> Path:
-    source.pip("wheel", "--no-deps", "--no-build-isolation", "-w", folder, project)
+    source.uv(*BUILD, "--out-dir", folder, project)
     (wheel,) = (source.path / folder).glob("*.whl")
     return wheel
 
@@ -129,7 +125,7 @@ def build_wheel(source: Project, project: Path, folder: str) -> Path:
 @pytest.fixture(scope="module")
 def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Project:
     """A separate project with its own Git history, in which the wheel is installed."""
-    project = create_project(tmp_path_factory.mktemp("project"), with_pip=UV is None)
+    project = create_project(tmp_path_factory.mktemp("project"))
     before = project.packages()
     project.install("--no-deps", wheel)
     added = project.packages() - before
@@ -180,9 +176,12 @@ def test_the_wheel_contains_every_data_file(wheel: Path) -> None:
 def test_the_tutorial_works_with_the_installed_wheel(
     installed: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.delenv("PYTHONPATH", raising=False)
+    for name in ("PYTHONPATH", "PYTHONDONTWRITEBYTECODE"):
+        monkeypatch.delenv(name, raising=False)
     blocks = console_blocks(TUTORIAL.read_text("utf-8"))
     program = zygote.installed_program(installed.programs / "medlock")
+    # The `printed` fixture starts nodes in new interpreters. After this first use, they are forks.
+    installed.run(program, "testnet", "--help")
     with document_shell(blocks, tmp_path, program) as shell:
         assert shell.run("command -v medlock").strip() == str(program)
         for block in blocks[1:-1]:
@@ -240,14 +239,15 @@ def contents(wheel: Path) -> dict[str, int]:
 
 
 def test_an_import_that_would_break_after_installation_fails_the_build(
-    source: Project, wheel: Path
+    source: Project, tmp_path: Path
 ) -> None:
-    """Depends on `wheel` so that the wheel is built before the broken module is added."""
-    module = source.path / "node" / "misnamed.py"
-    module.write_text(MISNAMED, "utf-8")
-    output = source.pip(
-        "wheel", "--no-deps", "--no-build-isolation", "-w", "never", source.path, exit_code=1
-    )
-    module.unlink()
+    """Leaves out most other modules, because the build parses each of them."""
+    broken = tmp_path / "medlock"
+    shutil.copytree(source.path, broken, ignore=shutil.ignore_patterns(".*", "build", "dist"))
+    for module in broken.glob("*/**/[!_]*.py"):
+        if not module.is_relative_to(broken / "web"):
+            module.unlink()
+    (broken / "node" / "misnamed.py").write_text(MISNAMED, "utf-8")
+    output = source.uv(*BUILD, broken, exit_code=1)
     for number in range(2, MISNAMED.count("\n") + 1):
         assert f"medlock/node/misnamed.py:{number}: " in output

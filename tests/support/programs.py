@@ -1,8 +1,13 @@
 """Finds the other programs that `long` tests need. `.ci/run` installs them."""
 
 import shutil
+import sys
+from pathlib import Path
 
 import pytest
+
+UV = Path(sys.executable).with_name("uv")
+"""One of the development dependencies."""
 
 
 def require_program(name: str, package: str) -> str:

@@ -24,6 +24,7 @@ from testnet.plan import free_ports
 from testnet.processes import stop
 from tests.network.transcript import ROOT, Shell, console_blocks
 from tests.support import zygote
+from tests.support.programs import UV
 from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
@@ -38,6 +39,10 @@ class OperatorShell(Shell):
 
     def run(self, command: str) -> str:
         until(self._has_settled)
+        if command.startswith("pip install --require-hashes"):
+            # pip is slow to search the index, so uv downloads and verifies the files first. pip
+            # still reads the lock file, and fails if a dependency is missing from it.
+            command = f"{UV} {command} --quiet && {command}"
         kept = self.folder / "shell"
         keep = f"unset {' '.join(self.variables)}; {{ export -p; echo cd $PWD; }} > {kept}"
         return super().run(f"source {kept}\n{self._forking()}\n{command}\n{keep}")
