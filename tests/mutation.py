@@ -43,6 +43,7 @@ TESTS: Final = (
     "tests/node/blocks/test_admission.py",
     "tests/ledger/test_prepare.py",
     "tests/ledger/governance/test_amendments.py",
+    "tests/ledger/governance/test_restores.py",
     "tests/node/test_amendments.py",
     "tests/node/test_checkpoints.py",
     "tests/node/test_lost_quorum.py",

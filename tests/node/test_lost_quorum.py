@@ -4,6 +4,7 @@ import asyncio
 import io
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from unittest.mock import patch
 
 import msgpack
 import pytest
@@ -30,6 +31,7 @@ from ledger.schema.consortium import (
 )
 from ledger.schema.identity import VALIDATOR_SET
 from node.blocks import engine as node_engine
+from node.blocks.execution import Executor, InvalidBlock
 from node.blocks.receipts import ReceiptWriter
 from node.lost_quorum import Adopted, Survivor, adopted_by, check_peers
 from node.operator.chain_file import ChainEntry, verify_chain
@@ -371,6 +373,31 @@ def test_forged_or_weak_statement_changes_nothing(network: Simulation) -> None:
     network.advance(10)
     assert (network.height("a"), network.height("b")) == (1, 1)
     install(network, good)
+
+
+def test_executor_checks_the_statement_itself(network: Simulation) -> None:
+    """The executor does not rely on the checks that a node runs at its start."""
+    lose(network)
+    checkpoint = statement_of(network).checkpoint
+    (recovery,) = checkpoint.recoveries
+    process = network.machines["a"].process
+    tip, validators = process.node.engine.tip.header, process.node.engine.tip.validators
+
+    def replay(survivors: str) -> None:
+        named = replace(recovery, survivors=tuple(survivors))
+        installed = replace(checkpoint, recoveries=(named,))
+        executor = Executor(network.genesis, process.store, checkpoint=installed)
+        executor.replay(tip, validators, Block(recovery.header, ()), ())
+
+    replay("ab")
+    for survivors in ("ba", "abb", "abe"):
+        with pytest.raises(InvalidBlock, match=r"block\.inadmissible: statement\.too_few"):
+            replay(survivors)
+    with (
+        patch("ledger.governance.membership.LINEAGE_MAX", 0),
+        pytest.raises(InvalidBlock, match=r"validator\.too_many_changes"),
+    ):
+        replay("ab")
 
 
 def test_node_never_accepts_the_statement_from_the_network(network: Simulation) -> None:

@@ -9,7 +9,16 @@ from chain.errors import InvalidMessage, Rejected
 from chain.transaction import INLINE_ATTACHMENT_BYTES_MAX, SIGNED, AttachmentRef
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
-from node.blocks.admission import Admitted, Offered, OnChain, Outcome
+from node.blocks.admission import (
+    SMALL_BYTES,
+    SMALL_COUNT,
+    SMALL_WEIGHT,
+    Admitted,
+    Offered,
+    OnChain,
+    Outcome,
+    is_light,
+)
 from simulator.consortium import enroll_action
 from tests.node.lone_validator import LoneValidator
 
@@ -84,3 +93,21 @@ def test_rejects_an_expired_transaction_unless_it_is_committed() -> None:
         assert not one.node.parts.store.is_recent(SIGNED.decode(kept).id)
         assert isinstance(admitted(one, kept), OnChain)
         assert code_and_field(admitted(one, late)) == ("transaction.expired", "valid_until_ms")
+
+
+@pytest.mark.parametrize(
+    ("count", "weight", "size", "expected"),
+    [
+        (SMALL_COUNT, SMALL_WEIGHT // SMALL_COUNT, SMALL_BYTES // SMALL_COUNT, True),
+        (SMALL_COUNT + 1, 1, 1, False),
+        (2, SMALL_WEIGHT // 2 + 1, 1, False),
+        (2, 1, SMALL_BYTES // 2 + 1, False),
+    ],
+    ids=["at every limit", "too many", "too heavy together", "too large together"],
+)
+def test_transactions_above_any_limit_need_a_worker_thread(
+    count: int, weight: int, size: int, expected: bool
+) -> None:
+    with LoneValidator() as one:
+        (prepared,) = one.executed(one.transaction()).prepared
+    assert is_light([replace(prepared, weight=weight, raw=bytes(size))] * count) is expected

@@ -9,15 +9,18 @@ from contextlib import nullcontext
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
 
 from chain.block import Block, transaction_root
 from chain.transaction import SIGNED, SignedTransaction
+from ledger.schema.goods import PartyRegister
 from ledger.schema.identity import PrincipalEnroll
 from node.blocks.authentication import check_body
 from node.blocks.execution import Executed, InvalidBlock
+from node.blocks.proposals import TIMEOUTS_MAX
 from p2p.wire import TransactionBatch, TransactionItem
 from tests.ledger.planted import plant, raising
 from tests.node.lone_validator import LoneValidator
@@ -219,6 +222,49 @@ def transaction_hits_a_defect(one: LoneValidator, faulty: bool) -> Executed:
     block = one.executed(one.transaction()).block
     with plant(PrincipalEnroll, apply=raising(KeyError())) if faulty else nullcontext():
         return validate(one, block)
+
+
+@rejected_as("block.transaction_failed")
+def certified_transaction_hits_a_defect(one: LoneValidator, faulty: bool) -> Executed:
+    block = one.executed(one.transaction()).block
+    with plant(PrincipalEnroll, apply=raising(KeyError())) if faulty else nullcontext():
+        return validate(one, block, certified=True)
+
+
+def test_primary_leaves_out_only_the_transaction_that_hits_a_defect() -> None:
+    with LoneValidator() as one:
+        registration = PartyRegister("9520001000001")
+        one.pool(one.simulation.consortium.transaction("a", one.now_ms, registration))
+        good = one.pool(one.transaction())
+        tip, parameters = one.node.engine.tip, one.node.parameters
+        with plant(PartyRegister, apply=raising(KeyError())):
+            built = one.result(one.node.proposals.build(tip, parameters, empty_allowed=True))
+        assert built is not None
+        assert [each.id for each in built.prepared] == [good.id]
+
+
+def test_defect_in_an_empty_block_is_not_blamed_on_a_transaction() -> None:
+    with LoneValidator() as one:
+        block = one.executed().block
+        with (
+            patch.object(one.node.parts.store, "stage", raising(KeyError("a defect"))),
+            pytest.raises(KeyError, match="a defect"),
+        ):
+            validate(one, block)
+
+
+def test_proposal_is_in_progress_until_it_is_decided_or_abandoned() -> None:
+    with LoneValidator() as one:
+
+        def is_in_progress() -> bool:
+            return one.node.proposals.is_in_progress(one.node.engine.tip, one.node.parameters)
+
+        one.decide(validate(one, one.executed(one.transaction()).block).block)
+        assert not is_in_progress()
+        validate(one, one.executed().block)
+        assert is_in_progress()
+        one.simulation.advance(TIMEOUTS_MAX * one.node.parameters.timeout_base_ms / 1_000 + 0.1)
+        assert not is_in_progress()
 
 
 def test_backup_computes_the_transaction_root_once() -> None:
