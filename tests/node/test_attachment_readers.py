@@ -19,6 +19,7 @@ OBTAINED_BY = {
     "gateway/keys/keyring.py:recipients": KEPT,
     "gateway/records/contents.py:_read": "the callers of Contents are listed here",
     "gateway/records/contents.py:chunks": "the callers of Contents are listed here",
+    "gateway/records/pending_writes.py:_attachments": "it resends only what this node has uploaded",
     "gateway/records/reading.py:_chunks": ("stream",),
     "gateway/records/reading.py:_decrypt": ("_open",),
     "gateway/records/record_index.py:_open_and_add": ("index",),
