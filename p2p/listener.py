@@ -143,8 +143,8 @@ class Listener:
         finally:
             del self._requests[protocol], self._finished[protocol]
             finished.set_result(response)
-            if transport is not None:  # uvloop's transports do not subclass asyncio's
-                cast("asyncio.WriteTransport", transport).abort()
+            if transport is not None:
+                abort(transport)
 
     async def _upgraded(
         self, protocol: object, transport: asyncio.BaseTransport, address: str
@@ -174,6 +174,14 @@ class Listener:
         with suppress(asyncio.InvalidStateError):
             return await asyncio.shield(finished)
         return web.Response(status=400)
+
+
+def abort(transport: asyncio.BaseTransport) -> None:
+    """Drops a connection without sending its buffered data. It may already be closed."""
+    # In Debian 12's Python 3.11.2, aborting a TLS transport that was closed twice raises this.
+    with suppress(AttributeError):
+        # uvloop's transports do not subclass those of asyncio.
+        cast("asyncio.WriteTransport", transport).abort()
 
 
 async def readable(socket: sockets.socket) -> None:

@@ -33,7 +33,7 @@ from node.clock import Clock
 from node.containment import is_local
 from node.operator.hl7_senders import Sender
 from node.workers import Workers
-from p2p.listener import readable
+from p2p.listener import abort, readable
 
 _LOG: Final = logging.getLogger("medlock.hl7v2")
 START: Final = b"\x0b"
@@ -147,7 +147,7 @@ class MllpServer:
         finally:
             place.leave()
             if writer is not None:
-                writer.transport.abort()
+                abort(writer.transport)
 
     async def _exchange(
         self,

@@ -18,7 +18,11 @@ CHUNK_BYTES: Final = 1 << 16
 _DATA: Final = re.compile(r"(?!\.|log\.ndjson|manifest\.json).*\.(ndjson|jsonl|json)(\.gz)?")
 _BUNDLE_TYPES: Final = ("transaction", "batch", "collection", "searchset")
 _TO_BRACKET: Final = re.compile(
-    rb'(?:[^"\[\]{}]++|"(?:[^"\\]++|\\.)*+")*+(?:([\[\]{}])|(")(?:[^"\\]++|\\.)*+(\\?))?', re.DOTALL
+    # Each `|(?!)` never matches. Without it, Python before 3.11.5 does not move back to the start
+    # of a possessive group's failed repetition.
+    rb'(?:[^"\[\]{}]++|"(?:[^"\\]++|\\.|(?!))*+"|(?!))*+'
+    rb'(?:([\[\]{}])|(")(?:[^"\\]++|\\.|(?!))*+(\\?))?',
+    re.DOTALL,
 )
 """Matches up to the next bracket outside a string, or to the end, which may be inside a string."""
 _ENTRIES: Final = re.compile(rb'"entry"\s*:\s*\[\Z')

@@ -16,7 +16,7 @@ from functools import lru_cache, partial
 from heapq import nsmallest
 from itertools import islice
 from ssl import SSLContext
-from typing import Final, Protocol, cast
+from typing import Final, Protocol
 
 from limits.table import FairTable
 from limits.usage import Producer, Usage
@@ -37,7 +37,7 @@ from node.api.server.limits import (
     ANONYMOUS_WINDOW_S,
     HANDSHAKE_S_MAX,
 )
-from p2p.listener import readable
+from p2p.listener import abort, readable
 
 _LOG: Final = logging.getLogger("medlock.api")
 _OUT_OF_DESCRIPTORS_PAUSE_S: Final = 0.2
@@ -378,8 +378,7 @@ class ConnectionLimiter:
         try:
             await connection.gone()
         finally:
-            # uvloop's transports do not subclass those of asyncio.
-            cast("asyncio.WriteTransport", transport).abort()
+            abort(transport)
 
     async def _await_handshake(self, accepted: sockets.socket, slot: Slot) -> None:
         """Waits for the client's first bytes and then for its turn to do the TLS handshake, so that
