@@ -322,7 +322,10 @@ def unreached_content(
         fix = "recover any records that you need, then stop the node and delete DIR/attachments"
         yield warning("attachments/ has the content of blocks that the chain lacks", fix)
     if mover and mover.unnamed:
-        fix = "list them with medlock inspect --deep, recover any that you need, then delete them"
+        fix = (
+            "medlock inspect --deep lists them as unnamed_objects; recover any that you need, "
+            "then delete them"
+        )
         yield warning("the object store has documents that no block refers to", fix)
 
 

@@ -130,6 +130,7 @@ class Hospital:
             owner=organization_owner(_OURS),
             network=SimpleNamespace(chain_id="bench"),
             backend=SimpleNamespace(store=store, attachments=None),
+            tip_ms=lambda: NOW_MS,
             next_block_ms=lambda: NOW_MS,
         )
         submitter = cast("Submitter", without_chain)

@@ -95,7 +95,6 @@ class Hospital(Harness):
             backend=SimpleNamespace(store=store),
             member="hospital-a",
             owner=HOSPITAL_A,
-            tip_ms=lambda: self.timestamp_ms,
             next_block_ms=lambda: self.next_block.timestamp_ms,
         )
         self.visibility = Visibility(
