@@ -11,8 +11,10 @@ from tests.gateway.harness import Harness, Hospitals
 
 
 def pytest_asyncio_loop_factories(item: pytest.Function) -> dict[str, Callable[[], object]]:
-    """Selects uvloop, as a node does, unless the test moves the clock, which uvloop ignores."""
-    if "skip_time" in item.fixturenames:
+    """Selects uvloop, as a node does, except for tests that do what no node does."""
+    # uvloop ignores a clock that a test moves. It also closes a pipe's descriptor twice, which can
+    # close a file that the import command's thread has opened in between.
+    if {"skip_time", "importer"} & set(item.fixturenames):
         return {"asyncio": asyncio.new_event_loop}
     return {"uvloop": uvloop.new_event_loop}
 
