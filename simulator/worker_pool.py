@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from multiprocessing import get_context
+from multiprocessing import get_context, resource_tracker
 from multiprocessing.connection import Connection, wait
 from multiprocessing.context import SpawnProcess
 from typing import Any, Final, Generic, TypeVar
@@ -78,6 +78,7 @@ class _Pool(Generic[Task, Result]):
         context = get_context("spawn")
         ours, theirs = context.Pipe()
         process = context.Process(target=_serve, args=(theirs, self._work, self._prepare))
+        resource_tracker.ensure_running()  # Starting it below would unblock SIGINT again.
         # The worker inherits the blocked SIGINT, so Ctrl-C cannot hit it during startup. The parent
         # unblocks it only after registering the worker, so it can always kill it.
         before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
