@@ -36,8 +36,7 @@ READY_POLL_S: Final = 0.05
 RETRY_S_MIN: Final = 0.1
 RETRY_S_MAX: Final = 10.0
 BUSY_S_MAX: Final = 60.0
-"""How long a block consumer may keep raising `Busy` for an action before the action is retried
-later."""
+"""How long to keep retrying an action that raises `Busy`, before it is set aside for later."""
 
 
 class FollowedAction(Value, frozen=True):

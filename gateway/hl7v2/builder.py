@@ -19,9 +19,9 @@ from node.operator.hl7_senders import Sender
 RESOURCES_MAX: Final = 1_000
 WARNINGS_MAX: Final = 20
 _AHEAD_MAX: Final = timedelta(days=1)
-"""How far an event may be after its message, which allows for a wrong time zone."""
+"""The most that an event's time may exceed the sending time. This allows for a wrong time zone."""
 DELETED: Final = object()
-"""Stands for the value of a null field while a resource is built."""
+"""Marks an element that the message deletes, as with HL7 v2's null value (two double quotes)."""
 
 
 class Builder:
@@ -116,9 +116,9 @@ class Builder:
         return period
 
     def numbered(self, *parts: str) -> str:
-        """Returns a key by which later messages can find a resource. It hashes the given strings
-        and the number of times that this message has used them, so repeated segments get different
-        keys."""
+        """Returns a hash of `*parts` by which later messages can find a resource. The hash includes
+        how often this message has used the same parts, so that repeated segments get different
+        hashes."""
         key = key_of(*parts)
         self._counts[key] += 1
         return key_of(key, str(self._counts[key]))

@@ -24,7 +24,7 @@ SYSTEMS: Final = {
     "UCUM": "http://unitsofmeasure.org",
     "WC": "http://www.whocc.no/atc",
 }
-"""Table 0396, coding systems."""
+"""The FHIR URI for each coding system name in HL7 v2 table 0396."""
 MEDIA_TYPES: Final = {
     "gif": "image/gif",
     "html": "text/html",
@@ -36,7 +36,7 @@ MEDIA_TYPES: Final = {
     "tiff": "image/tiff",
     "xml": "application/xml",
 }
-"""Table 0291, subtypes of encapsulated data."""
+"""The media type for each subtype of embedded file in HL7 v2 table 0291."""
 
 NUMBER_TYPES: Final = ("MR", "PI", "MRN", "")
 SEXES: Final = _table(female="F", male="M", other="O A N", unknown="U")
@@ -48,7 +48,7 @@ PATIENT_CLASSES: Final = _table(EMER="E", IMP="I", AMB="O", PRENC="P")
 VISIT_STATUSES: Final = _table(
     in_progress="A01 A02 A04 A06 A07 A12 A13", finished="A03", planned="A05", cancelled="A11 A38"
 )
-"""The status of a visit after each event. An update (A08) does not say what the status is."""
+"""The status of a visit after each type of HL7 v2 event. An update (A08) implies no status."""
 ALLERGY_CATEGORIES: Final = _table(
     medication="DA", food="FA", environment="EA AA PA LA", biologic="BA"
 )
@@ -69,7 +69,7 @@ RESULT_STATUSES: Final = _table(
     entered_in_error="D W",
 )
 INTERPRETATIONS: Final = ("L", "H", "LL", "HH", "<", ">", "N", "A", "AA", "S", "R", "I")
-"""The flags of table 0078 that mean the same in FHIR."""
+"""The abnormal result flags (HL7 v2 table 0078) that mean the same in FHIR."""
 DOCUMENT_STATUSES: Final = _table(preliminary="DI DO IP IN PA", final="AU LA")
 DOCUMENT_AVAILABILITIES: Final = _table(current="AV UN", superseded="OB", entered_in_error="CA")
 

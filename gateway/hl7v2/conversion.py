@@ -27,7 +27,7 @@ _COMMANDS: Final = {
     "ADT^A23": "erasure request",
     **dict.fromkeys((f"ADT^A{each}" for each in (37, 43, 44, 45)), "patient separate"),
 }
-"""The command to run instead of each event in `NEVER_IGNORED`, if not `patient merge`."""
+"""The `medlock` command that staff must run to apply each event. The default is `patient merge`."""
 
 
 def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:

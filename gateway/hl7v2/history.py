@@ -131,8 +131,8 @@ class MessageHistory:
         return stored if is_older(latest, stored) else stamped(latest, stored)
 
     def add(self, message: bytes, events: Mapping[bytes, Converted]) -> None:
-        """Records the hash `message` as accepted. `events` maps record ids to the message's content
-        for them, whose times are stored as those of each record's latest event."""
+        """Records the hash `message` as accepted. `events` maps record ids to what the message says
+        about each record. The times in it are stored as the times of that record's latest event."""
         with self._database.writing() as rows:
             rows.run(
                 "INSERT INTO hl7_message VALUES (?, 1)"
@@ -148,8 +148,8 @@ class MessageHistory:
                 rows.run(insert, (tag, owner, times))
 
     def forget(self, owner: bytes, _category: bytes | None, record: bytes | None) -> None:
-        """Deletes the stored event times of an erased `record`, or else of all records of
-        `owner`."""
+        """Deletes the stored event times of the erased `record`. If `record` is None, deletes those
+        of all records of `owner`."""
         scope = "record = ?" if record else "owner = ?"
         with self._database.writing() as rows:
             delete = f"DELETE FROM hl7_event WHERE {scope}"  # noqa: S608 - our own text

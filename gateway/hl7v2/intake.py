@@ -50,10 +50,10 @@ T = TypeVar("T")
 SENDER_TAG: Final = "urn:medlock:hl7v2-sender"
 """The system of the `meta.tag` that names the sender who last changed a resource."""
 VERSION_TAG: Final = "urn:medlock:hl7v2-version"
-"""The system of the `meta.tag` with the number of the version that the intake wrote. A FHIR update
-keeps or drops the tag, so its version never matches."""
+"""The system of the `meta.tag` in which the intake stores the number of each version that it
+writes. If the tag is missing or has another number, the version came from a FHIR update."""
 EDITS_MAX: Final = 16
-"""The most consecutive FHIR updates that are skipped to find the intake's own last version."""
+"""How many versions to look back, past FHIR updates, for the last one that a message wrote."""
 MERGE_PROPOSED: Final = Problem(
     "hl7v2.merge_proposed",
     "a patient has keys, so the merge takes effect only after a privacy officer has approved it",
@@ -103,8 +103,8 @@ class Intake:
 
 
 async def _file(new_filing: Callable[[], "_Filing"]) -> "_Filing":
-    """Stores what a message says about one person, and returns the attempt that succeeded.
-    `new_filing` creates each attempt. Retries if a concurrent write changes the same records."""
+    """Stores what a message says about one person, retrying if a concurrent write changes the same
+    records. Calls `new_filing` to create each attempt, and returns the one that succeeded."""
     for _ in range(ATTEMPTS_MAX):
         filing = new_filing()
         try:
@@ -250,8 +250,8 @@ class _Filing:
         return self._found is not None and self._found != await self.feed.in_thread(self._look_up)
 
     def _look_up(self) -> tuple[Known | None, Known | None, dict[str, bytes]]:
-        """Returns the message's stored patient, any other patient to merge into them, and the ids
-        of the stored records that the message concerns, by each resource's temporary URN."""
+        """Returns (the message's stored patient or None, a patient to merge into that one or None,
+        a map from the message's temporary URNs to the ids of stored records)."""
         person, gateway = self._person, self._gateway
         known = identity.find_patient(gateway, person.numbers, person.patient)
         other = identity.find_patient(gateway, person.prior, person.patient)
@@ -385,9 +385,9 @@ class _Filing:
     def _canceled_results(
         self, report: Converted, writes: Mapping[str, Resource]
     ) -> dict[str, Resource]:
-        """Returns the Observations to mark as canceled because their `report` is. These are its
-        stored results if this message cancels it, or this message's results if the message predates
-        a stored cancellation."""
+        """Returns the Observations to mark as canceled along with `report`. If this message cancels
+        the report, these are the report's stored results. If a newer message has already canceled
+        it, they are the results in this message."""
         before = self._before(report) or {}
         if is_older(report, before):
             names = _results(report.changes) if _is_canceled(before) else []
@@ -409,9 +409,9 @@ class _Filing:
         return history.with_latest_time(stored.record, stored.resource, converted, now_ms)
 
     def _patient_writes(self, known: Known | None) -> tuple[dict[str, Resource], list[Converted]]:
-        """Returns the Patient resource to write, if any, keyed by its temporary URN. `known` is the
-        stored patient, or None for a new one. Also returns a list that has the message's Patient if
-        it is the latest information about them, and is otherwise empty."""
+        """Returns (writes, latest). `writes` has the Patient resource to store, if any, keyed by
+        its temporary URN. `latest` has the message's Patient, or is empty if the message is
+        outdated or not authoritative. `known` is the stored patient, or None for a new one."""
         person, is_master = self._person, self._sender.master
         pid, before = person.patient, self._before(person.patient)
         if person.prior and not is_master:

@@ -12,7 +12,7 @@ _UNKNOWN_AMOUNT: Final = "999"
 _ORIGINAL_TEXT: Final = "http://hl7.org/fhir/StructureDefinition/originalText"
 _TIMINGS_MAX: Final = 1_000
 _AMOUNTS: Final = {23: "Rate", 25: "Strength"}
-"""The further amounts in RXE, each of which is followed by its unit."""
+"""Optional amounts in a pharmacy order segment (RXE), by position. The next field has the unit."""
 _TIMING_DETAILS: Final = {
     2: "Quantity",
     4: "Times",

@@ -178,7 +178,7 @@ class Message:
         return found[0] if found else Segment(name, [], self.header.encoding)
 
     def split(self, *names: str) -> list["Message"]:
-        """Splits the message into parts, starting a new one at each segment with a given name."""
+        """Splits the message into parts, starting a new one at each segment named in `*names`."""
         groups = [[self.header]]
         for segment in self.segments[1:]:
             if segment.name in names:

@@ -1,8 +1,8 @@
 """Receives HL7 v2 messages over the Minimal Lower Layer Protocol (MLLP) and acknowledges them.
 
-A connection buffers little more than the first `HEAD_BYTES` of a message. Only one connection per
-sender reads further at a time, so memory use depends on the number of configured senders and not on
-what clients send.
+Each connection first buffers only about `HEAD_BYTES` of a message. A sender's connections then take
+turns reading the rest, so memory use depends on the number of configured senders and not on what
+clients send.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ END: Final = b"\x1c\r"
 HEAD_BYTES: Final = 64 << 10
 HANDSHAKE_S_MAX: Final = 10.0
 TRANSFER_S_MAX: Final = 60.0
-"""The time allowed for the head of a frame, for its rest, and for sending an acknowledgment."""
+"""The timeout for each step: reading a message's start, reading the rest, and acknowledging it."""
 _UNKNOWN_SENDER: Final = Problem(
     "hl7v2.unknown_sender", "no sender has this application; see [hl7v2.senders]", "MSH", 3, 1
 )
@@ -57,8 +57,8 @@ _Connections = FairTable[str, asyncio.Task[None], asyncio.Task[None]]
 
 @dataclass(slots=True)
 class _Place:
-    """The slot that a connection takes up under a connection limit. `table` has the connections
-    that count toward that limit, and `owner` is the client that this one is counted for."""
+    """A connection's entry in `table`, which limits the number of open connections. `owner` names
+    the client whose share of the limit this connection uses."""
 
     task: asyncio.Task[None]
     table: _Connections

@@ -13,9 +13,9 @@ from gateway.fhir.model.names import EXTENSION, Resource
 from gateway.hl7v2.message import Problem
 
 KEY_SYSTEM: Final = "urn:medlock:hl7v2:"
-"""The identifier system of a sender's keys is this prefix and the sender's name."""
+"""With a sender's name appended, the system of the identifiers by which messages find resources."""
 PARENT: Final = ":parent"
-"""The suffix of the system under which an addendum or replacement has the key of its parent."""
+"""Appended to an identifier's system if it names the document that this one extends or replaces."""
 EVENT_TIME: Final = f"{EXTENSION}event-time"
 MESSAGE_TIME: Final = f"{EXTENSION}message-time"
 RESTRICTED: Final[Resource] = {
@@ -25,9 +25,9 @@ RESTRICTED: Final[Resource] = {
 NO_CONTENT: Final[list[Value]] = [{"attachment": {"title": "The content was not received"}}]
 """The placeholder content of a document that messages have referred to, but never sent."""
 ADDENDUM: Final = "addendum-"
-"""The start of the `id` of a document's content that was appended under the document's number."""
+"""The `id` prefix of a DocumentReference's content item that an addendum added to the document."""
 UNIT_NOTE: Final = "Unit: "
-"""The start of the note that has the unit of a value that is kept as text."""
+"""The prefix of the note that gives an Observation's unit if its value is stored as text."""
 _CHOICES: Final = ("value", "deceased", "occurrence")
 _STAGES: Final = {
     "registered": 1,
@@ -60,13 +60,13 @@ class PatientNumber(NamedTuple):
 class Converted:
     """What one message says about one resource.
 
-    `key` is the value of the resource's identifier in `key_system`; a Patient has none. If
-    `per_patient` is true, the key is unique only among the records of one person, so that it
-    survives a new patient number. Otherwise, it must never match another person's record.
+    Later messages find the resource by its identifier, `key` in `key_system`; a Patient has none.
+    If `per_patient` is true, `key` is unique only among one person's records, so that it survives a
+    new patient number. Otherwise, it must never match another person's record.
 
-    `changes` maps elements to their new values, and None deletes one. `period.end` is a child of an
-    element, and `telecom:work` is the part of a list that has this `use`. `defaults` apply only
-    where the stored resource has no value. Other resources refer to this one by `placeholder`.
+    `changes` maps elements to new values, or to None to delete them. An element can be nested
+    (`period.end`), or select list items by their `use` (`telecom:work`). `defaults` fill in what
+    the stored resource lacks. Other resources refer to this one by the temporary URN `placeholder`.
     """
 
     type: str
@@ -77,14 +77,14 @@ class Converted:
     event_time: Moment
     message_time: Moment
     has_event_time: bool
-    """False if the message has no time for the event, so that `event_time` is that of MSH-7."""
+    """False if the message has no time for the event. `event_time` is then the sending time."""
     changes: Resource
     defaults: Resource = field(default_factory=dict)
     is_restricted: bool = False
     parent: str = ""
-    """The key of the document that this one appends to or replaces."""
+    """The identifier value of the document that this one appends to or replaces."""
     binaries: Mapping[str, Resource] = field(default_factory=dict)
-    """The Binaries that the resource attaches, by placeholder. They have no key of their own."""
+    """The Binaries that the resource attaches, by temporary URN. They have no identifiers."""
 
     @property
     def resource(self) -> Resource:
@@ -126,9 +126,8 @@ def apply(
 ) -> dict[str, Resource]:
     """Applies a message's changes (`converted`) to the `stored` version of a resource, if any.
 
-    Returns the resource and its new Binaries, or nothing if the message changes nothing. They are
-    keyed by placeholder, the temporary URN that each resource has during conversion. `references`
-    maps the placeholders of already stored resources to real references, such as `Observation/ID`.
+    Returns the resource and its new Binaries by their temporary URNs, or `{}` if nothing changes.
+    `references` maps the temporary URNs of stored resources to references such as `Observation/ID`.
     """
     before = stored or {}
     urls = {each.get("id"): each.get("url") for _, each in objects_at(before, _ATTACHMENTS)}

@@ -281,8 +281,8 @@ def _document_number(txa: Segment, position: int) -> tuple[str, str]:
 
 
 class _Files:
-    """Collects the files embedded in a report or document, whose key is `owner`. Each file becomes
-    a Binary, and a FHIR Attachment element that links to it."""
+    """Collects the files embedded in the report or document whose identifier value is `owner`. Each
+    file becomes a Binary, and a FHIR Attachment element that links to it."""
 
     def __init__(self, builder: Builder, owner: str) -> None:
         self.binaries: dict[str, Element] = {}

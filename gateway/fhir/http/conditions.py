@@ -21,7 +21,7 @@ from gateway.fhir.model.search.query import decode_pairs
 DEPTH_MAX: Final = 8
 """The longest chain of entries in which each one's condition names the next."""
 _NO_RECORD: Final = "00" * RECORD_BYTES
-"""Stands for a new resource, to which no stored resource can refer."""
+"""A record id that matches nothing. Searches use it for a resource that is not stored yet."""
 _LINK: Final = re.compile(r"\.|_has:\w+:[\w-]+:")
 _Found = Mapping[Lookup, Sequence[str]]
 
@@ -75,8 +75,8 @@ async def match_entries(
 
 
 def _stored_target(entry: Entry, found: _Found, people: People) -> str:
-    """Returns the `Type/id` of the stored resource that a bundle entry matches, or an unused id if
-    there is none. `found` has the results of the conditional searches that have run so far."""
+    """Returns the `Type/id` of the stored resource that a bundle entry matches. Without a match,
+    the id is all zeros. `found` has the results of the conditional searches run so far."""
     request = entry.request
     assert request is not None, "a validated bundle entry must have a request"
     fhir_id, query = request.id, request.if_none_exist or request.query

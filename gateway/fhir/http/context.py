@@ -177,7 +177,7 @@ class RequestContext:
     omitted: OmittedRecords = field(default_factory=OmittedRecords)
     entry: Entry | None = None
     is_urgent: bool = False
-    """Whether searches use the caller's separate queue for conditional writes."""
+    """True for a conditional write's searches, which need not wait behind the caller's others."""
 
     @property
     def request(self) -> web.Request:
@@ -298,8 +298,8 @@ class RequestContext:
 
     @contextmanager
     def view(self, *, logged_only: bool = True) -> Iterator[View]:
-        """Opens the part of the record index that the caller may search. With `logged_only`, this
-        is limited to `searchable`, the records for which an access has been logged. If some
+        """Opens the part of the record index that the caller may search. With `logged_only`, a
+        human caller sees only the records for which this request has logged an access. If some
         permissions are not evaluated yet, the response will include a warning. Blocking."""
         only = self.searchable if logged_only else None
         with self.gateway.record_index.view(self.requester, only) as view:

@@ -49,7 +49,7 @@ _CONSIDERED_MAX: Final = 16
 
 
 def respond(error: Exception, explain: problems.Explain) -> web.Response:
-    """Returns the OperationOutcome response for `error`."""
+    """Returns the OperationOutcome response for `error`. `explain` may reword its first issue."""
     failure = to_problem(error)
     first, *others = failure.issues
     text, fix = explain(failure.status, first.reason, first.text, first.fix)

@@ -56,8 +56,8 @@ _CARE_DATES: Final = (
 
 @dataclass(frozen=True, slots=True)
 class _Parameters:
-    """The parsed parameters of `$everything`. `outside` is a search value, such as `eb2024`, for
-    the dates outside the requested range. Records that match it are excluded."""
+    """The parsed parameters of `$everything`. Records are excluded if their date matches the search
+    value `outside`, such as `eb2024` (ends before 2024) for a range that starts in 2024."""
 
     owner: bytes
     since_ms: int | None

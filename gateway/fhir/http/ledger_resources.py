@@ -1,13 +1,12 @@
 """Resources built from ledger entries: Consent, AuditEvent and Provenance.
 
-They are visible only to callers who have a care relationship with the patient
-(`ledger.access.care_relationships`). An organization also sees its own requests and the consents
-that name it. A patient's app sees neither Consents nor AuditEvents from the ledger.
+Callers see them only if they have a care relationship with the patient. An organization also sees
+its own access requests and the consents that name it. A patient's app sees neither Consents nor
+AuditEvents from the ledger. Only privacy officers may search AuditEvents without naming a patient.
 
-Only privacy officers may search AuditEvents without naming a patient. A Provenance
-reveals a record's type, so it is a logged read of that record. For the same reason, a person sees
-types only in the AuditEvents of their own reads. Each search builds a small temporary index, and so
-behaves like any other search. It also finds the records of these types that clients have written.
+A record's type is confidential. Reading a Provenance reveals it, and so is logged as a read of the
+record. A person sees record types only in the AuditEvents of their own reads. Searches run on a
+temporary index, and also find resources of these types that clients have stored as records.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -160,17 +159,17 @@ class _ResourceBuilder:
         return None if any(hides(it.category, it.author) for it in entry.contents) else entry
 
     def may_see_consent(self, consent: bytes, entry: ConsentEntry) -> bool:
-        """Returns whether the requester may see a consent. It must name them or this node's
-        organization, or they must have a care relationship with its patient. Another grantee's
-        consent for restricted records would suggest that there are some, so it is hidden."""
+        """Returns whether the requester may see a consent: it names them or this node's
+        organization, or they have a care relationship with its patient. A care relationship is not
+        enough if the consent names the restricted category, which hints at sensitive records."""
         patient = owner_of(consent)
         hints = restricted_category(patient) in entry.categories and not self._is_auditing
         is_named = is_grantee(consent, self._reader, self.our_member)
         return is_named or (not hints and self.may_know_of(patient))
 
     def may_see_request(self, request: bytes, entry: RequestEntry) -> bool:
-        """Returns whether the requester may see an access request. This node's organization must
-        have made it, or they must have a care relationship with its patient."""
+        """Returns whether the requester may see an access request: this node's organization made
+        it, or the requester has a care relationship with its patient."""
         return entry.organization == self.our_member or self.may_know_of(owner_of(request))
 
     def consent(self, consent: bytes, entry: ConsentEntry) -> Resource:
@@ -368,8 +367,8 @@ async def _stored(context: RequestContext, query: Query) -> list[SearchItem]:
     """Returns the Consents, AuditEvents or Provenances that match `query` and that clients wrote as
     ordinary records. The search is logged, unless the caller can see no such record.
 
-    Each item's key has an extra byte, so that it cannot collide with the key of a resource that is
-    built from the ledger.
+    A zero byte is appended to each record id, so that it cannot collide in the temporary search
+    index with the id of a resource that is built from the ledger.
     """
 
     def has_any() -> bool:
@@ -477,8 +476,8 @@ def _candidates(builder: _ResourceBuilder, view: View, query: Query) -> Iterator
 def _accesses(
     builder: _ResourceBuilder, view: View, owner: bytes, query: Query
 ) -> Iterator[_Candidate]:
-    """Yields a patient's visible accesses within the query's date range. Hidden ones must not count
-    toward a limit, because the list would end early or an error would reveal them."""
+    """Yields a patient's visible accesses within the query's date range. Hidden accesses count
+    toward no limit, so they can neither cut the list short nor be revealed by an error."""
     from_ms, until_ms = _time_of(query)
     period, after = Period(from_ms, ALWAYS.end_ms if until_ms is None else max(0, until_ms)), b""
     while found := patient_queries.accesses_of(view.state, owner, LEDGER_SCAN_MAX, after, period):

@@ -112,7 +112,6 @@ def _mode(context: RequestContext) -> str:
 
 
 def _from_parameters(parameters: Resource, mode: str) -> tuple[Resource, str]:
-    """Returns the resource and mode from the Parameters of `$validate`."""
     found: Value = None
     members = parameters.get("parameter")
     for index, each in enumerate(members if isinstance(members, list) else []):

@@ -1,10 +1,10 @@
-"""Decides which patients a search names, and logs an access to them before it is evaluated.
+"""Decides which patients a search names, and logs an access to their records before it runs.
 
-Even an empty result or a count reveals content. A search by a human user therefore sees only the
-patients whom it names, through any type, chain or include. Looking up a Patient by name, birth date
-or number alone is the exception. The node's log records who searched, the types and parameter names
-(never values), and the number of matches. A service may search everything that it may read, and
-logs the patients whom it names by id or number.
+Even an empty result or a count reveals content. A human user's search, with its chains and
+includes, therefore covers only the patients whom it names. The exception is looking up a Patient by
+name, birth date or number alone. The node's log records who searched, the resource types, the
+parameter names (never values) and the number of matches. A service may search everything that it
+may read, and an access is logged for each patient whom it names by id or number.
 """
 
 import logging
@@ -186,8 +186,8 @@ def is_lookup(query: Query) -> bool:
 
 
 def is_unlogged(context: RequestContext, query: Query) -> bool:
-    """Returns whether `query` can reach patients whom it does not name, and for whom no access is
-    therefore logged. This is true of Patient lookups and of searches by a service."""
+    """Returns whether `query` can reach patients without naming them, so that no access is logged
+    for them. This is true of Patient lookups and of searches by a service."""
     return context.searchable is None or is_lookup(query)
 
 

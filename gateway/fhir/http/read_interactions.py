@@ -37,8 +37,7 @@ class ReadInteraction:
 
 
 def _search(search: ReadInteraction) -> tuple[ReadInteraction, ReadInteraction]:
-    """Returns the GET variant of a FHIR search route, and the variant that posts a form to
-    `_search`."""
+    """Returns two routes for a FHIR search: one for GET, and one to POST a form to `_search`."""
     path = f"{search.path.removesuffix('/*')}/_search"
     return (
         replace(search, name=f"{search.name}ByUrl", aliases=(path,)),

@@ -130,9 +130,9 @@ async def resolved_id(context: RequestContext, resource_type: str, fhir_id: str)
 async def resolve_record(
     context: RequestContext, resource_type: str, fhir_id: str, *, own: bool = False
 ) -> bytes:
-    """Returns the record id for `Type/id`, where a Patient's id may be a pseudonym. Raises
-    `FhirProblem` (404) if the id is not a record id. A record's resource type is encrypted, so
-    callers check it only after they have read the record."""
+    """Returns the record id for `Type/id`, or raises `FhirProblem` (404). A pseudonym resolves to
+    its newest Patient record, or with `own` to this organization's newest. A record's type is
+    encrypted, so callers can check `resource_type` only after they have read the record."""
     fhir_id = await resolved_id(context, resource_type, fhir_id)
     record = to_record(fhir_id)
     if record is None:

@@ -34,7 +34,7 @@ _FOLLOWERS: Final = (
     ("Provenance", "entity"),
     ("AuditEvent", "entity"),
 )
-"""The types that are restricted along with their target, each with its search parameter."""
+"""(type, search parameter) pairs. Such a resource is restricted along with the record it names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,10 +77,10 @@ class StoredRecords:
                     yield record, each.version
 
     def followers_of(self, records: Collection[bytes]) -> Iterator[tuple[bytes, bytes]]:
-        """Yields (follower, record) for each stored resource that must become restricted along with
-        one of `records`: a Binary whose securityContext is the record, or a Provenance or
-        AuditEvent about it. A resource with too many references to index counts too, because it may
-        be one."""
+        """Yields (follower, record) for each stored resource (follower) that must become restricted
+        along with one of `records`: a Binary whose securityContext is the record, or a Provenance
+        or AuditEvent about it. If a resource has too many references to index, it is assumed to
+        refer to every one of `records`."""
         owners = {one for each in records for one in same_person(self.state, owner_of(each))}
         siblings = [it for each in owners for it, _ in RECORD.scan(self.state, each)]
         for kind, name in _FOLLOWERS:

@@ -128,9 +128,8 @@ def _proposal(
 def still_cited(gateway: Gateway, opened: Opened, content: bytes) -> bytes:
     """Returns `content`, the new version of the record `opened`, ready to be stored. Blocking.
 
-    The ledger ties a patient's response to one version of a CarePlan by a hash. If the update
-    changes only such a plan's metadata, that hash is added to it, so that the response still
-    applies.
+    The ledger stores a patient's response to a CarePlan under the hash of one version. If only the
+    plan's metadata changes, that hash is added to `content`, so that the response still applies.
     """
     if b"CarePlan" not in opened.content:
         return content

@@ -1,6 +1,6 @@
 """Runs a FHIR search and decrypts its results.
 
-It indexes any missing records, logs an access to the patients whom the search names, queries the
+A search indexes any missing records, logs an access for the patients whom it names, queries the
 index, and logs the read of the matches before decrypting them. Permissions are checked against one
 state snapshot. If a consent changes before the access is logged, the request starts over, so a page
 never reveals records that are no longer visible.
@@ -55,8 +55,8 @@ class Scope:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Page:
-    """A page of decrypted search results. `denials` has the access decision for each patient in the
-    search none of whose records the caller may read."""
+    """A page of decrypted search results. If the caller may not read any records of a patient whom
+    the search names, `denials` has the decision that explains why."""
 
     found: SearchResult
     opened: Mapping[bytes, Opened]
@@ -226,8 +226,8 @@ async def find(context: RequestContext, query: Query, position: Position | None)
 async def opened_for(
     context: RequestContext, scope: Scope
 ) -> tuple[dict[bytes, Opened], tuple[Decision, ...]]:
-    """Decrypts and indexes the unindexed records that a search refers to (`scope`). Returns them by
-    id, along with the access decision for each patient whose records were denied."""
+    """Decrypts and indexes the records in `scope` that are not indexed yet. Returns them by id, and
+    the reason for each denial of access to a patient's records."""
     opened: dict[bytes, Opened] = {}
     denials: list[Decision] = []
     for owner in await context.pseudonyms(scope.owners):
@@ -266,9 +266,9 @@ async def read_page(
 ) -> dict[bytes, Opened] | None:
     """Logs and decrypts a page of search results. Returns None if a record changed meanwhile.
 
-    Records in `opened` are already decrypted. Records in `context.omitted` are skipped.
-    `is_continued` means that the page belongs to a read of whole categories, such as `$everything`.
-    Oversized records are then omitted instead of causing an error.
+    Records in `opened` are already decrypted. Records in `context.omitted` are skipped. Set
+    `is_continued` if an access to the records' whole categories was already logged, as for
+    `$everything`. Oversized records are then omitted instead of causing an error.
     """
     omitted, reader = context.omitted, context.gateway.reader
     read = reader.continue_groups if is_continued else reader.outcomes

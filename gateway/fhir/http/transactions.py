@@ -92,8 +92,8 @@ class TransactionWriter:
         self, context: Caller, entries: Sequence[Entry], mark: GatewayMark | None = None
     ) -> None:
         """Prepares to write the bundle `entries`. `mark`, if given, is a ledger action that records
-        the acceptance of an HL7 v2 message. It is committed even if the entries change nothing, but
-        not if a new resource turns out to be stored already, because the caller must then start
+        the acceptance of an HL7 v2 message. It is committed even if the entries change nothing. If
+        a new resource turns out to exist already, `mark` is left out, and the caller must start
         over."""
         self._mark = mark
         self._exchange = context
@@ -175,8 +175,8 @@ class TransactionWriter:
             _reject_unknown([it for it in wanted if (it.type, it.id, it.version) not in kept])
 
     async def _with_citation(self, change: _Change) -> _Change:
-        """Returns `change`, adjusted so that the patient's response to a CarePlan survives an
-        update of only its metadata. Reading the stored plan for comparison is authorized and
+        """Returns `change`. If it updates only a CarePlan's metadata, adds the hash that keeps the
+        patient's response attached to the plan. Reading the stored plan is authorized and
         logged."""
         if (change.step.type, change.step.action) != ("CarePlan", "update"):
             return change
@@ -236,8 +236,8 @@ class TransactionWriter:
         return composed
 
     def _assign(self, entry: Entry, owner: Owner) -> str:
-        """Returns the record id for a new resource, which starts with its patient's or owner's
-        id. If an earlier request with the same idempotency key has stored it, returns that id."""
+        """Returns the record id for a new resource, which starts with its owner's id. If an earlier
+        request with the same idempotency key has stored the resource, returns the existing id."""
         chosen = self._owner(entry, owner)
         new = self._new_record(entry, chosen)
         if self._is_repeatable:
@@ -340,7 +340,7 @@ class TransactionWriter:
         return steps, changes, drafts
 
     def _check_expected_patient(self, changes: Sequence[_Change]) -> None:
-        """Rejects a write for anyone but the patient whom the request's header names, if any."""
+        """Rejects a write for anyone but the patient in the `Medlock-Patient` header, if set."""
         named = self._exchange.headers.get(PATIENT_HEADER)
         if named is None:
             return
@@ -450,10 +450,10 @@ class TransactionWriter:
         *,
         is_guarded: bool,
     ) -> dict[int, StepResult]:
-        """Commits `changes`, the access requests in `drafts` and the HL7 v2 message `mark` as one
-        ledger transaction, and returns the results by entry index. `is_guarded` means that a retry
-        of the request would search for these records, so the gateway tracks the transaction until
-        its outcome is known."""
+        """Commits `changes`, the access requests in `drafts` and any `mark` (which records an HL7
+        v2 message as accepted) as one ledger transaction. Returns the results by entry index. Set
+        `is_guarded` if a retry of the request would search for these records. The gateway then
+        tracks the transaction until its outcome is known."""
         if not changes and not drafts and mark is None:
             return {}
         gateway = self._gateway
@@ -565,8 +565,8 @@ def _reject_unknown(missing: Sequence[ExternalReference]) -> None:
 
 
 def _without_ledger_data(entry: Entry) -> Entry:
-    """Strips the ledger data that reads add to a Patient, CarePlan or Goal. Clients send it back
-    with their updates, and it must not be stored in the record."""
+    """Strips the ledger data that the gateway adds when it serves a Patient, CarePlan or Goal.
+    Clients send that data back with their updates, and it must not be stored in the record."""
     resource = entry.resource
     if resource is not None and resource.get("resourceType") == "Patient":
         return replace(entry, resource=without_links(resource))

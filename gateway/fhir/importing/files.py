@@ -24,7 +24,7 @@ _TO_BRACKET: Final = re.compile(
     rb'(?:([\[\]{}])|(")(?:[^"\\]++|\\.|(?!))*+(\\?))?',
     re.DOTALL,
 )
-"""Matches up to the next bracket outside a string, or to the end, which may be inside a string."""
+"""Matches JSON text up to the next bracket outside a string, or else to the end of the input."""
 _ENTRIES: Final = re.compile(rb'"entry"\s*:\s*\[\Z')
 _BOM: Final = b"\xef\xbb\xbf"
 Parsed: TypeAlias = "Value | InvalidMessage"

@@ -24,7 +24,7 @@ from gateway.fhir.model.identity import PATIENT_ALIAS
 
 RESOURCES_MAX: Final = 450
 BYTES_MAX: Final = 1 << 20
-"""The most resources and bytes in a transaction, unless one resource or cycle has more."""
+"""The most bytes in a transaction. One resource, or one cycle of references, may exceed this."""
 SHARED_BYTES_MAX: Final = 150_000
 """The most bytes in a transaction with several patients. Up to this size, the encrypted records are
 sent inline, so the other nodes need not fetch each one."""
@@ -44,14 +44,14 @@ SELECT owner, count(*), sum(size), max(type = 'Patient') FROM resource
     WHERE state = 'new' AND owner > ? GROUP BY owner ORDER BY owner LIMIT ?
 """
 Cycles = list[list[Row]]
-"""Resources in the order of their references. Those in one list must be written together."""
+"""Groups of resources that must be written together. Each comes after the groups it refers to."""
 
 
 class Sender:
     """Sends the resources that an import has collected in `spool` to the gateway.
 
-    The file `journal` lists the transactions that are known to be committed, by keys derived with
-    `secret`. The progress callback `advance` is called for each finished resource.
+    The file `journal` has a hash, keyed with `secret`, of each transaction that is known to be
+    committed. The progress callback `advance` is called for each finished resource.
     """
 
     def __init__(

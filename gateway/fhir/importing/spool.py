@@ -44,7 +44,7 @@ from gateway.fhir.model.supported import SUPPORTED
 ORGANIZATION: Final = ""
 """The `owner` of the organization's own resources. Any other owner stands for a patient."""
 Report = Callable[[str, str], None]
-"""A function that receives the place of a rejected resource, and the error's code and text."""
+"""A function that receives a rejected resource's input location, and the error's code and text."""
 # `load` has already validated the input, so this decoder need not be strict.
 _DECODER: Final = json.JSONDecoder(parse_float=Number, parse_int=Number)
 
@@ -323,8 +323,8 @@ class Spool:
             yield Row(*found[0])
 
     def resource(self, row: Row) -> Resource:
-        """Returns the resource for `row`, ready to send: its id and references use the import's
-        ids, and a Device or Medication may be tagged as private or public."""
+        """Returns the resource for `row`, ready to send. Its id and references use the ids that the
+        import has assigned, and a Device or Medication may be tagged as private or public."""
         ((body,),) = self.run("SELECT json FROM body WHERE name = ?", row.name)
         resource: Resource = _DECODER.decode(body.decode())
         links = {text: found for text, *found in self.run(_LINKS, row.name)}

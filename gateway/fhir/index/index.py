@@ -58,7 +58,7 @@ class PastVersion(NamedTuple):
 
 class Index:
     """The FHIR search index of one organization. It stores codes and references as keyed hashes.
-    `keyed`, if given, computes them instead of the database's own hash function."""
+    `keyed` is the hash function, which defaults to that of `database`."""
 
     def __init__(self, database: Database, organization: bytes, keyed: Hash | None = None) -> None:
         database.declare(SCHEMA)
@@ -95,8 +95,8 @@ class Index:
         return [record for (record,) in rows.all(select, (*suffixes, self._organization))]
 
     def with_identifier(self, rows: Rows, probe: Entry, owner: bytes) -> list[bytes]:
-        """Returns this organization's records that have the resource type and the single identifier
-        in `probe`, a set of search values. Only records of `owner` count, or all if it is empty."""
+        """Returns this organization's records that match the resource type and the sole identifier
+        of the index entry `probe`. A nonempty `owner` limits them to that owner."""
         ((system, value),) = probe.tokens["identifier"]
         term = (self.keys.value(probe.type, "identifier", value), self.keys.word(system))
         found = rows.all(

@@ -24,8 +24,7 @@ from gateway.fhir.model.search.text import fold
 PROBED_ROWS_MAX: Final = 10_000
 """The most rows counted when estimating how many resources match a criterion."""
 SHORT_ROWS: Final = 200
-"""A search starts from a criterion that has at most this many matches, and checks the others per
-row."""
+"""A criterion with at most this many matches is selective enough to start a search from."""
 SORTED_ENTRIES_MAX: Final = 10_000
 """The most matches that a search sorts in memory. SQL cannot sort by hashed values such as
 codes."""
@@ -107,7 +106,7 @@ class Matches:
 
     @property
     def references(self) -> set[int]:
-        """The hashes under which the index lists the targets of the references in this search."""
+        """The index hashes of the references that this search looks for."""
         return self._conditions.references
 
     def newest_ms(self) -> int:

@@ -40,13 +40,13 @@ SEARCH_S_MAX: Final = 10.0
 TOTAL_MAX: Final = 10_000
 """The most matches counted unless the query asks for an accurate total."""
 STAMPED_MAX: Final = 10_000
-"""The most changed resources that a page examines to learn whether earlier pages lack one."""
+"""The most recently changed resources that are checked for matches missing from earlier pages."""
 ITERATIONS_MAX: Final = 3
 """The most times that `_include:iterate` or `_revinclude:iterate` is applied."""
 _FIRST_TYPES: Final = ("Patient", "AllergyIntolerance", "MedicationRequest", "MedicationStatement")
-"""These come first in a compartment, so that a client can show a summary from the first page."""
+"""The types listed first among a patient's records, so that the first page can give a summary."""
 _SUMMED_BITS: Final = (1 << 32) - 1
-"""The part of each time that goes into `Position.checksum`, so that the sum cannot overflow."""
+"""The mask applied to each value in a paging checksum, so that the sum cannot overflow."""
 _CHECKSUM: Final = f"COALESCE(sum((id >> {TIME_SHIFT}) & {_SUMMED_BITS}), 0)"
 
 
@@ -70,7 +70,7 @@ class _Resource(NamedTuple):
 
 class Search:
     """Searches the index as one reader. Methods raise `SearchProblem` if a query is too costly.
-    `tip_ms` is the time of the latest block. A list that begins now covers versions up to it."""
+    `tip_ms` is the time of the latest block. Later pages of a search omit newer versions."""
 
     def __init__(self, index: Index, rows: Rows, visible: ReaderFilter, tip_ms: int = 0) -> None:
         self._statements = partial(Statements, index, rows, visible)
@@ -143,9 +143,9 @@ class Search:
     ) -> SearchResult:
         """Returns the next `count` of a patient's visible records after the cursor `position`.
 
-        Records are sorted by rank, and then newest first. Patient resources written by
-        organizations rank first, then the other `_FIRST_TYPES`, then the rest. The cursor's
-        `offset` is the rank at which the previous page ended.
+        Records are sorted by rank, and then newest first. Patient resources rank first, with those
+        by organizations ahead, then allergies and medications, then the rest. The cursor's `offset`
+        is the rank at which the previous page ended.
         """
         sql = self._statements()
         conditions, ranges = Conditions(sql), map(records_of, wanted.owners)
@@ -247,8 +247,7 @@ def find_among(
 
 
 def _unkeyed(*parts: bytes | str) -> int:
-    """Hashes a value for a temporary index. It uses no key, so every request gets the same
-    order."""
+    """Hashes a value for a temporary index, without a key, so that row order is repeatable."""
     return int.from_bytes(blake2b(ascii(parts).encode(), digest_size=8).digest(), "big") >> 1
 
 
@@ -258,8 +257,8 @@ def _time(number: int) -> int:
 
 def _counted(sql: Statements, matches: Matches) -> tuple[int, int]:
     """Returns the number of search matches, and a checksum by which later pages detect a change in
-    them. Counting stops just past `TOTAL_MAX`. The checksum then covers only what the search's
-    reference parameters resolve to."""
+    them. If there are more than `TOTAL_MAX`, counting stops, and the checksum is computed from the
+    references that the search looks for instead of from its matches."""
     limited = f"({matches.select} LIMIT {TOTAL_MAX + 1}) counted"
     ((count, checksum),) = sql.all(f"SELECT count(*), {_CHECKSUM} FROM {limited}")
     if count > TOTAL_MAX:
@@ -282,7 +281,7 @@ def _any_stamped(
     sql: Statements, position: Position, types: Iterable[str], relevant: str, fits: str
 ) -> bool:
     """Returns whether a visible resource of `types` has changed since the page at `position`, and
-    meets the SQL conditions `relevant` and `fits`, which call its row `r`. If more than
+    meets both SQL conditions, `relevant` and `fits`. They use the table alias `r`. If more than
     `STAMPED_MAX` changed resources meet `relevant`, returns True without checking `fits`."""
     in_group = "r.record BETWEEN g.low AND g.high AND r.category = g.category"
     sources = (

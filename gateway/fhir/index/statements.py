@@ -38,7 +38,7 @@ class ReaderFilter:
     author: bytes | None = None
     with_public: bool = False
     aliases: Callable[[bytes], Iterable[bytes]] = lambda owner: (owner,)
-    """Like `same_person`, but with the pseudonyms that were joined to the person as well."""
+    """Maps a pseudonym to all of that person's pseudonyms, whether merged or joined."""
 
 
 EVERYTHING: Final = ReaderFilter(lambda _: "1 = 1")
@@ -56,8 +56,7 @@ class Statements:
         self._parts = 0
 
     def all(self, statement: str, *last: int) -> list[tuple[Any, ...]]:
-        """Runs the SQL `statement` and returns its rows. `last` supplies values for any trailing
-        `?` marks."""
+        """Runs the SQL `statement` and returns its rows. `*last` fills any trailing `?` marks."""
         values = [self._values[int(each)] for each in _BOUND.findall(statement)]
         return self._rows.all(_BOUND.sub("?", statement), [*values, *last])
 

@@ -112,7 +112,7 @@ TIME_MS_MAX: Final = (1 << 43) - 2
 LAST_CHARACTER: Final = "\U0010ffff"
 """A character that sorts after every character in stored text."""
 LATER_WORD: Final = " "
-"""The prefix of a text that is a name without its first words. Sorting ignores such texts."""
+"""Marks an indexed ending of a name, such as "Berg" of "van der Berg". Sorting ignores these."""
 _UNSTORABLE: Final = re.compile(f"[\0\ud800-\udfff{LAST_CHARACTER}]")
 _BELOW_ALL_NUMBERS: Final = ""
 _ABOVE_ALL_NUMBERS: Final = "3"
@@ -152,7 +152,7 @@ class Keys:
         return self._hash("system", resource_type, name, system)
 
     def word(self, text: str) -> int:
-        """Returns the index hash of a code system or unit, or 0 if it is empty."""
+        """Returns the index hash of a code system or unit, or 0 if `text` is empty."""
         return self._hash("word", text) if text else 0
 
     def literal(self, resource_type: str, name: str) -> int:
@@ -315,8 +315,8 @@ def _names(keys: Keys, resource: Indexed) -> Iterator[int]:
 def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
     """Yields an index row for each possible target of each reference in `resource`.
 
-    So that no member can hijack a reference by reusing an id, an id chosen by an author matches
-    only that author's resources. A UUID may also match this organization's resources.
+    A client-assigned id matches only resources by the author of `resource`, so that no other member
+    can hijack a reference by reusing the id. A UUID may also match this organization's resources.
     """
     record, author, _, entry, organization, public = resource
     owner = record[:OWNER_BYTES]

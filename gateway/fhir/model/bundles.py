@@ -29,12 +29,11 @@ _READING: Final = ("GET", "HEAD")
 class Request:
     """A parsed Bundle.entry.request.
 
-    `type` and `id` are the first two URL segments, and `rest` any further ones (`_history/2`).
-    `query` is the text after `?`. `if_match` is the version that the client expects. `based_on` is
-    the version that a patch was applied to. `own_id` is the target's client-assigned id. For a
-    conditional update, `claimed_id` is the body's `id`, resolved to a ledger id. `correction`
-    declares that an update of a Patient changes the person's details deliberately. `matched` says
-    that a patch found its target, `id`, by a condition.
+    `type` and `id` are the first two URL segments, `rest` has any further ones (`_history/2`), and
+    `query` is the text after `?`. `own_id` is the target's client-assigned id. `if_match` is the
+    version that the client expects. For a patch, `based_on` is the version that it was applied to,
+    and `matched` is true if a search selected `id`. For a conditional update, `claimed_id` is the
+    body's `id` as a ledger id. `correction` marks a deliberate change of a Patient's details.
     """
 
     method: Method

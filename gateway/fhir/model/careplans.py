@@ -4,8 +4,8 @@ The resource is sealed as its author wrote it. The patient's response (accepted,
 questions) is on the chain, and is added as an extension on read. The extension is stripped on
 write, because clients send back what they read.
 
-The ledger cites a plan by a hash that depends on its encryption. If the gateway encrypts the same
-plan again, as for a later security label, it seals the original hash into that extension.
+The ledger identifies a plan by a hash that changes whenever the plan is encrypted again, as when a
+security label is added. The gateway then stores the original hash in the plan, in that extension.
 """
 
 from typing import Final
@@ -40,14 +40,14 @@ def with_answer(
 
 
 def with_citation(resource: Resource, document: bytes) -> Resource:
-    """Returns the CarePlan with `document` added in an extension. That is the hash by which the
-    ledger knows an earlier encryption of the same plan, so the patient's response still applies."""
+    """Returns the CarePlan with the hash `document` added in an extension. The ledger stores the
+    patient's response under this hash, which comes from an earlier version of the same plan."""
     return _with_parts(resource, part(_DOCUMENT, valueString=document.hex()))
 
 
 def citations(resource: Resource) -> set[str]:
-    """Returns the hashes, in hex, that `with_citation` has added to a CarePlan. They tie it to the
-    patient's response on the ledger after it is encrypted again. Most plans have none."""
+    """Returns the hashes, in hex, of the earlier versions that a CarePlan cites in an extension.
+    The ledger may have the patient's response under one of them. Most plans have none."""
     return {
         str(inner.get("valueString"))
         for _, outer in objects_at(resource, ("extension",))
@@ -70,7 +70,7 @@ def _with_parts(resource: Resource, *parts: Resource) -> Resource:
 
 
 def without_ledger_extensions(resource: Resource) -> Resource:
-    """Removes the extension that reads add from the ledger: the patient's response."""
+    """Removes the extension with the patient's response, which the gateway adds on read."""
     found = resource.get("extension")
     if not isinstance(found, list):
         return resource

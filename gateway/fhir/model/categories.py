@@ -1,7 +1,7 @@
 """Chooses which of its owner's categories a resource is sealed in.
 
-A restricting security label comes first, then the writer's tag, then the types of the emergency
-summary. Throughout this module, a category of None is the owner's general category.
+In order of precedence, the choice depends on a restricting security label, a tag set by the writer,
+and whether the type belongs in the emergency summary. None stands for the general category.
 """
 
 import re
@@ -89,11 +89,10 @@ def categories(
 ) -> dict[bytes, bytes | None]:
     """Returns the category for each record that a transaction creates or updates (`written`).
 
-    Binaries and Medications depend on other resources. If a restricted resource mentions one, it is
-    restricted too, and a Medication also follows a resource into the emergency summary. Otherwise,
-    a new, untagged Binary takes the category of its securityContext, or else of the resources that
-    attach it (422 if they differ). A Medication takes the category of the resources that refer to
-    it, if they agree.
+    A Binary or Medication is restricted if a restricted resource mentions it. Otherwise, a new,
+    untagged Binary takes the category of its securityContext, or else of the resources that attach
+    it (422 if they differ). A Medication goes into the emergency summary if a resource there refers
+    to it. Otherwise, a new one takes the category of the resources that refer to it, if they agree.
     """
     found = {record: _own_category(record, written, rules, stored) for record in written}
     parts = [

@@ -83,8 +83,8 @@ _PROVISION_ACCEPTED: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """A consent to grant, parsed from an `active` Consent resource. `grantee` is the id of the
-    clinician or organization (`organization_owner`) that it applies to."""
+    """A consent to grant, parsed from an `active` Consent resource. `grantee` is a clinician's
+    principal ID or an organization's owner ID."""
 
     patient: bytes
     grantee: bytes

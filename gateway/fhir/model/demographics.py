@@ -84,7 +84,7 @@ def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | No
 
 def contradictions(one: Demographics, *others: Demographics) -> tuple[str, ...]:
     """Returns the details, such as `birthDate`, in which the person `one` differs from a second
-    person. That person is described by all further arguments, each of which may lack details."""
+    person. `*others` are descriptions of that second person, each of which may lack details."""
 
     def differs(detail: str) -> bool:
         ours = one.values(detail)
@@ -106,8 +106,8 @@ def changes(current: Demographics, new: Demographics) -> tuple[str, ...]:
 
 
 def losses(current: Demographics, new: Demographics) -> tuple[str, ...]:
-    """Returns the details, such as `birthDate`, of which `new` does not preserve every value in
-    `current`. Unlike in `changes`, dropping one of several names counts."""
+    """Returns the details, such as `birthDate`, that lose a value if `new` replaces `current`.
+    Dropping just one of several names counts as a loss."""
     return tuple(
         detail
         for detail in DETAILS
@@ -131,7 +131,7 @@ def says_less(current: Demographics, new: Demographics, systems: Collection[str]
 
 def _implies(detail: str, precise: Collection[str], vague: Collection[str]) -> bool:
     """Returns whether a value in `precise` confirms one in `vague` for a `detail` such as
-    `birthDate`. They must be equal, but a birth date or given name also confirms its prefixes."""
+    `birthDate`. Equal values do, and a birth date or given name also confirms its own prefixes."""
     if detail in {"birthDate", "name.given"}:
         return any(each.startswith(tuple(vague)) for each in precise)
     return not set(precise).isdisjoint(vague)
@@ -222,7 +222,7 @@ def _is_number_of_patient(kind: Value) -> bool:
 
 
 def _is_valid(identifier: dict[str, Value], today: str) -> bool:
-    """Returns whether a patient number is usable: not old, expired or temporary (and so reused)."""
+    """Returns False for an old, expired or temporary patient number. Temporary ones get reused."""
     if identifier.get("use") in {"old", "temp"}:
         return False
     period = identifier.get("period")

@@ -15,7 +15,7 @@ _SUBJECT: Final = "entry[0].resource.subject"
 Mentions = Callable[[Resource], Iterable[tuple[str, Resource, bool]]]
 """A function that yields (path, Reference, is_subject) for each element that may name a patient."""
 Numbered = Callable[[Resource], bool]
-"""A function that returns whether a Reference has a trusted identifier."""
+"""A function that returns whether a Reference's identifier is a patient number."""
 
 
 def subject_of(

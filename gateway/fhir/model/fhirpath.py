@@ -82,7 +82,8 @@ def _ordered(*evidence: int) -> Callable[[Items, Items], Items]:
 
 
 def _sign(left: Value, right: Value) -> int | None:
-    """Compares two numbers, dates or same-unit quantities. Returns -1, 0, 1, or None if unknown."""
+    """Compares two numbers, dates or same-unit quantities. Returns -1, 0 or 1 if `left` is less
+    than, equal to or greater than `right`, or None if they cannot be compared."""
     match left, right:
         case Number(text=a), Number(text=b) if not (
             fault("decimal", left) or fault("decimal", right)

@@ -78,7 +78,7 @@ class _Node:
         return list(zip_longest(values, extras))
 
     def store(self, element: Element, items: list[tuple[Value, Value]]) -> None:
-        """Replaces a child element's content with the given (value, extras) pairs."""
+        """Replaces a child element's content. Each item is (value, its id and extensions)."""
         assert isinstance(self.value, dict), "only a JSON object has child elements"
         for column, name in enumerate((element.name, f"_{element.name}")):
             values = [each[column] for each in items]
@@ -233,7 +233,7 @@ def _list_of(nodes: list[_Node]) -> tuple[_Node, Element, list[tuple[Value, Valu
 
 
 def _value(elements: list[Element], part: Resource) -> tuple[Element, Value]:
-    """Returns the value in a patch operation's `part`, and the one of `elements` that fits it."""
+    """Returns (element, value): the value in a patch's `part`, and the element that accepts it."""
     kind, value = _typed(part)
     fitting = [each for each in elements if len(elements) == 1 or each.kind.lower() == kind.lower()]
     if not fitting:

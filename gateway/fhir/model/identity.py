@@ -23,7 +23,7 @@ FOREVER_MS: Final = 253_402_300_800_000
 """The start of the year 10000, which FHIR cannot express."""
 
 PATIENT_ALIAS: Final = "alias-of-patient-"
-"""A Basic whose client-assigned id is this prefix plus X makes `Patient/X` name its patient."""
+"""A Basic resource whose id is this prefix plus X makes `Patient/X` an alias of its patient."""
 ID: Final = re.compile(r"[A-Za-z0-9\-.]{1,64}\Z")
 _HEX: Final = re.compile(r"(?:[0-9a-f]{2})+\Z")
 _VERSION: Final = re.compile(r"[1-9][0-9]{0,9}\Z")

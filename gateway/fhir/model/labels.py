@@ -13,8 +13,8 @@ _HARMLESS: Final = {
         "AOD AUDIT AUDTR ENCRYPT ENCRYPTR ENCRYPTT HIPAANOPP MINEC NOREUSE PERSISTLABEL"
     ),
 }
-"""For each of the two code systems, under any of its names, the codes that do not restrict. Every
-other code does, so that new ones are safe. A code without a system counts as a confidentiality."""
+"""The security labels that do not restrict, for HL7's Confidentiality and ActCode systems. All
+their other codes restrict, so new codes are safe. A code without a system is a Confidentiality."""
 
 
 def is_labeled(value: Value, more: Collection[str]) -> bool:

@@ -20,7 +20,7 @@ _LEDGER_MARKS: Final = (
     ("Provenance", "entity.what.identifier", "system", TRANSACTION),
     ("Provenance", "signature", "sigFormat", RECEIPT_FORMAT),
 )
-"""The (type, path, field, value) that only the resources built from the ledger may have."""
+"""The values that identify a resource as built from the ledger: (type, path, field, value)."""
 _SERVER_MANAGED: Final = (
     "versionId",
     "lastUpdated",
@@ -32,8 +32,8 @@ _SERVER_MANAGED: Final = (
 
 
 def without_server_elements(resource: Resource) -> Resource:
-    """Returns `resource` without the elements that the server controls. A contained resource has
-    the author of its container, so it cannot name another. Also applies `with_origin`."""
+    """Returns `resource` without the elements that the server controls, even in the `meta` of
+    contained resources. A Consent or AuditEvent is tagged as not enforced by the ledger."""
     kept = {name: value for name, value in resource.items() if name not in {"id", "_id"}}
     if isinstance(contained := kept.get("contained"), list):
         kept["contained"] = [

@@ -18,13 +18,13 @@ MEMBER: Final = "urn:medlock:organization"
 PRINCIPAL: Final = "urn:medlock:principal"
 """The identifier system for people, devices and services on the chain (32 hex digits)."""
 RECORD: Final = "urn:medlock:record"
-"""The identifier system for records of unknown type (64 hex digits)."""
+"""The identifier system for record ids (64 hex digits), in references without a resource type."""
 CATEGORY: Final = "urn:medlock:category"
 """The code system for a patient's categories, which are deliberately opaque (32 hex digits)."""
 TRANSACTION: Final = "urn:medlock:transaction"
 """The identifier system for ledger transactions (64 hex digits)."""
 NOT_ENFORCED: Final[Resource] = {"system": "urn:medlock:origin", "code": "not-enforced"}
-"""The tag of every Consent and AuditEvent that is a record, and so is not the ledger's."""
+"""The tag of a Consent or AuditEvent that a client stored as a record. The ledger ignores those."""
 LEDGER_POLICY: Final = "urn:medlock:policy:ledger"
 """The policy URI in every Consent resource. It stands for the ledger's rules."""
 
@@ -106,7 +106,7 @@ def extension(name: str, **value: Value) -> Resource:
 
 
 def extensions(name: str, *parts: Resource) -> Resource:
-    """Returns the Medlock extension `name`, made of nested extensions that `part` has built."""
+    """Returns the Medlock extension `name`, with `*parts` as its nested extensions."""
     return {"url": EXTENSION + name, "extension": list(parts)}
 
 

@@ -165,7 +165,7 @@ class FhirProblem(Exception):  # noqa: N818 - named like the API's `Problem`
 
     @property
     def reason(self) -> str:
-        """The stable code of the first issue."""
+        """Medlock's error code for the first issue."""
         return self.issues[0].reason
 
     def document(self) -> dict[str, Value]:

@@ -72,13 +72,13 @@ records, because every member can read those. All other types need a patient."""
 SHAREABLE_TYPES: Final = ADMINISTRATIVE_TYPES | {"Device", "Group", "Schedule"}
 """The types that can belong to an organization, whose records every member can read."""
 REVEALING_TYPES: Final = frozenset({"Device", "Medication"})
-"""Resource types that can be specific to one patient without naming them. An organization owns
-one only if it has the tag `PUBLIC`."""
+"""Resource types that can be specific to one patient without naming the patient. Such a resource
+can belong to an organization only if it is tagged `public`."""
 _PERSON_TYPES: Final = frozenset({"Patient", "Person", "RelatedPerson"})
 PUBLIC: Final = "public"
 PRIVATE: Final = "private"
-"""The tag of a Device or Medication that belongs to the patient whose resources refer to it, even
-if it is created with PUT."""
+"""The tag that assigns a Device or Medication to the patient whose resources refer to it. Without
+the tag, one that is created with PUT is assumed to serve several patients."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,8 +90,6 @@ class NewPatient:
 
 @dataclass(frozen=True, slots=True)
 class KnownPatient:
-    """An owner who is an existing patient, with the pseudonym `patient`."""
-
     patient: bytes
 
 
@@ -194,9 +192,9 @@ class Ownership:
         locate: Callable[[str, Entry], Referent],
         people: People,
     ) -> None:
-        """`written` has the bundle's create and update entries, and `stored` the owner ids of those
-        whose resource already exists, both by entry index. `kept` are the conditional creates that
-        found a match. `locate` resolves a reference in an entry."""
+        """`written` maps entry indexes to the bundle's create and update entries. `stored` maps
+        them to owner ids, for resources that already exist. `kept` has the indexes of conditional
+        creates that found a match. `locate` resolves a reference in an entry."""
         self._kept = kept
         self._persons: set[Owner | None] = set()
         """The people whom the bundle's Patients describe."""
@@ -279,9 +277,9 @@ class Ownership:
         return ((each, where) for each in found)
 
     def _read_nested(self, entry: Entry, resource: Resource, evidence: _Evidence) -> None:
-        """Adds to `evidence` the known patients that a Bundle or Parameters contained in `resource`
-        refers to. Unresolvable references are ignored, because they may point within that
-        Bundle."""
+        """Looks inside each Bundle or Parameters that `resource` contains, and adds the known
+        patients mentioned there to `evidence`. Unresolvable references are ignored, because they
+        may point within such a Bundle."""
         direct = {id(each) for _, each in objects_at(resource, ("contained",))}
         for inner in (each for each in _contained(resource) if id(each) not in direct):
             found = [*map(_holder, self._people.described(inner, entry))]
@@ -431,8 +429,8 @@ class Ownership:
             raise problem(400, "record.not_public", cause, here, code="business-rule", fix=fix)
 
     def _check_names_nobody(self, resource: Resource, where: str) -> None:
-        """Raises `FhirProblem` if a resource that every member will read points to a patient or
-        their data other than by a URL, in any element or extension."""
+        """Raises `FhirProblem` if `resource`, which every member can read, points to a patient or
+        their data. Checks each reference's type and identifier, even in extensions."""
         for path, each, element in objects_in(resource, where):
             if element.name == "valueIdentifier" and self._is_numbered({"identifier": each}):
                 raise _no_patient(path)
@@ -448,8 +446,8 @@ class Ownership:
         return self._numbered(mention) is not None
 
     def _check_matches(self, index: int, person: Owner | None) -> None:
-        """Raises `FhirProblem` (409) if a condition matched a resource that belongs to someone
-        other than the bundle's patient. A reference by id may point to anyone's resource."""
+        """Raises `FhirProblem` (409) if a conditional request or reference in the entry at `index`
+        matched another patient's resource. References by id are not checked."""
         entry = self._written[index]
         if self._is_bare_match(index) and self._persons and person not in self._persons:
             raise _matched_another(entry.resource_expression)

@@ -30,7 +30,7 @@ def with_links(resource: Resource, links: Iterable[PatientLink]) -> Resource:
 
 
 def without_links(resource: Resource) -> Resource:
-    """Removes from a Patient the links that reads add for merges recorded on the chain."""
+    """Removes the Patient links that the gateway adds on read to show merges on the chain."""
     links = resource.get("link")
     if not isinstance(links, list):
         return resource

@@ -1,11 +1,11 @@
 """Plans the ids, owners, references and order of a transaction's writes (FHIR R4 §3.1.0.11.2).
 
-This module does no I/O. The caller resolves the bundle's `lookups` in its index, assigns ids to new
+This module does no I/O. The caller runs the bundle's conditional searches, assigns ids to new
 resources, and receives the steps in FHIR's processing order: DELETE, POST, PUT, then reads. If
 anything is wrong, one error lists every issue.
 
-A bundle may cover several patients: each step names its owner, and the caller finds the key. A
-batch is planned as one transaction per entry.
+A bundle may cover several patients, so each step names the owner whose category key the caller must
+encrypt it with. A batch is planned as one transaction per entry.
 """
 
 from collections import defaultdict

@@ -80,9 +80,9 @@ def _decide(
     known: Mapping[str | bytes, set[bool]],
     names: Callable[[StoredRecord], Iterable[str | bytes]],
 ) -> None:
-    """Records in `sides` which of the two people being separated each record belongs to. `names`
-    returns a record's clues, such as its references, and `known` maps each clue to the people whom
-    it indicates. A record is decided only if its clues indicate exactly one person."""
+    """Assigns each of `records` to one of the two people being separated, and stores the result in
+    `sides`. `names` returns a record's clues, such as its references, and `known` maps each clue to
+    the people whom it indicates. Records whose clues are missing or conflict are skipped."""
     for each in records:
         found = {side for name in names(each) for side in known.get(name, ())}
         if len(found) == 1:
@@ -109,5 +109,4 @@ def _subjects(records: StoredRecord) -> Iterator[str]:
 
 
 def _bare(reference: str) -> str:
-    """Strips the version and fragment from a reference."""
     return split_suffix(reference)[0].partition("/_history/")[0]

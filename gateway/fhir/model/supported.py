@@ -84,11 +84,11 @@ SUPPORTED: Final[Mapping[str, Support]] = MappingProxyType(
         ),
     }
 )
-"""All types served under /fhir/R4. Others are rejected with 404, but can be contained."""
+"""All types served under /fhir/R4. Others get a 404, but are allowed as contained resources."""
 
 TRAILS: Final = frozenset({"AuditEvent", "Provenance"})
-"""The types that report on other records. They are as restricted as those records, and do not
-change how those are stored or whether they can be deleted."""
+"""The types that report on other records. Such a resource is as restricted as the records that it
+reports on, and affects neither their category nor whether they can be deleted."""
 
 LASTING_TYPES: Final = frozenset(
     {"AllergyIntolerance", "FamilyMemberHistory", "List", "MedicationRequest"}

@@ -37,8 +37,8 @@ _CODES_NAMED_MAX: Final = 40
 _UNREAD: Final = frozenset(
     {"fhir.wrong_json_type", "fhir.no_type", "fhir.unknown_type", "fhir.nested_contained"}
 )
-"""The errors that stop validation of a value, which may therefore be of any size. FHIR invariants
-are skipped for the objects that contain such a value."""
+"""The errors after which a value's content is not validated, so that its size is not checked. FHIR
+invariants are skipped for the objects that contain such a value."""
 
 Resource = dict[str, Value]
 
@@ -77,7 +77,7 @@ CodeableConcept needs one valid coding. Media types and languages have no list a
 CODES: Final[Mapping[tuple[str, str], frozenset[str]]] = {
     place: frozenset().union(*systems.values()) for place, systems in CODINGS.items()
 }
-"""The valid codes of all systems, by (type, element), for elements of type `code`."""
+"""The valid values of each element of type `code`, by (type, element), regardless of system."""
 
 SYSTEMS: Final[Mapping[tuple[str, str], tuple[str, frozenset[str]]]] = MappingProxyType(
     {
@@ -163,8 +163,6 @@ class _LimitReached(Exception):  # noqa: N818 - internal control flow
 
 
 class _Walk:
-    """Traverses one resource and collects its issues."""
-
     def __init__(self, names: Collection[str] = ()) -> None:
         self.issues: list[Issue] = []
         self._names = names
@@ -172,7 +170,6 @@ class _Walk:
         self._contained: frozenset[str] = frozenset()
 
     def resource(self, value: Resource, definition: Definition, path: str, depth: int) -> None:
-        """Validates a whole resource, including the resources that it contains."""
         self._contained = frozenset(_contained_ids(value))
         with suppress(_LimitReached):
             self._object(value, definition, path, depth)

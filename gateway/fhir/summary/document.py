@@ -46,9 +46,9 @@ _NO_RESULTS: Final = ("vital-signs", "survey", "social-history", "activity")
 
 
 def _current_first(searches: Sequence[str], status: str, *past: str) -> tuple[str, ...]:
-    """Splits each of `searches` into one for current entries and one for past entries, whose
-    `status` parameter has one of the remaining arguments as its value. Searches for current entries
-    come first, so that a long history cannot displace them."""
+    """Splits each of `searches` into one for current entries and one for past entries. An entry is
+    past if its search parameter `status` has a value in `*past`. Searches for current entries come
+    first, so that a long history cannot displace them."""
     parts = ("&".join(f"{status}:not={each}" for each in past), f"{status}={','.join(past)}")
     return tuple(f"{search}&{part}" for part in parts for search in searches)
 
@@ -197,8 +197,8 @@ class Summary:
         return ", ".join(texts)
 
     def _linked(self, value: Value, urls: Mapping[str, str]) -> Value:
-        """Returns `value` with its references pointing into the document. A reference to anything
-        else keeps only an identifier, whether or not the caller may read its target."""
+        """Returns `value` with its references pointing to the summary's entries. Any other
+        reference is replaced with an identifier, whether or not the caller may read its target."""
         if isinstance(value, list):
             return [self._linked(each, urls) for each in value]
         if not isinstance(value, dict):

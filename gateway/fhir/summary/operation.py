@@ -133,7 +133,7 @@ def _current(records: Sequence[bytes], read: Mapping[bytes, Opened]) -> dict[byt
 def _referenced(
     context: RequestContext, persons: Sequence[bytes], entries: Mapping[bytes, Opened]
 ) -> list[bytes]:
-    """Returns the records of the patient or of an organization that `entries` refer to."""
+    """Returns the records that `entries` refer to, if the patient or an organization owns them."""
     state = decoded(context.call.backend.store.state)
     named = (it for each in entries.values() for it in referenced_records(resource_of(each)))
     return [

@@ -40,9 +40,9 @@ class Pair(Struct, frozen=True, omit_defaults=True):
 class Parameter(Struct, frozen=True, omit_defaults=True):
     """A search parameter of one resource type.
 
-    `targets` are the types that a reference can point to; empty means any. `value_set` supplies the
-    system of a bare code. `compartment` is true for a reference to the resource's patient, and
-    `identifier` for a token of type Identifier. A composite matches if any of its `pairs` does.
+    `targets` are the types that a reference can point to; empty means any. `value_set` gives the
+    system of a code that has none. `compartment` is true if the parameter refers to the resource's
+    patient, and `identifier` if its values are Identifiers. `pairs` are a composite's alternatives.
     """
 
     name: str
@@ -69,7 +69,7 @@ class ResourceType(Struct, frozen=True):
 
 
 class Invariant(Struct, frozen=True, omit_defaults=True):
-    """A FHIR constraint of severity `error`. `element` names the child to report, if any."""
+    """A FHIR constraint of severity `error`. Violations are located at `element`, if it is set."""
 
     key: str
     text: str

@@ -90,8 +90,8 @@ class Chain:
 
 @dataclass(frozen=True, slots=True)
 class Has:
-    """A `_has` search: a resource of `type` must match `criterion` and point here by
-    `parameter`."""
+    """A `_has` search. It finds the resources that are referred to, through `parameter`, by a
+    resource of `type` that matches `criterion`."""
 
     type: str
     parameter: Parameter

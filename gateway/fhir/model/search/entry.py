@@ -1,7 +1,7 @@
 """A resource's index entry, encoded as canonical MessagePack.
 
-It contains clinical content and names, so it is only stored encrypted. Each map has the resource's
-values by parameter name, including derived parameters (`parameters.qualified`).
+The entry has the resource's values by search parameter name. They include clinical content and
+names, so the entry is only stored encrypted.
 """
 
 from typing import Final, TypeAlias

@@ -54,7 +54,7 @@ _NAME_PARTS: Final = ("family", "given", "prefix", "suffix", "text")
 _ADDRESS_PARTS: Final = ("text", "line", "city", "district", "state", "postalCode", "country")
 
 SECURITY_CONTEXT: Final = "securityContext"
-"""The element of a Binary that is indexed so that it can be restricted along with its target."""
+"""The element that ties a Binary to a record. Indexed so that both are restricted together."""
 
 
 def extract(resource: dict[str, Value], zone: tzinfo = UTC) -> Entry:
@@ -201,7 +201,7 @@ def _pairs(resource_type: str) -> tuple[Pair, ...]:
 @cache
 def _searched(resource_type: str) -> tuple[tuple[Parameter, frozenset[str]], ...]:
     """Returns a type's search parameters, each with the top-level fields in which its values occur.
-    No fields are listed for a parameter that must be indexed even if they are absent."""
+    The set is empty for a parameter that tests for presence, because that is always indexed."""
     return tuple(
         (
             each,
@@ -362,7 +362,6 @@ def _strings(values: tuple[Value, ...]) -> Iterator[str]:
 
 
 def _string(value: Value) -> Iterator[str]:
-    """Yields a string, or the parts of a HumanName or Address."""
     if isinstance(value, str):
         yield value
     elif isinstance(value, dict):

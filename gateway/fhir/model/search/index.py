@@ -43,9 +43,9 @@ class Position(NamedTuple):
     If that record no longer matches, a sorted search resumes at `offset` instead. Versions newer
     than `bound_ms` are ignored, so that pages stay consistent.
 
-    Two fields detect results that change between pages. `checksum` sums the low 32 bits of the
-    times of all original matches or, for a patient's compartment, of those on earlier pages. For a
-    list that is too long to sum, `stamp` is the index's change number at the previous page.
+    `checksum` detects results that change between pages. It sums the timestamps of all matches or,
+    in a list of one patient's records, of those on earlier pages. If there are too many to sum,
+    `stamp` is used instead: the number of the index's latest change as of the previous page.
     """
 
     bound_ms: int

@@ -48,8 +48,8 @@ def seal_position(
 def open_position(
     token: str, digest: bytes, key: bytes, now_ms: int, reader: bytes = b""
 ) -> Position:
-    """Decodes a page token into a paging cursor. Raises `SearchProblem` unless `seal_position`
-    created it with the same arguments within the last `AGE_MS_MAX`."""
+    """Decodes a page token into a paging cursor. Raises `SearchProblem` unless the token was
+    created with the same `digest`, `key` and `reader` within the last hour."""
     body = open_page(token, key, _DOMAIN, reader)
     if body is None:
         raise _wrong()

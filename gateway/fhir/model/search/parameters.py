@@ -1,9 +1,8 @@
 """The search parameters of each type (FHIR R4 §3.1.1), from the generated definitions.
 
-Unsupported types have only the `COMMON` parameters.
-
-`:of-type` and composite searches match pairs of values, but the index stores single values. One
-value of the pair therefore becomes part of a parameter name, under which the other is indexed.
+Unsupported types have only the parameters that all types share. `:of-type` and composite searches
+match pairs, such as a code and a quantity, but the index stores single values. The quantity is
+therefore indexed under a parameter name that includes the code.
 """
 
 import json
@@ -56,8 +55,8 @@ def reference_types(parameter: Parameter) -> tuple[str, ...]:
 
 
 def qualified(parameter: Parameter, system: str | None, code: str) -> Parameter:
-    """Returns a synthetic search parameter for the values of `parameter` that occur with a given
-    code, such as an identifier's type or a component's code. A `system` of None matches any."""
+    """Returns a copy of `parameter` whose name includes `system` and `code`. It indexes the values
+    paired with that code, such as identifiers of one type. A `system` of None matches any."""
     name = f"{parameter.name}${json.dumps([system, code])}"
     return Parameter(name, parameter.kind, targets=parameter.targets)
 

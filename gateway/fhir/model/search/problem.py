@@ -13,8 +13,8 @@ _PLAIN_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z_.:\-]{0,99}\Z")
 
 
 class SearchProblem(InvalidMessage):
-    """An invalid search. `field` is the expression `http.<parameter>` (FHIR R4 §2.27.4), `code` is
-    stable, and `cause` never quotes a value."""
+    """An invalid search. The error's location is `http.<parameter>` (FHIR R4 §2.27.4). Its message
+    never quotes a search value."""
 
     def __init__(self, code: str, name: str, cause: str, issue: Issue = "value") -> None:
         super().__init__(code, expression(name), cause)

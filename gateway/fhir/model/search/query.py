@@ -110,7 +110,7 @@ class Query:
     ignored: tuple[str, ...] = ()
     digest: bytes = b""
     types: tuple[str, ...] = ()
-    """The resource types of a search across several types. Each supports all its parameters."""
+    """The resource types of a search across several types. Each supports the whole query."""
 
 
 def decode_pairs(*texts: str) -> Pairs:
