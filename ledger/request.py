@@ -69,7 +69,7 @@ class Request:
 
     @property
     def member(self) -> str:
-        """The id of the sender's organization. Use it only in rules that patients cannot send."""
+        """The id of the sender's organization. Do not use it for actions that patients can send."""
         assert self.organization is not None, "the action's senders must exclude patients"
         return self.organization
 
@@ -82,8 +82,8 @@ class Request:
         raise Rejected("approval.missing", field)
 
     def require_approval(self, principal: bytes, field: str) -> None:
-        """Rejects the transaction unless `principal` co-signed it. `check_approvals` later checks
-        that the signing key is theirs."""
+        """Rejects the transaction unless `principal` co-signed it. Whether the signing key is
+        theirs is checked later, in `Request.check_approvals`."""
         if all(approval.principal != principal for approval in self._approvals):
             raise Rejected("approval.missing", field)
 

@@ -8,7 +8,7 @@ from ledger.schema.identity import PrincipalEntry
 
 
 class Senders(Flag):
-    """The kinds of principal that may send an action. They need a wallet unless `LEASED` is set.
+    """The kinds of principal that may send an action. Leased keys need the flag `LEASED`.
 
     `SERVICE` admits every service, and `GATEWAY` only those on a member's card. Apps send nothing.
 
@@ -27,8 +27,8 @@ class Senders(Flag):
     LEASED = auto()
 
     def check(self, sender: PrincipalEntry) -> None:
-        """Raises `Rejected` unless `sender` is a kind of principal that these flags permit, and
-        signs with a wallet if they require one."""
+        """Raises `Rejected` if `sender` is not of a permitted kind, or signs with a leased key
+        although the action requires a wallet."""
         is_listed = sender.kind != "app" and _BY_KIND[sender.kind] in self
         if not is_listed and not (sender.gateway and Senders.GATEWAY in self):
             raise Rejected("sender.wrong_kind", "type")

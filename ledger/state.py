@@ -140,7 +140,7 @@ class Overlay:
 
     def is_empty(self, prefix: bytes) -> bool:
         """Returns True if the table under `prefix` is empty. The answer is reliable only for tables
-        that are always written with `write_rare`."""
+        that are always written with the `write_rare` method."""
         return prefix not in self._written_prefixes and self._base.is_empty(prefix)
 
     def scan(self, prefix: bytes, codec: Codec[T], after: bytes = b"") -> Iterator[tuple[bytes, T]]:
@@ -170,7 +170,7 @@ class Overlay:
     def keep(self) -> None:
         """Merges a successful transaction's changes into the block's changes.
 
-        Raises `InvalidMessage` and keeps nothing if an entry could not be decoded again. Once
+        Raises `InvalidMessage` and keeps nothing if a changed entry does not match its schema. Once
         committed, such an entry would break every rule and query that reads it.
         """
         encoded: dict[bytes, bytes | None] = {}

@@ -28,7 +28,7 @@ class RuleSet(NamedTuple):
 
 
 RULE_SETS: Final[dict[int, RuleSet]] = {1: RuleSet("0.1.0", ACTION, check_action, RULES)}
-"""The rules of each supported version. It differs between nodes, so no rule may depend on it."""
+"""The rules of each supported version. No rule may read this, because it varies between nodes."""
 
 
 def rule_set(version: int) -> RuleSet:

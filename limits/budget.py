@@ -47,8 +47,8 @@ class FairBudget:
         return Usage(name, filled_by, self.used, self.total // 2, self.total)
 
     def available(self, path: Path) -> int:
-        """Returns how much more of the budget `path`, which is (party,) or (party, user), may take.
-        The result is negative if it is over its share."""
+        """Returns how much more the party or user at `path` may take, or a negative number if it is
+        over its share. `path` is (party,) or (party, user)."""
         part, used = self.total, self._used.get((), 0)
         for prefix in _prefixes(path)[1:]:
             own = self._used.get(prefix, 0)

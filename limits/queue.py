@@ -11,8 +11,6 @@ Item = TypeVar("Item")
 
 
 class _Waiting(Generic[Item]):
-    """One producer's queued items and their sizes."""
-
     __slots__ = ("items", "size")
 
     def __init__(self) -> None:
@@ -75,7 +73,7 @@ class FairQueue(Generic[Owner, Item]):
         return None
 
     def waiting(self, owner: Owner) -> int:
-        """Returns the total size of the items queued by `owner`."""
+        """Returns the total size of the items queued by the producer `owner`."""
         own = self._owners.get(owner)
         return 0 if own is None else own.size
 

@@ -71,8 +71,6 @@ class FairTable(Generic[Owner, Key, Value]):
         return self._count
 
     def _resized(self, owner: Owner, before: int, now: int) -> None:
-        """Updates the ranking of owners by size, which decides who is evicted, after the number of
-        entries of `owner` changed from `before` to `now`."""
         self._count += now - before
         if before:
             same_size = self._by_size[before]

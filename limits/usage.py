@@ -11,7 +11,7 @@ class Producer(Flag):
     NODE = auto()
     """Only the node itself adds entries."""
     MEMBERS = auto()
-    """Other members' nodes and principals add entries."""
+    """Other members' nodes and principals add entries to the table."""
     CALLERS = auto()
     """Clients of the HTTP API add entries."""
     SENDERS = auto()
@@ -29,7 +29,6 @@ class Usage(NamedTuple):
     limit: int
 
     def document(self) -> dict[str, Any]:
-        """Returns this usage report as JSON for `medlock status`."""
         producers = [str(each.name).lower() for each in self.filled_by]
         return self._asdict() | {"filled_by": producers}
 

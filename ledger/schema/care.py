@@ -40,7 +40,8 @@ class EmergencyReview(Record, frozen=True, tag="emergency.review"):
     """Records whether an emergency that has ended was justified.
 
     Sender: an auditor of the patient's hospital or of a regulator, never of the organization that
-    opened it. If the patient's hospital opened it, an auditor of any other treating organization.
+    opened it. If the patient's hospital opened it, an auditor of any other organization that treats
+    patients can send this action.
     """
 
     emergency: CaseId
@@ -166,9 +167,9 @@ ACTIVE_HOLDS_MAX: Final = 64
 class EmergencyEntry(Record, frozen=True):
     """A period of break-glass access, active while block time < `ends_ms`.
 
-    `reviewer` must review it by `review_by_ms`. This is the patient's hospital, or None if that
-    hospital opened the emergency. `recent` counts the organization's emergencies within the policy
-    window `emergency_surge_ms`, including this one.
+    `reviewer` is the patient's hospital, or None if that hospital opened the emergency. The review
+    is due at `review_by_ms`. `recent` counts the organization's emergencies within the period set
+    by the policy `emergency_surge_ms`, including this one.
     """
 
     organization: MemberId
@@ -197,7 +198,7 @@ CaseKind = Literal["emergency", "dispute", "erasure"]
 
 
 class ListedCaseEntry(Record, frozen=True):
-    """A reference to an emergency, an erasure or (by the id of its access) a dispute."""
+    """The kind and id of an emergency, erasure or dispute. A dispute has the id of its access."""
 
     kind: CaseKind
     case: Annotated[bytes, Meta(min_length=32, max_length=40)]
@@ -304,8 +305,8 @@ EMERGENCY_LATEST: Final = Table(
 EMERGENCY_REVIEW: Final = Table(
     "emergency-review/", CaseEntry, binary("reviewer") + uint64("deadline") + binary("emergency")
 )
-"""Emergencies awaiting review, by reviewer and then deadline. If the patient's hospital cannot
-review one, it is listed under an all-zero reviewer id, for any outside reviewer."""
+"""Emergencies awaiting review, by reviewer and then deadline. Those that the patient's hospital may
+not review are listed under an all-zero id, for other members' auditors to review."""
 EMERGENCY_UNREVIEWED: Final = Table(
     "emergency-unreviewed/",
     CaseEntry,

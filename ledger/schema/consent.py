@@ -137,7 +137,7 @@ class AccessLog(Record, frozen=True, tag="access.log"):
     """Logs that `actor` is about to read up to 128 `records`, or a whole `category` of one
     `author`.
 
-    `cited` identifies the consent or emergency if the `basis` is one of those.
+    `basis` says why the read is allowed. For a consent or an emergency, `cited` is its id.
 
     Sender: the reader (a clinician, service, patient or proxy), or their organization's gateway.
     """
@@ -180,8 +180,8 @@ class AccessResolve(Record, frozen=True, tag="access.resolve"):
     """Resolves a dispute by recording whether the access was justified.
 
     Sender: an auditor of the patient's hospital or of a regulator, never of the organization that
-    made the access. If the patient's hospital made it, an auditor of any other treating
-    organization.
+    made the access. If the patient's hospital made it, an auditor of any other organization that
+    treats patients can send this action.
     """
 
     access: AccessId
@@ -241,7 +241,8 @@ class ConsentEntry(Record, frozen=True):
 
     @property
     def covered_purposes(self) -> tuple[Purpose, ...]:
-        """The purposes that the consent applies to. A permission must name research to cover it."""
+        """The purposes that the consent applies to. A consent that lists none applies to all,
+        except that it does not permit research."""
         return self.purposes or (_ALL_PURPOSES if self.effect == "deny" else _GENERAL_PURPOSES)
 
     def remaining(self, at_ms: int) -> Period:
@@ -386,8 +387,8 @@ DISPUTE: Final = Table("access-dispute/", DisputeEntry, binary("access"))
 DISPUTE_OPEN: Final = Table(
     "dispute-open/", DisputedEntry, binary("resolver") + uint64("time") + binary("access")
 )
-"""Unresolved disputes, by the hospital that must resolve them. If the patient's hospital cannot,
-the dispute is listed under an all-zero id, for any outside reviewer."""
+"""Unresolved disputes, by the hospital that must resolve them. Those that the patient's hospital
+may not resolve are listed under an all-zero id, for other members' auditors to resolve."""
 LOCAL_LOG: Final = Table("local-log/", LocalLogEntry, binary("organization"))
 """The last hash and the count of the committed lines of each organization's local log."""
 READER: Final = Table("reader/", ReaderEntry, binary("patient") + binary("reader"))

@@ -122,7 +122,7 @@ class RulesActivate(Record, frozen=True, tag="rules.activate"):
     The activation time is `after_ms` after the deciding vote, or `at_ms` if that is later. The
     first block at or after that time is the last one under the old rules. `release` tells operators
     the first software version that includes the new rules. With `forced`, only a quorum of
-    validators, rather than all, must show that they support them.
+    validators, rather than all, must show that their software supports the new rules.
     """
 
     version: RulesVersion
@@ -196,7 +196,8 @@ class ProposalRecount(Record, frozen=True, tag="proposal.recount"):
 
     An open proposal can pass without a new vote after members have been suspended or removed. A
     proposal to suspend a member can also be recounted for one voting period after it expires. That
-    count ignores members that did not vote. `readiness` is the same as in a deciding vote.
+    count ignores members that did not vote. `readiness` has the nodes' readiness statements, if the
+    proposal changes the validators or the rules.
 
     Sender: an administrator.
     """
@@ -209,9 +210,9 @@ class NodeAnnounce(Record, frozen=True, tag="node.announce"):
     """Registers or replaces an organization's node. For a validator, this rotates its consensus
     key.
 
-    `readiness` is signed with `node.consensus_key`, and `transport_signature` with the
-    certificate's key. Both prove possession, so a member cannot block another's card by announcing
-    its keys first.
+    `readiness` is signed with `node.consensus_key`, and `transport_signature` with the transport
+    key. They prove that the sender has both keys, so a member cannot block another organization's
+    admission by announcing that organization's keys first.
 
     Sender: an administrator.
     """
@@ -225,7 +226,7 @@ class StorageDeclare(Record, frozen=True, tag="storage.declare"):
     """Names the object store of a member's node by the hash of its URL, or None if it has none.
 
     A node that was restored from an older backup learns from this that it has objects elsewhere.
-    Replacing a declaration states that the earlier object store no longer holds any of them.
+    Replacing a declaration states that the earlier object store no longer holds any of its objects.
 
     Sender: an administrator, or the gateway if the member has no declared object store.
     """
@@ -260,8 +261,8 @@ class ProposalEntry(Record, frozen=True):
     A removal with a successor is `approved` by the deciding vote, which sets a new `expires_ms` for
     the handover. It is `enacted` when the successor accepts the keys.
 
-    `prior_decisions` is the number of related decisions at the time it was opened. The proposal is
-    overtaken as soon as there is one more.
+    `prior_decisions` is the number of proposals on the same matter that had passed when this one
+    was opened. This proposal is overtaken as soon as another one passes.
     """
 
     subject: Subject

@@ -34,7 +34,8 @@ ConsentId = Annotated[bytes, Meta(min_length=48, max_length=48, extra=HEX)]
 """A consent's id: the patient's id, the clinician's or organization's id, and 16 random bytes."""
 
 CaseId = Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
-"""Identifies a request, access, emergency, plan, erasure or legal hold: patient id + 16 bytes."""
+"""The id of an access request, access, emergency, care plan, erasure or legal hold: the patient's
+id, followed by 16 bytes."""
 
 AccessId = Annotated[bytes, Meta(min_length=40, max_length=40, extra=HEX)]
 """A logged access's id: the patient's id, the block time (8 bytes) and 16 random bytes."""
@@ -67,7 +68,8 @@ ProposalStatus = Literal["open", "approved", "enacted", "declined", "overtaken"]
 Categories = Annotated[tuple[CategoryId, ...], Meta(max_length=CATEGORIES_MAX)]
 """A sorted list of distinct categories. Empty means all categories, unless stated otherwise."""
 Purposes = Annotated[tuple[Purpose, ...], Meta(max_length=7)]
-"""A sorted list of distinct purposes. Empty means all, but a permission must name research."""
+"""A sorted list of distinct purposes of use. Empty means all, except that a consent permits
+research only by listing it."""
 
 
 class Period(Record, frozen=True):
@@ -90,8 +92,8 @@ class StandingKey(Record, frozen=True):
 
 
 class Deferred(Record, frozen=True):
-    """Marks an access that a node wrote to its local log first and committed later, because it had
-    no quorum or because the access `repeats` one that is on the chain.
+    """Marks an access that a node wrote to its local log first and committed later, because the
+    network had no quorum or because the access `repeats` one that is on the chain.
 
     `previous` and `head` are the log's hashes before and after this access (see
     `ledger.access.local_log.next_head`). `accessed_ms` comes from the node's own clock. Repeated

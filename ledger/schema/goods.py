@@ -313,9 +313,9 @@ class LotEntry(Record, frozen=True):
     product (see `ledger.supply.outcomes`). `from_manufacturer` is true if the manufacturer has
     commissioned any of it.
 
-    `packaging` shows whether the lot consists of cases for other products. It counts the events in
-    which the manufacturer filled such cases or, if the lot came only from outside the consortium,
-    the cases that an intake filled.
+    `packaging` counts the events in which the manufacturer packed other products into this lot's
+    items. For a lot that came only from outside the consortium, it counts the items that an intake
+    filled in this way.
     """
 
     gtin: Gtin | None
@@ -347,8 +347,8 @@ class LotEntry(Record, frozen=True):
 
 
 class Vouch(Record, frozen=True):
-    """Where an item from outside the consortium came from: the `member` that brought it in and
-    answers for it, and the member that had earlier sold it to an outsider (`exporter`), if any."""
+    """The origin of an item from outside the consortium: the `member` that brought it in and is
+    responsible for it, and the member that had exported it earlier (`exporter`), if any."""
 
     member: MemberId
     exporter: MemberId | None
@@ -368,9 +368,9 @@ class ItemEntry(Record, frozen=True):
 
     While the item is packed, `custodian`, `shipment` and `exposure_ms` are stale;
     `ledger.supply.custody` computes the current values. `shipment` is set while it is in transit.
-    `exposure_ms` is the time spent out of its temperature range. `contains` is true if it has a
-    `ContainerEntry`. `uses` counts the times that the item was dispensed in part, or was dispensed
-    and then returned to stock.
+    `exposure_ms` is the time spent out of its temperature range. `contains` is true if its contents
+    and devices have an entry in the `container/` table. `uses` counts the times that the item was
+    dispensed in part, or was dispensed and then returned to stock.
     """
 
     lot: ItemOrEmpty
@@ -436,7 +436,7 @@ class ContainerEntry(Record, frozen=True):
     opened: EventNumber = 0
 
     def emptied(self) -> "ContainerEntry":
-        """Returns a copy of this entry with no contents, and with `generation` increased by one."""
+        """Returns a copy of this entry that has no contents and counts one more emptying."""
         empty = replace(self, children=0, levels=0, held=0, contents=(), loose=(), worst_ms=0)
         return replace(empty, generation=self.generation + 1, blocked=())
 
@@ -456,9 +456,9 @@ class ImpliedEntry(Record, frozen=True):
 class EmptiedEntry(Record, frozen=True):
     """A snapshot of a container at the time it was emptied.
 
-    Emptying does not update the items that were inside. They later inherit the custodian, quality
-    holds, time out of temperature range and count of dispensings (`uses`) from this entry, and also
-    its `status` unless that is `active`.
+    Emptying does not update the items that were inside. Instead, they later take their custodian,
+    quality holds, time out of temperature range and number of dispensings (`uses`) from this entry.
+    If the container has a final `status`, they take that too.
     """
 
     custodian: MemberId
@@ -503,7 +503,8 @@ class ShipmentEntry(Record, frozen=True):
     """A shipment, identified by the number of its shipping event.
 
     `open` lists the goods not yet received, and `items` counts the outermost items among them.
-    `received` lists the latest receiving events. `void` is true if the sender canceled the rest.
+    `received` lists the latest receiving events. `void` is true if the sender canceled the shipment
+    of the goods that had not been received.
     """
 
     sender: MemberId
@@ -612,7 +613,7 @@ HISTORY_PAGE: Final = Table("history/", PageEntry, terminated("item or class") +
 HOLDING: Final = Table("holding/", HoldingEntry, terminated("class") + text("location"))
 """The quantity of a lot at each location (see `ledger.supply.holdings`)."""
 STOCKED: Final = Table("stocked/", HoldingEntry, terminated("member") + text("class"))
-"""A copy of each member's holdings in hand, so that its stock list is one scan."""
+"""A copy of each member's holdings in hand, so that one range scan lists the member's stock."""
 OUTCOME: Final = Table("outcome/", OutcomeEntry, terminated("source") + text("class"))
 """The lots that were made from each source lot or product (`01/GTIN/`), as linked lists. The entry
 with an empty lot name is the head of its list."""
@@ -650,7 +651,7 @@ SHIPMENT_LOOSE: Final = Table(
 """Unpacked amounts in transit. Each is listed under its receiver, and also under `sender>receiver`,
 so that voiding a shipment reads no other sender's shipments."""
 UNCONFIRMED: Final = Table("unconfirmed/", LooseEntry, terminated("member") + text("class"))
-"""The amounts that a member received by implication, which a late receipt may still list."""
+"""The amounts that a member received as an implied step, and may still report in a late event."""
 PACKED_IN: Final = Table("packed-in/", NumberEntry, terminated("class") + text("container"))
 """The containers that have an amount of a lot directly inside, with the event that first put it
 there."""

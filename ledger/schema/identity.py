@@ -32,7 +32,7 @@ LeasedKinds = Annotated[tuple[LeasedKind, ...], Meta(max_length=3)]
 
 
 class PrincipalEnroll(Record, frozen=True, tag="principal.enrol"):
-    """Enrolls a person, a device, a service or a patients' app in the sender's organization.
+    """Enrolls a person, a device, a service or an app for patients in the sender's organization.
 
     Sender: an administrator.
     """
@@ -61,7 +61,8 @@ class KeyRotate(Record, frozen=True, tag="key.rotate"):
 class OrganizationRekey(Record, frozen=True, tag="organization.rekey"):
     """Replaces an organization's encryption key.
 
-    All category keys are retired immediately, and again at block time + `overlap_ms`.
+    All category keys are retired immediately. Those created during the next `overlap_ms` may still
+    be sealed to the old key, so they are retired when that period ends.
 
     Sender: an administrator.
     """
@@ -139,7 +140,8 @@ class OrganizationKeyEntry(Record, frozen=True):
 
     number: Unsigned
     chosen_by: PrincipalId | None = None
-    """The administrator who chose the key, if another one may replace it within the hour."""
+    """The administrator who chose the key. Within its first hour, only a different administrator
+    may replace the key, and nobody may if this is None."""
 
 
 class RestoreEntry(Record, frozen=True):
@@ -159,11 +161,12 @@ class PrincipalEntry(Record, frozen=True):
     """A person, device or service. A patient's `organization` is the one that registered them, and
     a patient has no keys until their own device has generated them.
 
-    `signing_keys` is ordered oldest first. The last key does not expire unless all are leased.
-    A staff member's keys are valid only while `generation` is that of their organization.
-    `provisional` is set from the approval of a patient's first keys until their waiting period is
-    complete. In that time, the keys cover only the records of the patient's hospital.
-    `gateway` is set for the services on a member's card, and never for one that is enrolled later.
+    `signing_keys` is ordered oldest first. The last key does not expire unless all are leased. A
+    staff member's keys are valid only while `generation` equals the number of times that their
+    organization has been restored by vote. `provisional` is set from the approval of a patient's
+    first keys until their waiting period is complete. In that time, the keys cover only the records
+    of the patient's hospital. `gateway` is set for the services on a member's card, and never for
+    one that is enrolled later.
     """
 
     organization: MemberId
@@ -220,8 +223,8 @@ class RekeyingsEntry(Record, frozen=True):
         return next((each for each in self.members if each.organization == member), None)
 
     def fresh_after_ms(self, at_ms: int) -> int:
-        """Returns the time up to which category keys are retired because a member replaced its
-        encryption key, as of block time `at_ms`, or 0. New records need a key created later."""
+        """Returns the time after which a category key must have been created to encrypt new records
+        at block time `at_ms`. Returns 0 if no member has replaced its encryption key or left."""
         latest_ms = 0
         for each in self.members:
             over = each.overlap_until_ms <= at_ms

@@ -23,7 +23,8 @@ CORRECTIONS_MAX: Final = 16
 
 
 class Signer(Record, frozen=True):
-    """The staff member who signed a step of an identity change or a correction, and when."""
+    """The staff member who signed a step of an identity change, or corrected a patient's name or
+    birth date, and when."""
 
     principal: PrincipalId
     signed_ms: Milliseconds
@@ -63,7 +64,7 @@ class IdentityCancel(Record, frozen=True, tag="identity.cancel"):
     """Objects to an identity change, or withdraws it.
 
     Sender: a patient concerned or their guardian (to object), or the proposer or a privacy officer
-    (to withdraw). Any staff of the hospital can withdraw a change whose grounds have ended.
+    (to withdraw). Any staff of the hospital can withdraw a change that is no longer permitted.
 
     First keys that already work are withdrawn only once two people have sent this action: a privacy
     officer, and another officer or a clinician or administrator of the hospital.
@@ -75,7 +76,7 @@ class IdentityCancel(Record, frozen=True, tag="identity.cancel"):
 class IdentityOverrule(Record, frozen=True, tag="identity.overrule"):
     """Overrules an objection to an identity change, such as one by a thief who has the old keys.
 
-    Within 30 days of the objection, this also resumes the change and restarts its wait.
+    Within 30 days of the objection, this also resumes the change and restarts its waiting period.
 
     Sender: an auditor with a wallet, of a regulator or of another treating organization.
     """
@@ -86,10 +87,11 @@ class IdentityOverrule(Record, frozen=True, tag="identity.overrule"):
 class IdentityComplete(Record, frozen=True, tag="identity.complete"):
     """Completes an identity change whose waiting period has ended.
 
-    Before then, a patient concerned sends this action to agree. An approved change takes effect as
-    soon as everyone who holds keys for one of its ids has agreed. First keys always wait.
+    During the waiting period, an affected patient can send this action to agree to the change. Once
+    all affected patients who have keys agree, an approved change takes effect early, unless it sets
+    a patient's first keys.
 
-    Sender: the patient's hospital, or a patient concerned.
+    Sender: the patient's hospital, or an affected patient.
     """
 
     change: CaseId
@@ -105,9 +107,9 @@ ChangeStep: TypeAlias = (
 
 ChangeKind = Literal["first_keys", "recovery", "merge", "separation", "join"]
 ChangeStatus = Literal["proposed", "waiting", "objected", "unconfirmed", "withdrawn", "completed"]
-"""`proposed` needs approval, and `waiting` has it. Waiting first keys already work for the records
-of the patient's hospital. An `unconfirmed` merge by an admission feed is in effect, but no privacy
-officer has approved it yet."""
+"""The status of an identity change. A `proposed` change needs approval, and a `waiting` one is
+approved and in its waiting period. `unconfirmed` is an admission feed's merge that is in effect,
+but that no privacy officer has approved yet."""
 Patients = Annotated[tuple[PrincipalId, ...], Meta(max_length=2 * (LINKS_MAX + 1))]
 CHANGE_CURSOR_BYTES: Final = 8 + 32
 
@@ -123,7 +125,7 @@ class IdentityChangeEntry(Record, frozen=True):
     - `due_ms`: depending on the status, when the proposal expires, the waiting period ends, an
       objection can no longer be overruled to resume the change, or merged ids can get first keys
     - `objected_by`: the patient who objected, in person or through a guardian
-    - `withdrawal`: the first of the two people who must ask to withdraw provisional keys
+    - `withdrawal`: the first person who asked to withdraw provisional keys, which takes two people
     """
 
     kind: ChangeKind

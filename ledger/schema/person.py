@@ -18,7 +18,8 @@ class PatientMerge(Record, frozen=True, tag="patient.merge"):
     """Proposes that the patient and `into` are the same person. `into` is the id to use afterward.
 
     `actor` is None if a service sends the merge for the hospital's admission feed. Such a merge
-    takes effect at once if none of the ids has keys. Otherwise it is proposed like any other.
+    takes effect at once if none of the patients involved has keys. Otherwise it is proposed like
+    any other.
 
     Sender: an administrator, clinician or gateway of the hospital that registered both.
     """
@@ -90,7 +91,7 @@ class PatientLinksEntry(Record, frozen=True):
 
 
 class MovedEntry(Record, frozen=True):
-    """The previous id of a moved record. Accesses logged before the move refer to that id."""
+    """A record's id before it moved to another patient. Earlier accesses refer to that id."""
 
     record: RecordId
     moved_ms: Milliseconds
@@ -99,4 +100,4 @@ class MovedEntry(Record, frozen=True):
 PATIENT_LINKS: Final = Table("patient-links/", PatientLinksEntry, binary("patient"))
 """Links between patients that were merged, separated or joined."""
 MOVED: Final = Table("moved-record/", MovedEntry, binary("record"))
-"""The previous id of each moved record."""
+"""The id that each record had before a separation or join moved it to another patient."""

@@ -1,6 +1,6 @@
 """Consortium policies: durations and limits for care, privacy, voting and the supply chain.
 
-Policies are stored separately from the genesis parameters, so that networks created before they
+Policies are stored separately from the genesis parameters, so that networks created before policies
 existed keep their genesis hash and state roots. No action changes a policy yet.
 """
 
@@ -19,7 +19,8 @@ MINUTE_MS: Final = 60_000
 HOUR_MS: Final = 60 * MINUTE_MS
 DAY_MS: Final = 24 * HOUR_MS
 EMERGENCIES_MAX: Final = 200
-"""The most unreviewed emergencies of one organization, including those of blocked clinicians."""
+"""The most unreviewed emergencies that one organization can have, including those opened by
+clinicians whose keys have since been blocked."""
 
 
 class Policies(Record, frozen=True):

@@ -72,7 +72,7 @@ class RecallClose(Record, frozen=True, tag="recall.close"):
 class QuarantinePlace(Record, frozen=True, tag="quarantine.place"):
     """Quarantines an item, a lot or a product (the `subject`).
 
-    Each organization can place one quarantine on it. It stays on hold until all are lifted.
+    Each organization can place one quarantine. The subject stays on hold until all are lifted.
 
     Sender: any staff, except devices, of the manufacturer, a regulator, the custodian or the named
     receiver. The last two quarantine only their own stock of a lot or product.
@@ -84,7 +84,7 @@ class QuarantinePlace(Record, frozen=True, tag="quarantine.place"):
 
 
 class QuarantineRelease(Record, frozen=True, tag="quarantine.release"):
-    """Lifts the quarantine that `organization` placed, and the quality holds caused by its events.
+    """Lifts the quarantine of `organization`, and the quality holds that its EPCIS events placed.
 
     Sender: an administrator, auditor or clinician of that organization or of a regulator.
     """

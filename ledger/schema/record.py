@@ -73,7 +73,7 @@ class RecordRetract(Record, frozen=True, tag="record.retract"):
 
 class RecordReseal(Record, frozen=True, tag="record.reseal"):
     """Moves an earlier version of a restricted record into the restricted `category`, and erases
-    `replaces`, the ciphertext that it had. The version keeps its author and time.
+    its previous ciphertext, `replaces`. The version keeps its author and time.
 
     Sender: the gateway of the author.
     """
@@ -101,7 +101,7 @@ class CategoryRotate(Record, frozen=True, tag="category.rotate"):
 
 
 class KeyRelease(Record, frozen=True, tag="key.release"):
-    """Grants one epoch of a category key, in the attachment `sealed`, to the reader of `access`.
+    """Grants a category key, in the attachment `sealed`, to the reader in the logged `access`.
 
     Sender: the gateway of the author, or the patient for self-reports.
     """
@@ -207,7 +207,7 @@ class ReleaseEntry(Record, frozen=True):
 
 
 class NoteEntry(Record, frozen=True):
-    """The time at which an action referenced an encrypted note. Its hash is in the state key."""
+    """The time at which an action referenced a note. The entry's key has the note's hash."""
 
     named_ms: Milliseconds
 

@@ -71,7 +71,7 @@ class HeldKeysEntry(Record, frozen=True):
 
 
 KEY_CHANGE: Final = Table("key-change/", KeyChangeEntry, binary("reader"))
-"""When each person last changed their encryption key, or a member was last restored. Earlier key
-grants use an old key."""
+"""The time at which each person last changed their encryption key, or each member was last
+restored. Key grants from before that time are sealed to an old key."""
 HELD_KEYS: Final = Table("held-keys/", HeldKeysEntry, binary("proxy"))
-"""The patients whose category keys each proxy has, to replace if the proxy's own key changes."""
+"""The patients whose category keys each proxy has. A proxy's key change retires those keys."""

@@ -19,11 +19,11 @@ NoticeText = Annotated[str, Meta(max_length=NOTICE_TEXT_MAX)]
 
 
 class NoticePost(Record, frozen=True, tag="notice.post"):
-    """Tells all members that the sender needs or offers a product or lot, or that it is in short
-    supply. It replaces the sender's notice of the same kind and subject, and reserves nothing.
+    """Tells all members that the sender needs or offers a product or lot, or that there is a
+    shortage. This replaces the sender's notice of the same kind and subject, and reserves nothing.
 
     The notice lasts until `until_ms`, for at most 90 days. If `until_ms` is None, the action ends
-    the notice. `text` is a contact or a cause, and every member can read it.
+    the notice. `text`, which every member can read, gives contact details or the cause.
 
     Sender: any staff except devices. For a shortage, staff of the manufacturer or a regulator.
     """
@@ -74,8 +74,9 @@ class BlockedEntry(Record, frozen=True):
 class UnnamedEntry(Record, frozen=True):
     """The packs of a serialized lot that a member reported using without giving serial numbers.
 
-    One pack can be reported both as `dispensed` and as `administered`, so `counted` says how many
-    count toward the member's usage. All three numbers are in millionths of a pack.
+    `counted` is how many count toward the member's usage. It can be less than `dispensed` plus
+    `administered`, because one pack can be reported as both. All three numbers are in millionths of
+    a pack.
     """
 
     dispensed: Unsigned

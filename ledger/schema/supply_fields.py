@@ -3,8 +3,8 @@
 An item is named by its GS1 Digital Link path, without a domain: `01/09521141012345/21/2017` is a
 pack, `01/09521141012345/10/L7` a lot, `01/09521141012345` a product and `00/…` a logistic unit.
 Other items are named by their URI. A hidden serial number is replaced by a keyed tag that begins
-with `~` (which GS1 does not allow in serial numbers), which the rules treat like any other serial
-number.
+with `~`, a character that GS1 does not allow in serial numbers. The rules treat the tag like any
+other serial number.
 """
 
 from typing import Annotated, Final, Literal
@@ -74,7 +74,7 @@ ProductCode = Annotated[str, Meta(max_length=32, pattern=r"^([0-9A-Za-z][0-9A-Za
 AmendmentReason = Annotated[str, Meta(min_length=1, max_length=200)]
 """The reason that a lot's expiry date was changed. All members can read it."""
 EARLIER_DATES_MAX: Final = 8
-"""The most earlier expiry dates that are kept for a lot: the first and the latest ones."""
+"""The maximum number of previous expiry dates kept for a lot. The original one is always kept."""
 Doses = Annotated[int, Meta(ge=1, le=1_000_000)]
 
 EventKey = Hash
@@ -156,7 +156,7 @@ class Reading(Record, frozen=True):
 
 
 ItemGroups = Annotated[tuple[ItemGroup, ...], Meta(max_length=GROUPS_MAX)]
-"""An event's item identifiers, grouped and sorted by prefix. At most `NAMES_MAX` in total."""
+"""An event's item identifiers, at most 2,000 in total, grouped and sorted by prefix."""
 ClassQuantities = Annotated[tuple[ClassQuantity, ...], Meta(max_length=QUANTITIES_MAX)]
 """Amounts of lots or products, sorted by identifier, with each one listed only once."""
 

@@ -1,9 +1,9 @@
 """State tables: each declares a key prefix, the parts of its keys and the type of its entries.
 
-A key is the prefix followed by the parts, without separators. A part of variable length either
-ends the key or is followed by a zero byte, which no name contains, so keys never collide. The ids
-of records, consents, accesses and cases begin with the patient's id, which makes each patient's
-entries one contiguous key range.
+A key is the prefix followed by the parts, without separators. A part of variable length either ends
+the key or is followed by a zero byte, which no name contains, so keys never collide. The ids of
+records, consents, accesses, emergencies and the like begin with the patient's id, which makes each
+patient's entries one contiguous key range.
 """
 
 from collections.abc import Callable, Iterator
@@ -125,5 +125,5 @@ class Table(Codec[E], Generic[E, *Parts]):
     def page(
         self, state: StateReader, owner: bytes, limit: int, after: bytes = b""
     ) -> tuple[tuple[bytes, E], ...]:
-        """Returns the first `limit` (id, entry) pairs of `scan(state, owner, after)`."""
+        """Returns the first `limit` (id, entry) pairs that the `scan` method yields."""
         return tuple(islice(self.scan(state, owner, after), limit))

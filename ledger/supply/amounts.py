@@ -30,8 +30,8 @@ def amount_of(count: int, unit: str) -> Amount | None:
 
 
 def total_of(count: int, unit: str) -> Amount | None:
-    """Converts a sum over several lots, in millionths, to an `Amount` for display. Decimal places
-    that do not fit are dropped, so rules must not use it."""
+    """Converts a sum over several lots, in millionths, to an `Amount` for display. A very large sum
+    loses decimal places, so rules must not use the result."""
     step = 1
     while count // step > MANTISSA_MAX:
         step *= 10

@@ -92,8 +92,7 @@ def item_of(state: EntryReader, item: str) -> ItemEntry | None:
 
 
 def container_of(state: EntryReader, item: str) -> ContainerEntry:
-    """Returns the state entry that describes the contents of the container `item`, which must
-    exist."""
+    """Returns the state entry for the contents of the container `item`. The entry must exist."""
     entry = CONTAINER.get(state, item)
     assert entry is not None, "a container's entry is missing from the state"
     return entry
@@ -122,8 +121,8 @@ def exposure_inside(entry: ItemEntry, packed: Packed, outer_ms: int, cleared_ms:
     """Returns a packed item's *exposure*: its total time outside its temperature range.
 
     `outer_ms` is the container's exposure now, and `cleared_ms` what it was when the manufacturer
-    last released the contents for use. If the item was inside then, only later exposure counts. All
-    exposure counts if that is uncertain, or if the item itself has contents or devices.
+    last released the contents for use. Only exposure since that release counts if the item is known
+    to have been inside at the time, and has no contents or devices of its own.
     """
     if packed.exposure_ms < cleared_ms and not entry.contains:
         return outer_ms - cleared_ms
@@ -184,8 +183,8 @@ def origin_of(entry: ItemEntry) -> Origin:
 
 
 def origin_at(state: EntryReader, item_class: str, member: str) -> Origin:
-    """Returns who brought a member's goods of a lot in from outside the consortium, when no serial
-    numbers are given: `member` itself if it vouched for some of the lot, or else None (unknown)."""
+    """Returns who brought a member's unserialized goods of a lot in from outside the consortium:
+    `(member,)` if that member vouched for some of the lot, or else None for unknown."""
     return None if VOUCHED.get(state, item_class, member) is None else (member,)
 
 

@@ -113,9 +113,9 @@ def _count_unnamed(state: Overlay, member: str, lot: str, given: Mapping[Status,
     """Records packs that a member used without giving serial numbers, and returns the change in its
     usage. `given` has the quantities by status. All are in millionths of a pack.
 
-    One pack can be reported twice: as dispensed and as administered. To count it once, a report
-    without serial numbers counts only as far as it exceeds the packs reported with serial numbers
-    for the other step, and only up to the number of packs that are not already counted as used.
+    One pack can be reported twice, such as dispensed with its serial number and administered
+    without. Reports without serial numbers therefore count only where they exceed the other
+    status's serialized packs, and never for more packs than the member has left unaccounted for.
     """
     if (known := UNNAMED.get(state, member, lot)) is None and not given:
         return 0
@@ -175,7 +175,7 @@ class Moves:
                 self._targets[item_class, source] = target
 
     def hold(self, tally: Tally, location: str, sign: int = 1) -> None:
-        """Puts unpacked amounts at `location` on quality hold, or lifts it if `sign` is -1."""
+        """Puts the unpacked amounts in `tally` on quality hold. A `sign` of -1 releases them."""
         self._units.update(tally.units)
         for item_class, count in tally.amounts.items():
             self._change(item_class, location, 0, 0, 0)
@@ -253,8 +253,8 @@ class Moves:
         self._record_use(request, left)
 
     def _catch_up(self, request: Request, left: Mapping[tuple[str, str], "_Sums"]) -> None:
-        """Advances the members' daily usage figures to today. This must precede the event's stock
-        changes, because the old stock shows on which days a member had any to use."""
+        """Advances the members' daily usage figures to today. Call it before the event changes the
+        stock, which is used to work out on which past days a member had usable goods."""
         for (item_class, location), sums in left.items():
             if parts_of(location)[0] == location and (gtin := gtin_of(item_class)):
                 for unit in dict.fromkeys(("", sums.unit or self._units.get(item_class, ""))):

@@ -15,7 +15,8 @@ from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.usage import measures
 
 LOTS_CHECKED_MAX: Final = 64
-"""The most lots that are searched for usable goods. An offer of more lots is accepted."""
+"""The most lots of a product that are checked for usable goods when a member offers it. If the
+member has more lots, the offer is accepted anyway."""
 
 
 def post(request: Request, action: NoticePost) -> None:

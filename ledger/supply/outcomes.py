@@ -1,12 +1,12 @@
 """Links each lot to its *outcomes*, the lots that transformation events made from it.
 
-Recalls follow these links (`ledger.supply.quality.recalls`). They form linked lists, because a scan
-during execution would iterate over all of the block's changes. Products have links of their own, so
-that a product recall need not visit every lot that ever existed.
+Recalls follow these links (`ledger.supply.quality.recalls`). The links are stored as linked lists,
+because a range scan during execution would iterate over all of the block's changes. Products have
+links of their own, so that a product recall need not visit every lot that ever existed.
 
 An output without a GTIN, such as an infusion bag mixed by a pharmacy, gets a generated lot name,
-`made/…`. So does a transformation that spans several events, to link its inputs to its outputs.
-The lots that a manufacturer packs into cases with a lot of their own are outcomes of that lot.
+`made/…`. So does a transformation that spans several events, to link its inputs to its outputs. If
+a manufacturer's cases have their own lot, the lots packed in them count as its outcomes.
 """
 
 from collections import deque

@@ -99,8 +99,8 @@ def register_product(request: Request, action: ProductRegister) -> None:
 def _swap_keys(request: Request, gtin: str, previous: str, seals: bytes) -> bytes:
     """Passes the key that hides a product's serial numbers to its new manufacturer, the sender.
 
-    The sender must already have a shared copy, and the hash of that attachment is returned. The
-    `previous` manufacturer keeps its own copy, `seals`, as a shared one.
+    The sender must already have been given a copy of the key. Returns the hash of that attachment.
+    The `previous` manufacturer keeps access through its own copy, the attachment `seals`.
     """
     share = PRODUCT_SHARE.get(request.state, gtin, organization_owner(request.member))
     if share is None:

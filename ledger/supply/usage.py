@@ -1,7 +1,7 @@
 """The usage index: how much of each product a member used on each of the last 28 days.
 
 *Use* is what a member dispensed or consumed and, for a supplier, what it shipped. Days are UTC days
-of block time. Serialized packs count in the unit "", together with amounts that have no unit.
+of block time. Packs and amounts without a unit are counted together, with "" as their unit.
 """
 
 from collections.abc import Mapping
@@ -22,7 +22,7 @@ PIECE: Final = 1_000_000
 COUNT_MAX: Final = (1 << 63) - 1
 _ALL_DAYS: Final = (1 << USAGE_DAYS) - 1
 _LOTS_READ_MAX: Final = 64
-"""A member that has more lots of a product is assumed to have a usable one."""
+"""The most lots of a product to check. A member that has more is assumed to have a usable one."""
 
 
 @dataclass(slots=True)
@@ -47,7 +47,7 @@ def measures(holding: HoldingEntry, blocked: BlockedEntry | None) -> list[tuple[
     """Returns (unit, total, usable) for each unit of measure in a holding, in millionths of the
     unit.
 
-    `usable` excludes goods on quality hold, but holds on the whole lot are not considered.
+    `usable` excludes individual goods on quality hold, and ignores holds on the whole lot.
     """
     pieces, amount = holding.pieces * PIECE, holding.amount
     free_pieces = pieces if blocked is None else max(pieces - blocked.pieces * PIECE, 0)
@@ -79,8 +79,8 @@ def usable_until(state: EntryReader, member: str, lot: str) -> int:
 def as_of(entry: UsageEntry, now_ms: int, usable_until_ms: int) -> UsageEntry:
     """Returns a copy of a usage entry with its 28-day window moved forward to the day of `now_ms`.
 
-    It assumes that the stock has not changed since the entry was written, and that some of it was
-    usable until `usable_until_ms`.
+    The stock is assumed to be unchanged since the entry was written, and at least partly usable
+    until `usable_until_ms`.
     """
     day = max(now_ms // DAY_MS, entry.day)
     passed = min(day - entry.day, USAGE_DAYS)
@@ -116,7 +116,7 @@ def _stocked_until(state: Overlay, member: str, gtin: str, unit: str, now_ms: in
 
 
 def record_flows(state: Overlay, flows: Mapping[tuple[str, str, str], Flow], now_ms: int) -> None:
-    """Adds an event's `flows`, by (member, GTIN, unit), to the usage index."""
+    """Updates the usage figures with an event's changes, `flows`, keyed by (member, GTIN, unit)."""
     for key, flow in flows.items():
         if not (flow.lots or flow.used or flow.incoming):
             continue
@@ -135,8 +135,9 @@ def record_flows(state: Overlay, flows: Mapping[tuple[str, str, str], Flow], now
 def _with_use(used: tuple[int, ...], change: int) -> tuple[int, ...]:
     """Adds `change` to today's figure in the daily usage `used`, which is ordered newest first.
 
-    A negative change is deducted from the latest days that had any use. A negative figure would
-    stay in the 28-day window longer than the use that it cancels, and then hide real use.
+    A negative change is deducted from the latest days that had any use. If it were recorded for
+    today, it would stay in the 28-day window longer than the use that it cancels, and then hide
+    real use.
     """
     days = []
     for count in used:

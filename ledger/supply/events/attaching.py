@@ -79,8 +79,8 @@ def detach_devices(context: EventContext, parent: str, devices: tuple[PrincipalI
 
 
 def _release(context: EventContext, parent: str) -> None:
-    """Updates the item `parent` when an organization detaches its own measuring devices from it,
-    which it may do regardless of who has custody."""
+    """Checks the item `parent` for a gap in its readings, and adds the event to its history. An
+    organization may detach its own devices, so custody is not checked."""
     check_reporting_gap(context.state, parent, context.now_ms)
     context.write(parent, context.known(parent))
 

@@ -45,9 +45,10 @@ from ledger.supply.quality.verdicts import (
 )
 
 _ADDING: Final = ("commission", "pack", "attach")
-"""Kinds of event that add an item or device. Their temperature readings are applied afterward."""
+"""Kinds of event that add an item or device. They take effect before their readings are applied."""
 _REMOVING: Final = ("unpack", "detach")
-"""Kinds of event that remove contents. Quality holds apply first, so the contents inherit them."""
+"""Kinds of event that remove contents. Any quality hold that such an event reports is placed before
+the removal, so that the contents inherit it."""
 
 _NOTHING: Final = NumberEntry(0)
 
@@ -92,7 +93,6 @@ def _check_content(request: Request, action: SupplyCapture) -> None:
 
 
 def _check_new(context: EventContext) -> None:
-    """Rejects the event if its organization has already used its id."""
     field = "event" if context.action.declaration is None else "declaration"
     if context.state.read(_number_key(context), EVENT_NUMBER) is not None:
         raise Rejected("supply.event_exists", field)

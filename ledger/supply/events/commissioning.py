@@ -1,9 +1,9 @@
 """Commissioning: creates each item once, and adds amounts to lots (invariant 7 of docs/ledger.md).
 
-Only the manufacturer of a GTIN can commission its packs. Only the holder of its company prefix can
-introduce a container or an asset with a GS1 key, but any member can commission it again after it
-was decommissioned. It then keeps its quality holds and its recorded time out of temperature range.
-An intake (`ledger.supply.events.vouching`) is the exception, and marks what it brings in.
+Only the manufacturer of a GTIN can commission its packs. A container or asset with a GS1 key must
+first be commissioned by the holder of the company prefix. After it is decommissioned, any member
+can commission it again, and it keeps its quality holds and its time out of temperature range. An
+intake (`ledger.supply.events.vouching`) is exempt, and its goods are marked as vouched for.
 """
 
 from typing import Final
@@ -189,8 +189,8 @@ class _Commissioner:
         self._pieces.count(pack.lot)
 
     def _vouch_for_known(self, item: str) -> bool:
-        """Handles an item in an intake from outside the consortium, if the ledger already knows it.
-        Returns False if the item has to be commissioned as new."""
+        """Takes in an item from outside the consortium that the ledger already knows, and returns
+        True. Returns False if the item has to be commissioned as new."""
         context, facts = self._context, self._context.action.lot
         found = custody_of(context.state, item)
         if found is None or found.status == "undone":

@@ -164,7 +164,7 @@ class EventContext:
         """Calls the function `touch` for the event's parent container or, if it has none, for each
         item.
 
-        Items listed with a parent must be inside that parent, and only their history is updated.
+        Items listed with a parent must be inside it, and only get the event added to their history.
         """
         parent = self.action.parent
         if parent is None:
@@ -183,7 +183,8 @@ class EventContext:
         self.write(item, entry)
 
     def amounts(self, *, check_held: bool) -> Tally:
-        """Checks and returns the event's amounts of goods that have no serial numbers.
+        """Checks and returns the event's amounts of goods that have no serial numbers. With
+        `check_held`, it rejects lots that are on quality hold.
 
         Unless the event packs or unpacks, amounts listed with a parent container must be inside
         that container. They move with it and are not returned here.
@@ -231,7 +232,7 @@ class EventContext:
         return entry if packed is None else resolve_emptied(self.state, entry, packed)
 
     def in_hand(self, item: str) -> ItemEntry:
-        """Returns the entry of an unpacked item in the organization's custody, or rejects it."""
+        """Returns an item's entry. Rejects the event unless the item is unpacked and in hand."""
         entry = self.find(item)
         self.check_loose(entry)
         if entry.custodian != self.organization:
@@ -303,7 +304,8 @@ class EventContext:
                 raise Rejected("supply.held_inside")
 
     def check_class(self, item_class: str, field: str = "", origin: Origin = None) -> None:
-        """Requires the organization's goods of a lot to be free of quality holds."""
+        """Rejects the event if the organization's goods of a lot are on quality hold. `origin`
+        lists the members that brought the goods in from outside the consortium, if known."""
         origin = origin or origin_at(self.state, item_class, self.organization)
         hold = self._class_hold(item_class, origin)
         if hold is not None:
@@ -348,9 +350,8 @@ class EventContext:
 
     @property
     def ships_held(self) -> bool:
-        """True if this shipment may contain goods on quality hold, because its sender marks them as
-        returned or unsellable, or because it is part of an intake. They stay on hold after arrival.
-        """
+        """True if this shipment may contain goods on quality hold, because it is part of an intake
+        or marks its goods as returned or unsellable. The goods stay on hold after arrival."""
         return self.action.disposition == RETURNED or self.verdict == "hold" or self.action.vouched
 
     def check_lots(self, lots: int) -> None:

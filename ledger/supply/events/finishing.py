@@ -196,8 +196,8 @@ def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]
 
 
 def _has_to_wait(context: EventContext, item: str, entry: ItemEntry) -> bool:
-    """Returns True if an item cannot be marked as destroyed or similar yet, because the
-    organization has shipped it."""
+    """Returns True if a final status, such as `destroyed`, cannot be given to an item yet because
+    the organization has shipped it."""
     if entry.packed is None and entry.shipment is None:
         return False
     found = custody_of(context.state, item)

@@ -1,8 +1,8 @@
 """Performs the steps that an event omits, and skips those that the ledger already has.
 
 Events report what has already happened. If a member uses goods that are still packed, or still on
-their way to it, it could have captured the unpacking or the receipt itself, so these are implied.
-What an event only repeats about the member's own goods is added to `EventContext.skipped`.
+their way to it, the ledger performs the missing unpacking or receipt. Goods about which an event
+only repeats what the ledger knows are skipped (`EventContext.skipped`).
 
 Nothing here grants custody that a receipt would not. Another member's item may be picked from its
 container too, but the event's own rule then rejects it, which discards all changes.
@@ -44,7 +44,7 @@ _ARRIVING: Final = ("receive", "accept", "void")
 _IN_STOCK: Final = ("picking", "stocking", "storing")
 """The business steps of observations that imply that the goods have been received."""
 _TAKING: Final = ("ship", "finish", "use", "transform", "pack", "attach")
-"""The effects that need an event's amounts to be unpacked and in hand."""
+"""The kinds of event whose goods without serial numbers must be unpacked and in hand."""
 _SKIPPED: Final = ImpliedEntry(None, 0)
 CONTAINERS_READ_MAX: Final = 1_024
 """The most containers that one event searches for amounts to unpack."""
@@ -166,8 +166,8 @@ class _Steps:
         self._receive()
 
     def _unusual(self, items: Iterable[str]) -> list[Custody]:
-        """Returns the custody of those `items` that may have to be unpacked or received before the
-        event applies, or about which the event may only repeat what the ledger knows."""
+        """Returns the custody of those `items` that need a closer look: they may have to be
+        unpacked or received first, or the event may say nothing new about them."""
         state, member = self._context.state, self._context.organization
         may_repeat = self._effect in {"commission", "unpack", "detach", *_ARRIVING}
         found = []
@@ -261,8 +261,8 @@ class _Steps:
             context.touch_containers(found.containers)
 
     def _pick(self, subjects: dict[str, None]) -> None:
-        """Performs the implied unpacking that `_plan` chose. If that empties a container in
-        transit, the container is received too, because its shipment would otherwise stay open."""
+        """Performs the planned implied unpacking. If that empties a container in transit, the
+        container is received too, because its shipment would otherwise stay open."""
         context = self._context
         for container, items in self._picked.items():
             pick(context, container, list(dict.fromkeys(items)))
@@ -415,8 +415,8 @@ def _is_stated(context: EventContext, quantity: ClassQuantity) -> bool:
 
 
 def _is_given_by_lot(context: EventContext, item_class: str) -> bool:
-    """Returns True if the event dispenses from a lot without serial numbers, although all of the
-    member's past, current and incoming goods of that lot have them.
+    """Returns True if the event dispenses from a lot without giving serial numbers, although the
+    member's past, current and incoming goods of that lot all have serial numbers.
 
     The ledger cannot tell which pack was used, so the event changes no stock.
     """

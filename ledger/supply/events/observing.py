@@ -35,10 +35,10 @@ def observe(context: EventContext) -> None:
 
 
 def skip_strays(context: EventContext) -> None:
-    """If the event reports goods as unusable, makes it ignore those that its organization may not
-    report on, such as unknown packs or another member's, so that the rest go on quality hold.
+    """Makes an event that reports unusable goods skip those that its organization may not report,
+    such as unknown packs or another member's packs. The rest can then go on quality hold.
 
-    If no goods would remain, none are ignored, and the event is rejected later.
+    If no goods would remain, none are skipped, and the event is rejected later.
     """
     action = context.action
     if context.rule.effect != "observe" or not (context.verdict == "hold" or is_outside(context)):
@@ -57,8 +57,8 @@ def skip_strays(context: EventContext) -> None:
 
 
 def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally:
-    """Returns the event's amounts of goods without serial numbers. Rejects any that are not in
-    stock."""
+    """Returns the event's amounts of goods without serial numbers. Rejects the event if they are
+    not in stock or, with `check_held`, if their lot is on quality hold."""
     amounts = context.amounts(check_held=check_held)
     for index, quantity in enumerate(context.action.quantities):
         holding = HOLDING.get(context.state, quantity.item_class, context.organization)
@@ -105,8 +105,7 @@ class Observer:
         return entry
 
     def _outer(self, container: str) -> ItemEntry:
-        """Returns the entry of the outermost container around `container`, or its own if
-        unpacked."""
+        """Returns the entry of the outermost container, which may be `container` itself."""
         found = self._outermost.get(container)
         if found is None:
             found = self._context.known(container)
@@ -141,7 +140,7 @@ class Observer:
 
 
 def _measured(context: EventContext) -> dict[str, None]:
-    """Returns the items to which the devices that took the event's readings are attached."""
+    """Returns the items whose attached devices took the event's temperature readings."""
     found: dict[str, None] = {}
     for reading in context.action.readings:
         if reading.device is None:

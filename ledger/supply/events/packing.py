@@ -37,7 +37,7 @@ from ledger.supply.tallies import Tally
 
 def pack(context: EventContext) -> bool:
     """Packs the event's goods into its parent container, which is commissioned if it is unknown.
-    Returns True if the container had never been filled."""
+    Returns True if this is the first time that the container is filled."""
     packer = Packer(context)
     context.each(context.action.items, "items", packer.add)
     packer.add_amounts(context.amounts(check_held=False))
@@ -68,9 +68,9 @@ def link_packaging(context: EventContext, change: int, *, is_new: bool = False) 
     cases reaches their contents. A `change` of -1 undoes that. A manufacturer links only its own
     products, because it could otherwise recall any lot by packing one pack of it.
 
-    An intake links only a case and packs of the same product. It marks the lot as packaging only if
-    the member vouched for the case and fills it for the first time (`is_new`). Packaging is not
-    stock, so the mark could otherwise hide other members' stock.
+    An intake links a case only to packs of the same product. The intake marks the case's lot as
+    packaging only if the member vouched for the case and fills it for the first time (`is_new`).
+    Otherwise, a member could hide others' stock, because packaging does not count as stock.
     """
     state, member = context.state, context.organization
     parent = context.known(parent_of(context))
@@ -240,8 +240,8 @@ class Unpacker:
                 place_excursion(context.state, item, excursion)
 
     def take_amounts(self, loose: Tally) -> None:
-        """Unpacks goods that have no serial numbers. Rejected if the container is on quality hold,
-        unless the custodian's own event placed the hold, which the goods then inherit."""
+        """Unpacks goods that have no serial numbers. They inherit a quality hold that the
+        custodian's own event placed on the container. Any other hold causes a rejection."""
         context = self._context
         inside = Tally(self._container.loose)
         for index, quantity in enumerate(context.action.quantities):
@@ -276,7 +276,7 @@ class Unpacker:
     def empty(self) -> None:
         """Empties the container without updating the entries of its items.
 
-        `custody.resolve_emptied` later derives their state from the `EmptiedEntry` written here.
+        Writes a snapshot of the container, from which the items' custody is derived later.
         """
         context, container = self._context, self._container
         if container.loose:

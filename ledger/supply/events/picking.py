@@ -91,8 +91,8 @@ def put_back(context: EventContext, number: int, container: str, items: Sequence
 def _count(
     context: EventContext, around: Custody, items: Sequence[tuple[str, ItemEntry]], sign: int
 ) -> None:
-    """Adds `items` to the totals of the container `around` and of those around it, or subtracts
-    them if `sign` is -1."""
+    """Adds `items` to the totals of the container `around` and of all containers that enclose it,
+    or subtracts them if `sign` is -1."""
     tally, held = Tally(), 0
     for item, entry in items:
         context.tally(item, entry, tally)
@@ -126,7 +126,6 @@ def _count(
 
 
 def custody(context: EventContext, item: str) -> Custody:
-    """Returns the custody of an item that is known to exist."""
     found = custody_of(context.state, item)
     assert found is not None, "a packed item or its container is missing from the state"
     return found

@@ -152,9 +152,8 @@ class Arrivals:
         return taken
 
     def _confirm(self, quantity: ClassQuantity, count: int) -> bool:
-        """Returns True if the event reports receiving goods that the ledger has already received as
-        an implied step. If so, deducts `count` (millionths of a unit) from the unreported
-        amount."""
+        """Returns True if the event is a late report of goods that were received as an implied
+        step. If so, marks `count` (millionths of a unit) of those goods as reported."""
         left = self._unconfirmed(quantity) - count
         if left < 0 or self._returning or self._context.action.disposition == RETURNED:
             return False

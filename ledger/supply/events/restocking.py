@@ -18,9 +18,9 @@ from ledger.supply.holdings import ended, loose_at
 from ledger.supply.tallies import Tally
 
 _RETURNED_FROM: Final[tuple[Status, ...]] = ("dispensed", "decommissioned")
-"""The statuses from which an amount comes back from within the organization, in order."""
+"""The statuses to search, in order, for an amount that is returned within the organization."""
 _FOUND_IN: Final[tuple[Status, ...]] = ("decommissioned", "dispensed", "exported")
-"""The statuses from which the surplus of a count comes back, the likeliest first."""
+"""The statuses to search, likeliest first, for extra goods that were found in a stock count."""
 
 
 class Restock:
@@ -47,8 +47,8 @@ class Restock:
         return self.is_return and is_ours and entry.status in _FOUND_IN
 
     def take(self, item: str, entry: ItemEntry) -> None:
-        """Puts a returned item and its contents back in stock. The caller must check `allows`
-        first."""
+        """Puts a returned item and its contents back in stock. The caller must first check that the
+        item may come back (`Restock.allows`)."""
         context = self._context
         context.tally(item, entry, self._carried.setdefault(entry.status, Tally()))
         self.sources[entry.status] = None

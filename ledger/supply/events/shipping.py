@@ -107,8 +107,7 @@ def write_shipment(state: Overlay, number: int, shipment: ShipmentEntry) -> None
 
 
 def write_loose(state: Overlay, number: int, item_class: str, amount: Amount | None) -> None:
-    """Saves the amount of a lot's unpacked goods that is still in a shipment, or None if none
-    is."""
+    """Saves the unpacked `amount` of a lot that is left in a shipment. None deletes the entry."""
     shipment, entry = read_shipment(state, number), None if amount is None else LooseEntry(amount)
     for route in (shipment.receiver, in_transit(shipment.sender, shipment.receiver)):
         SHIPMENT_LOOSE.put(state, route, item_class, number, entry=entry)

@@ -31,8 +31,8 @@ pharmacy. `party` is the custodian, either side of the shipment, a carrier or a 
 
 
 class Rule(NamedTuple):
-    """What an EPCIS event does and who may capture it. `held` allows it for items on quality hold.
-    It changes an item's status from one of those in `before` to `status`."""
+    """What an EPCIS event does and who may capture it. With `held`, it may involve items on quality
+    hold. The event changes an item's status from one of those in `before` to `status`."""
 
     effect: Effect
     who: Who
@@ -42,7 +42,7 @@ class Rule(NamedTuple):
 
 
 class Row(NamedTuple):
-    """A rule and the events that it matches. Empty `actions` match events without an action, and
+    """A kind of EPCIS event and its `rule`. Empty `actions` match events without an action, and
     empty `steps` match any step. If there are `dispositions`, the event must have one of them,
     either directly or as a persistent disposition."""
 
@@ -139,7 +139,7 @@ TABLE: Final[tuple[Row, ...]] = (
 )
 
 INTAKE_EFFECTS: Final = ("commission", "pack", "unpack", "observe", "ship")
-"""The effects permitted in a supplier's file. A shipment must go to the member that takes it in."""
+"""The kinds of event allowed in an intake. Its shipments must go to the capturing member."""
 
 RETURNED: Final = "returned"
 """The EPCIS disposition (condition of goods) for returns, which may ship despite a quality hold."""

@@ -1,9 +1,9 @@
 """Error declarations, which reverse an organization's own event (invariant 13 of docs/ledger.md).
 
 A declaration is a copy of the event that is marked as erroneous (EPCIS 2.0, 7.4.1.4). An event is
-reversed as a whole, within the policy's time limit, and only if all later events on its items were
-reversed too. The items keep any quality holds and time out of temperature range gained since. Both
-events stay in the history and link to each other.
+reversed as a whole, within the consortium's time limit, and only if all later events on its items
+were reversed too. The items keep any quality holds and time out of temperature range gained since.
+Both events stay in the history and link to each other.
 """
 
 from typing import Final
@@ -82,7 +82,7 @@ def _check(context: EventContext, entry: EventEntry) -> None:
 
 
 class _Guard:
-    """Checks that an event can be reversed: every later event on its items must be reversed."""
+    """Checks that all later events on an event's items are reversed, so that it can be too."""
 
     def __init__(self, context: EventContext, number: int) -> None:
         self._context = context

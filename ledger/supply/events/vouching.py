@@ -79,8 +79,8 @@ def count_vouched(context: EventContext, goods: Tally, sign: int = 1) -> None:
 
 
 def take_exported(context: EventContext, item: str, found: Custody) -> None:
-    """Takes an item that a member sold outside the consortium back in: makes it active again, in
-    the custody of the organization that vouches for it."""
+    """Makes an exported item active again when an intake brings it back into the consortium. The
+    organization that vouches for it gets custody."""
     exporter = found.custodian
     for container in (*reversed(found.containers), item):
         _break_up(context, container, exporter)

@@ -31,8 +31,8 @@ _NESTING: Final = ("aggregation", "association")
 
 
 def check_product(action: ProductRegister, field: str) -> None:
-    """Raises `InvalidMessage` if a product's name could disguise itself, or if its minimum
-    temperature is above its maximum."""
+    """Raises `InvalidMessage` if a product's name has misleading text, such as invisible
+    characters, or if its minimum temperature is above its maximum."""
     check_text(action.name, f"{field}.name")
     if action.range_mc is not None and action.range_mc[0] > action.range_mc[1]:
         raise InvalidMessage("action.empty_period", f"{field}.range_mc", "the range is reversed")

@@ -1,10 +1,10 @@
 """The cold chain: applies device readings, and tracks the time that items spend out of range.
 
 A device's readings apply to the item that it is attached to and all of its contents. The item's
-*exposure* is its total time outside the strictest temperature range of those products. Each period
-counts once, however many devices report it, and `ledger.supply.custody` adds it to the contents. An
-item goes on quality hold when its exposure or a gap between readings exceeds a product's limit
-(invariant 12 of docs/ledger.md).
+*exposure* is its total time outside the strictest temperature range of the products in it. Each
+period counts once, however many devices report it, and `ledger.supply.custody` adds it to the
+contents. An item goes on quality hold when its exposure or a gap between readings exceeds a
+product's limit (invariant 12 of docs/ledger.md).
 """
 
 from typing import NamedTuple
@@ -79,7 +79,6 @@ def is_outside(context: EventContext) -> bool:
 
 
 def _is_outside(context: EventContext, reading: Reading) -> bool:
-    """Returns True if a reading is out of range for any of the event's goods."""
     if is_outside_for_lots(context, reading):
         return True
     examined: dict[str, None] = {}
@@ -95,7 +94,7 @@ def _is_outside(context: EventContext, reading: Reading) -> bool:
 
 
 def is_outside_for_lots(context: EventContext, reading: Reading) -> bool:
-    """Returns True if a reading is out of range for the event's quantities or outputs."""
+    """Returns True if a reading is out of range for the event's unserialized goods or outputs."""
     action = context.action
     classes = [each.item_class for each in action.quantities + action.output_quantities]
     limits = _limits_of_classes(context.state, [*classes, *names_in(action.outputs)])

@@ -50,9 +50,9 @@ def dispose(request: Request, action: ExcursionDispose) -> None:
 
 
 def _reset_exposure(request: Request, item: str) -> None:
-    """Resets the time out of range of an item and its contents. A container with contents keeps its
-    own time, because theirs is computed from it. It stores that time in `cleared_ms` instead, so
-    that only later time counts."""
+    """Resets the time out of temperature range of an item and its contents. The contents' time is
+    computed from their container's, so a filled container keeps its time, and records it in
+    `cleared_ms` as the point from which to count again."""
     entry = item_of(request.state, item)
     assert entry is not None, "the item must exist in the state before this call"
     container = CONTAINER.get(request.state, item)

@@ -1,9 +1,9 @@
 """Rules for recalling lots and products.
 
 A recall is written to lots and products rather than items, so one write per lot reaches goods that
-are in transit, packed or not yet commissioned. It extends to all lots made from them. No new ones
-can appear, because recalled goods cannot be transformed. Each member identifies its patients off
-the chain from the tags in its dispensing events, and reports only counts.
+are in transit, packed or not yet commissioned. It extends to all lots made from those goods. No
+more such lots can appear, because recalled goods cannot be transformed. Each member identifies its
+patients off the chain from the tags in its dispensing events, and reports only counts.
 """
 
 from itertools import islice
@@ -104,9 +104,9 @@ def _inherited(state: Overlay, recall: bytes, source: CoveredEntry, outcome: str
     """Returns the `Recalled` entry that extends a recall to the lot `outcome`, which was made from
     the recalled lot `source` or packed in it.
 
-    A member can recall goods that it brought in from outside the consortium. If these are only part
-    of `source`, or only cases, the recall alerts all holders of `outcome` but blocks only that
-    member's intake.
+    A member's recall of its own intake may cover only part of `source`, or only the cases. It then
+    alerts all holders of `outcome`, but blocks only the goods that this member brought in from
+    outside the consortium.
     """
     name = source.item_class
     # Derived goods without a lot number are named like their product, but are marked as a lot.
@@ -119,7 +119,7 @@ def _inherited(state: Overlay, recall: bytes, source: CoveredEntry, outcome: str
 
 
 def _follow(state: Overlay, recall: bytes, entry: RecallEntry, ahead: Ahead) -> RecallEntry:
-    """Extends a recall to the lots made from its goods, starting at the saved cursor `ahead`."""
+    """Extends a recall to the lots made from its goods, resuming the search at `ahead`."""
     covered, position, outcome = entry.covered, ahead.position, ahead.outcome
     for _ in range(FOLLOWED_MAX):
         if position == covered:

@@ -43,7 +43,7 @@ _ID_BYTES: Final = 16
 
 
 def report(request: Request, action: SuspectReport) -> None:
-    """Records a suspect report, and places a quality hold if the reporter is entitled to."""
+    """Records a suspect report and, depending on the reporter's role, places a quality hold."""
     organization = request.member
     if SUSPECT.get(request.state, action.report) is not None:
         raise Rejected("suspect.exists", "report")

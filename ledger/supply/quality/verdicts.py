@@ -2,7 +2,8 @@
 
 An event in which the custodian or the named receiver marks goods as unusable (`damaged`, for
 example) puts them on hold immediately. The hold ends when an event marks them as usable, or a
-person lifts it (`ledger.supply.quality.quarantines`). Other organizations must file a report.
+person lifts it (`ledger.supply.quality.quarantines`). Other organizations must file a suspect
+report.
 
 If the event does not say which goods it means, such as one pack of a serialized lot, it quarantines
 the organization's whole stock of the lot. Only a person can lift that.
@@ -50,7 +51,8 @@ def hold_unmatched(context: EventContext) -> None:
 
 def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
     """Returns True if `quantity` cannot be matched with particular goods: the organization has some
-    of that lot, but they have serial numbers or another unit, or are packed or in transit."""
+    of that lot, but those goods have serial numbers or another unit, or are packed or in transit.
+    """
     state, member, name = context.state, context.organization, quantity.item_class
     effect, lot, wanted = context.rule.effect, lot_of(state, name), millionths(quantity.amount)
     if lot is None or lot.amount is None or lot.unit != quantity.amount.unit:
@@ -85,8 +87,8 @@ def quarantined_sources(context: EventContext) -> list[str]:
 
 
 def hold_lots(context: EventContext, lots: list[str]) -> None:
-    """Quarantines those of the event's goods that belong to `lots`. A quarantine of a member's
-    whole stock would otherwise stop applying to goods that leave that stock."""
+    """Quarantines the event's goods that belong to `lots`. This keeps goods on hold when they leave
+    the stock of a member that has quarantined all it has of those lots."""
     if lots:
         _apply(context, lots, holds=True)
 
@@ -98,7 +100,7 @@ def apply_verdict(context: EventContext) -> None:
 
 
 def _apply(context: EventContext, lots: list[str] | None, *, holds: bool) -> None:
-    """Places the quality hold on the event's goods if `holds` is true, and otherwise lifts it.
+    """Puts the event's goods on quality hold if `holds` is true, and otherwise releases them.
 
     With `lots`, the hold is a custodian's quarantine that travels with the goods of those lots.
     """

@@ -1,4 +1,4 @@
-"""Rules for verification requests, which ask a pack's manufacturer whether it is genuine.
+"""Rules for verification requests, which ask a manufacturer whether a pack is genuine.
 
 The item is named as on its label, by lot if it has no serial number, and need not be on the ledger.
 The manufacturer is determined by the GTIN or, for a container, by its contents.
@@ -56,8 +56,8 @@ def request_verification(request: Request, action: VerificationRequest) -> None:
 
 
 def _verifier(request: Request, item: str, entry: ItemEntry | None) -> str | None:
-    """Returns the member that must verify an item. A regulator can answer its own request about a
-    product without a manufacturer, whose goods could otherwise never be cleared of suspicion."""
+    """Returns the member that must verify an item. If the manufacturer is not a member, a regulator
+    answers its own request, because nobody else could clear the goods of suspicion."""
     product = product_of(request.state, item)
     if product is not None and product.manufacturer is None and is_regulator(request):
         return request.member
@@ -65,8 +65,8 @@ def _verifier(request: Request, item: str, entry: ItemEntry | None) -> str | Non
 
 
 def respond(request: Request, action: VerificationRespond) -> None:
-    """Records the manufacturer's response. Software may respond, but cannot clear a suspect
-    item."""
+    """Records the manufacturer's response to a verification request. A service may respond, but
+    cannot clear a suspect item."""
     entry = VERIFICATION.get(request.state, action.verification)
     if entry is None:
         raise Rejected("verification.unknown", "verification")

@@ -73,14 +73,15 @@ SupplyAlertKind = Literal[
     "notice.need",
 ]
 """The kind of an alert. The `recall.…` kinds say how recalled goods affect the member.
+
 `recall.dispensed` and `recall.exported` last until the member acknowledges the recall.
-`recall.unclear` means that the recall has too many lots to check. `export.taken_in` means that
-another member took in goods that this one had exported, and lasts for `TAKEN_IN_MS`.
-`shipment.unannounced` is a refused receipt of goods that were not shipped. Its subject is the item
-or lot, and it comes from recent blocks, because a rejected event leaves no state.
-`stock.low` means less than seven days of supply. The `notice.…` kinds are a shortage in a group
-that the member uses, an offer in one that it needs or is low on, and a need for what it will not
-use."""
+`recall.unclear` means that the recall has too many lots to check. `export.taken_in` means that, in
+the last 30 days, another member took in goods that this one had exported. `shipment.unannounced`
+reports an item or lot whose receipt was rejected because it was not shipped. Such alerts come from
+recent blocks, because a rejected event leaves no state. `stock.low` means less than seven days of
+supply. The `notice.…` kinds report a shortage of a medicine that the member uses, an offer of one
+that it needs or is low on, and another member's need for one that would otherwise expire in this
+member's stock."""
 
 
 class SupplyAlert(NamedTuple):
@@ -287,7 +288,7 @@ def _taken_in(view: View, after: bytes) -> Found:
 
 
 def _has(view: View, subject: str) -> bool:
-    """Returns True if the member has custody of the item, or of any of the lot or product."""
+    """Returns True if the member has the item `subject`, or any goods of that lot or product."""
     if not is_class(subject):
         found = custody_of(decoded(view.state), subject)
         return found is not None and found.status == "active" and found.custodian == view.member

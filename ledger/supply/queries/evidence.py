@@ -22,7 +22,8 @@ _HELD: Final = ("rejected.held", _LEAVING)
 _GONE: Final = ("rejected.not_free", ("finish", "use"))
 _WRONG_PARTY: Final = "rejected.wrong_party"
 UNANNOUNCED: Final = "shipment.unannounced"
-"""A discrepancy between two partners, which is an alert for both and not an attempt."""
+"""The alert for receiving goods that were not shipped. It goes to both sides, and is treated as a
+discrepancy rather than as attempted misuse."""
 _COUNTERFEIT: Final = "rejected.counterfeit"
 
 EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType(

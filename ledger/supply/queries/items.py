@@ -103,7 +103,7 @@ def product_shares(state: StateReader, gtin: str) -> tuple[tuple[bytes, ShareEnt
 
 def organization_at(state: StateReader, gln: str) -> str | None:
     """Returns the organization that registered a Global Location Number, or None if there is none
-    or it has lost the company prefix since."""
+    or that organization no longer holds the company prefix."""
     entry = party_at(decoded(state), gln)
     return None if entry is None else entry.organization
 
@@ -132,9 +132,8 @@ def exports(
 ) -> Iterator[tuple[int, Amount | None]]:
     """Yields (event number, amount) for the exports of `name` by `member` after event `after`.
 
-    For a lot, these are the shipments to customers outside the consortium and their returns, each
-    with its amount of goods without serial numbers. For an item, it is the one event that exported
-    it, with None.
+    For a lot, it yields each export and each return of one, with the amount of goods without serial
+    numbers. For an item, it yields the one event that exported the item, and the amount is None.
     """
     if is_class(name):
         scans = [

@@ -16,7 +16,7 @@ from ledger.supply.naming import names_in
 from ledger.supply.queries.trace import ActionAt, is_effective, numbers_before, numbers_between
 
 _STAYS_PACKED: Final = ("observe", "commission", "accept", "attach", "detach")
-"""The effects of the events that do not take an item out of its container."""
+"""The kinds of event that do not take an item out of its container."""
 
 
 class BlockMissing(LookupError):  # noqa: N818 - named like the storage errors
@@ -92,7 +92,7 @@ class Manifest:
         return Load(container, tuple(sorted(items)), tuple(amounts), tuple(events))
 
     def _is_in(self, item: str, container: str) -> bool:
-        """Returns whether `item`, which was once packed into `container`, was shipped in it."""
+        """Returns whether `item` was still packed in `container` at the time of shipping."""
         entry = ITEM.get(self._state, item)
         if entry is not None and entry.history.events[-1] < self._shipping:
             return entry.packed is not None and entry.packed.container == container

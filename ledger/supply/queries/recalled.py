@@ -38,13 +38,13 @@ _PIECE: Final = 10**-EXPONENT_MIN
 
 
 Caution = Literal["refused", "lot_unknown", "no_patient"]
-"""The reason to check a dispensing: the event was only recorded, its lot may not be the recalled
-one, or the goods went to a ward."""
+"""Why a dispensing needs a manual check: the event is non-binding (`refused`), its lot may not be
+the recalled one (`lot_unknown`), or it names no patient, as for ward stock (`no_patient`)."""
 
 
 class DispensingCursor(NamedTuple):
-    """A position in the list of events that dispensed recalled goods: the last lot read, its index
-    in the recall, and the last event read."""
+    """A position in the list of events that dispensed recalled goods: the last lot read, that lot's
+    index in the recall, and the last event read."""
 
     position: int
     lot: str
@@ -147,8 +147,8 @@ def searched_lots(
 ) -> Iterator[tuple[int, str, bool]]:
     """Yields (index, name, is_recalled) for each name under which a recall looks for dispensings.
 
-    These are the results of `covered_lots`, with True. An event whose lot is unknown is indexed
-    under its product or under `ANY_GOODS`, so those names are yielded too, with False.
+    `is_recalled` is True for the recalled lots. It is False for their products and for `*`, under
+    which events with an unknown lot are indexed. The search resumes at `position` and `after`.
     """
     if position == 0 and after < ANY_GOODS:
         yield 0, ANY_GOODS, False
@@ -296,7 +296,7 @@ def _is_superseded(
 
 
 def _from(state: StateReader, recall: bytes, cursor: DispensingCursor) -> Iterator[tuple[int, str]]:
-    """Yields the recalled lots from `cursor` on, starting with the lot at which it stopped."""
+    """Yields (index, lot) for a recall's lots, starting with the lot in `cursor`."""
     if cursor.lot:
         yield cursor.position, cursor.lot
     yield from (each[:2] for each in searched_lots(state, recall, cursor.position, cursor.lot))

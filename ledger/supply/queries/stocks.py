@@ -66,7 +66,6 @@ def stocks(state: StateReader, item_class: str, now_ms: int) -> tuple[Stock, ...
 
 
 def _sum(left: Amount | None, right: Amount | None) -> Amount | None:
-    """Adds two optional amounts that have the same unit."""
     if left is None or right is None:
         return left or right
     return total_of(millionths(left) + millionths(right), left.unit)

@@ -141,8 +141,8 @@ def class_reasons(
     member: str = "",
     origin: Origin = None,
 ) -> Iterator[Reason]:
-    """Yields the reasons for quality holds that apply to a whole lot, or to all that `member` has
-    of it."""
+    """Yields the reasons for quality holds that apply to a whole lot, or to the stock that `member`
+    has of it. `origin` lists the members that brought the goods into the consortium."""
     gtin = gtin_of(item_class)
     product = PRODUCT.get(state, gtin)
     if lot.expires_ms is not None and lot.expires_ms <= now_ms:
@@ -207,8 +207,8 @@ def _reported(state: DecodedState, subject: str) -> Reason:
 
 
 def _event_reason(state: DecodedState, item: str) -> Reason | None:
-    """Returns the latest event that put an item on hold, or None if that event is too old or
-    concerned one of its former containers."""
+    """Returns the latest event that put an item on hold, or None if that event is not among the
+    item's last 16, or concerned one of its former containers."""
     entry = item_of(state, item)
     assert entry is not None, "the item must exist in the state before this call"
     for number in latest(state, item, entry.history, EVENTS_SHOWN):

@@ -1,8 +1,8 @@
 """Traces an item or lot through its own events, the events of its containers while it was packed,
 and the transformations that it came from and went into.
 
-Histories are read by number, never by scanning. The caller's `action_at` supplies full actions, so
-this module does not depend on where transactions are stored.
+Events are looked up by number, never by scanning. The caller passes in a function, `action_at`,
+that loads an event's action, so this module does not depend on where transactions are stored.
 """
 
 from bisect import bisect_left
@@ -51,7 +51,7 @@ does not record an EPCIS event."""
 class Step(Record, frozen=True):
     """One event in a trace. `level` is 0 for the item's own event, 1 for its container's, etc.
 
-    Only the steps of a trace's first leg list their temperature `readings`.
+    Temperature `readings` are listed only for the traced goods, not for their inputs or outputs.
     """
 
     number: EventNumber
@@ -81,8 +81,8 @@ class Leg(Record, frozen=True):
 
 class Trace(Record, frozen=True):
     """The history of an item or lot, and of the goods that it was made from or went into. `cut` is
-    true if anything was omitted. `after` is the event number at which to resume the first history.
-    """
+    true if anything was omitted. `after` is the event number after which the traced goods' next
+    page starts."""
 
     legs: Annotated[tuple[Leg, ...], Meta(min_length=1, max_length=LEGS_MAX)]
     cut: bool
@@ -102,8 +102,6 @@ class _Packing:
 
 @dataclass(frozen=True, slots=True)
 class _Branch:
-    """An item or lot that has yet to be traced."""
-
     subject: str
     way: Way
     of: int
@@ -120,7 +118,6 @@ class _Tracer:
     _seen: set[str] = field(default_factory=set)
 
     def trace(self, subject: str, after: int) -> Trace:
-        """Traces an item or lot, then the goods linked to it by transformations."""
         self._seen.add(subject)
         waiting = deque([_Branch(subject, "itself", 0, 0)])
         while waiting:
@@ -153,8 +150,7 @@ class _Tracer:
         return found
 
     def _with_readings(self, steps: tuple[Step, ...]) -> Iterator[Step]:
-        """Yields the trace's `steps` with their temperature readings added. Stops before the total
-        would exceed `READINGS_LISTED_MAX` readings."""
+        """Yields `steps` with their temperature readings added, up to a total of 4,096 readings."""
         left = READINGS_LISTED_MAX
         for step in steps:
             event, action = step.event, None
@@ -182,8 +178,6 @@ class _Tracer:
         return list(found.values())
 
     def _follow(self, subject: str, level: int, span: _Packing, steps: dict[int, Step]) -> None:
-        """Adds to a trace the events of an item and its containers within the range of events
-        `span`."""
         history = history_of(self.state, subject)
         if history is None:
             return
@@ -232,8 +226,8 @@ class _Tracer:
         return None
 
     def _ended(self, container: str, start: int, last: int) -> _Packing:
-        """Returns the period that an item spent in `container`, from event `start` until event
-        `last` or until the container was emptied, which the item's own history does not show."""
+        """Returns the period that an item spent in `container`, from event `start` to event `last`.
+        The period ends earlier if the container's history shows that it was emptied."""
         history = history_of(self.state, container)
         if history is not None and self._was_emptied(container):
             for number, event in self._events(container, history, start + 1, last):
@@ -274,8 +268,8 @@ class _Tracer:
 
 
 def trace(state: StateReader, subject: str, action_at: ActionAt, after: int = 0) -> Trace | None:
-    """Traces an item or lot through up to `STEPS_MAX` events, starting after event number `after`.
-    Returns None if it is unknown."""
+    """Traces an item or lot through up to 512 events, starting after event number `after`. Returns
+    None if it is unknown."""
     base = decoded(state)
     if history_of(base, subject) is None:
         return None
@@ -284,7 +278,7 @@ def trace(state: StateReader, subject: str, action_at: ActionAt, after: int = 0)
 
 def is_unmeasured(state: StateReader, subject: str, action_at: ActionAt) -> bool:
     """Returns True if no temperature was ever reported for an item or lot, or for the containers
-    that it was in. Returns False if it has more than `STEPS_MAX` events."""
+    that it was in. Returns False if there are more than 512 events to check."""
     return _Tracer(decoded(state), action_at).is_unmeasured(subject)
 
 

@@ -37,8 +37,7 @@ class Scope(Enum):
     EPCIS_QUERY = "system/epcis.query"
     """The token scope for querying the EPCIS events that the gateway's organization may read."""
     NODE_OPERATE = "node.operate"
-    """The token scope for inspecting this node and its connections. Only its own staff can get
-    it."""
+    """The token scope with which a member's own staff inspect its node and its connections."""
 
 
 AnyScope: TypeAlias = Scope | FhirScope

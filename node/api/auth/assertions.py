@@ -156,8 +156,8 @@ class LatestExpiry:
     (`iat`).
 
     A restarted node has forgotten which assertions were used. It therefore keeps the latest expiry
-    time of such assertions in the file `path`, and denies any that expire no later. Without a path,
-    it assumes the latest expiry that was possible at its start time, `started_s`.
+    time of such assertions in the file `path`, and after a restart denies any that expire by then.
+    Without a path, it assumes the latest expiry that was possible at its start time, `started_s`.
     """
 
     def __init__(self, path: Path | None, started_s: float) -> None:
@@ -189,8 +189,7 @@ class LatestExpiry:
 
 
 def latest_expiry_s(now_s: float) -> int:
-    """Returns the latest Unix time at which an assertion can expire if a node has accepted it by
-    `now_s`."""
+    """Returns an upper bound on the expiry (Unix time) of all assertions accepted by `now_s`."""
     return math.ceil(now_s) + ASSERTION_LIFE_S_MAX + CLOCK_LEEWAY_S
 
 

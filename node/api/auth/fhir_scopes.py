@@ -32,7 +32,6 @@ class FhirScope:
 
 
 def parse(text: str) -> FhirScope | None:
-    """Parses a scope, or returns None if `text` is not a FHIR scope."""
     found = _SCOPE.match(text)
     if found is None or not found[2]:
         return None
@@ -70,7 +69,7 @@ as `system/Observation.rs`."""
 
 
 def granted_part(text: str, allowed_scopes: Collection[FhirScope]) -> Iterator[FhirScope]:
-    """Yields the requested FHIR scope `text` if `allowed_scopes` covers all of it."""
+    """Yields the FHIR scope `text` if `allowed_scopes` covers all of it, and otherwise nothing."""
     requested = parse(text)
     if requested is not None and all(
         any(scope.covers(letter, requested.resource_type) for scope in allowed_scopes)

@@ -65,7 +65,7 @@ class RegisteredKey:
 def read_key_set(raw: bytes) -> tuple[RegisteredKey, ...]:
     """Parses a JWK Set. Raises `InvalidMessage` if any part of it is invalid.
 
-    Members that do not describe the key itself (`x5c`, `x5u`, …) are ignored (RFC 7517 §4).
+    Fields that do not describe the key itself (`x5c`, `x5u`, …) are ignored (RFC 7517 §4).
     """
     if len(raw) > KEY_SET_BYTES_MAX:
         raise InvalidMessage(
@@ -88,7 +88,7 @@ def read_key_set(raw: bytes) -> tuple[RegisteredKey, ...]:
 
 
 class RegisteredKeys:
-    """A directory of staff public keys (JWK Sets), which need not exist. Thread-safe."""
+    """A directory of staff public keys (JWK Sets). The directory may be missing. Thread-safe."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -151,7 +151,7 @@ class RegisteredKeys:
 @dataclass(frozen=True, slots=True)
 class _KeyFile:
     """The keys read from one principal's key file. `problem` says why the file is invalid, or is
-    empty. `digest` reveals whether the file has changed since."""
+    empty. `digest` is a hash of the file, used to detect changes."""
 
     digest: bytes
     keys: tuple[RegisteredKey, ...] = ()
@@ -201,7 +201,7 @@ def _read(path: Path) -> bytes | None:
 
 
 def _object(value: Any, field: str) -> dict[str, Any]:
-    """Returns `value` if it is a JSON object without private key material."""
+    """Returns `value`. Raises `InvalidMessage` unless it is a JSON object with no private key."""
     if not isinstance(value, dict):
         raise InvalidMessage("jwks.no_object", field, "expected a JSON object")
     for name in _PRIVATE:
