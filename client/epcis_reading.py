@@ -35,7 +35,7 @@ _PLAINTEXT_FACTS: Final = (
     "binding",
     "tag",
 )
-"""The event fields that the chain stores in plaintext. It stores only a hash of the others."""
+"""The event fields that the chain stores in plaintext. Other fields are stored only as a hash."""
 REST: Final = "items, quantities, lot or readings"
 
 

@@ -72,8 +72,8 @@ class CaptureSubmission:
 
 
 def standalone(event: Event) -> tuple[str, bytes]:
-    """Returns an event's ID and its canonical JSON, including the `@context` of its document. An
-    event without an eventID uses its content hash (CBV 2.0 §8.9), so resending it is idempotent."""
+    """Returns an event's ID and its canonical JSON, including the enclosing document's `@context`.
+    A missing eventID is derived from the content (CBV 2.0 §8.9), so resending is idempotent."""
     event_id = event.event_id or event_hash_id(event)
     alone = {**event.raw, "@context": list(event.context), "eventID": event_id}
     return event_id, canonical(alone)
@@ -106,8 +106,8 @@ def event_key(event_id: str, key: CategoryKey) -> bytes:
 
 
 def event_names(event: Event, keys: Iterable[CategoryKey]) -> tuple[bytes, ...]:
-    """Returns the ledger keys that `event` could have, as an event that all members can read or
-    encrypted under one of `keys`."""
+    """Returns the ledger keys under which `event` could be stored: the one that it has if all
+    members can read it, and one for each category key in `keys`."""
     event_id = event.event_id or event_hash_id(event)
     keyed_names = [event_key(event_id, each) for each in keys]
     named = dict.fromkeys((sha256(event_id.encode()).digest(), *keyed_names))
@@ -117,10 +117,8 @@ def event_names(event: Event, keys: Iterable[CategoryKey]) -> tuple[bytes, ...]:
 def add_event(
     builder: TransactionBuilder, event: EventToCapture, key: CategoryKey
 ) -> CapturedEvent:
-    """Adds the capture of `event` to `builder`, with its document encrypted under `key`.
-
-    Raises the errors of `event.facts`, which builds the event's `supply.capture` action.
-    """
+    """Adds a `supply.capture` action for `event` to `builder`, encrypting its document under `key`.
+    Any error that `event` raises while building the action is passed on."""
     facts = event.facts(event_key(event.id, key), NO_CONTENT)
     named = own_key(facts)
     content = builder.seal_event(named, event.document, key)

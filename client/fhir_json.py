@@ -23,17 +23,16 @@ DEPTH_MAX: Final = 64
 VALUES_MAX: Final = 1_000_000
 VALUES_FREE: Final = 10_000
 VALUE_BYTES_MIN: Final = 8
-"""The minimum bytes per JSON value in a document with more than `VALUES_FREE` values. Real
-resources and events average more than 13 bytes. A document of tiny values would take many times its
-size in memory."""
+"""A document may have one JSON value per this many bytes, plus a fixed allowance. Real resources
+and events average over 13 bytes per value. Tiny values take many times their size in memory."""
 NUMBER_TEXT_MAX: Final = 64
 
 _PLAIN_KEY: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,39}\Z")
 _BEFORE_VALUE: Final = re.compile(
     rb'(?:[^"\[{,]++|"[^"\\]*+(?:\\.[^"\\]*+)*+"?)*+(?:[\[{,]|\Z)', re.DOTALL
 )
-"""Counts JSON values by matching up to the next comma or opening bracket outside a string. It also
-matches an unterminated string, because retrying failed matches would take quadratic time."""
+"""Matches up to the next comma or opening bracket outside a string, in order to count JSON values.
+It accepts an unterminated string, because failing on one would make the search quadratic."""
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 
 
@@ -78,8 +77,8 @@ class _Fault(Exception):  # noqa: N818 - internal control flow
 def parse(raw: bytes, field: str = "") -> Value:
     """Parses JSON. Raises `InvalidMessage` (`json.*`) with the error's path, prefixed by `field`.
 
-    Rejects invalid UTF-8, invalid JSON (RFC 8259), documents beyond `DOCUMENT_BYTES_MAX` or
-    `DEPTH_MAX`, too many values, duplicate keys, and lone surrogates.
+    Rejects invalid UTF-8, invalid JSON (RFC 8259), documents that are too large or too deeply
+    nested, too many values, duplicate keys, and lone surrogates.
     """
     if len(raw) > DOCUMENT_BYTES_MAX:
         raise InvalidMessage(
@@ -126,8 +125,8 @@ def canonical(value: Value) -> bytes:
 
 
 def compact(value: object, order: Literal["sorted"] | None = None) -> bytes:
-    """Serializes `value` as compact JSON. This is several times faster than `canonical`, but may
-    give different bytes."""
+    """Serializes `value` as compact JSON, with its keys sorted if `order` says so. This is several
+    times faster than producing canonical JSON, but may give different bytes."""
     return msgspec.json.encode(value, enc_hook=lambda it: msgspec.Raw(it.text), order=order)
 
 

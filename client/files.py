@@ -44,7 +44,7 @@ def read_bounded(path: Path, bytes_max: int) -> bytes:
 @contextmanager
 def locked(path: Path) -> Iterator[None]:
     """Locks `path` against other Medlock processes, using a lock file next to it. Raises
-    `TimeoutError` if another process keeps the lock for `LOCK_S_MAX` seconds."""
+    `TimeoutError` if another process keeps the lock for a minute."""
     descriptor = os.open(
         path.with_name(f".{path.name}.lock"), os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, PRIVATE_MODE
     )

@@ -1,5 +1,4 @@
-"""Parses typed or scanned identifiers: GS1 element strings, EPC URNs, Digital Links, and the
-ledger's own paths."""
+"""Parses typed or scanned GS1 element strings, EPC URNs, Digital Links and canonical names."""
 
 import re
 from dataclasses import dataclass

@@ -17,7 +17,6 @@ HOLDS: Final = {
 }
 """The explanation of each kind of quality hold."""
 _SPANS: Final = ((DAY_MS, "day"), (3_600_000, "hour"), (60_000, "minute"))
-"""Time units with their length in milliseconds, longest first."""
 _LAST_S: Final = 253_402_300_799
 """The end of the year 9999, Python's last date. Expiries on the ledger can be later."""
 
@@ -32,7 +31,7 @@ def format_expiry(expires_ms: int | None) -> str:
 
 
 def format_amendment(amendment: Amendment, expires_ms: int) -> str:
-    """Says how a lot's expiry date was changed from its first one, by whom and why."""
+    """Describes how a lot's expiry date differs from the original, who changed it and why."""
     first_ms = amendment.earlier_ms[0] if amendment.earlier_ms else expires_ms
     change = "shortened to" if expires_ms < first_ms else "expiry date set to"
     if expires_ms > first_ms:

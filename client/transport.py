@@ -78,7 +78,7 @@ class Response:
     attempts: int = 1
     retry_after_s: float = 0.0
     unread: aiohttp.ClientResponse | None = None
-    """The open response to a `streamed` request, whose body has not been read."""
+    """The open response, with its body not read yet, if the request asked for streaming."""
 
     def document(self) -> Any:
         """Parses the body as JSON. Raises `ApiError` if it is malformed."""
@@ -143,10 +143,10 @@ class Transport:
         now_s: Callable[[], float] = time.time,
         jitter: Callable[[], float] = random.random,
     ) -> None:
-        """Raises `ApiError` (`api.url`) unless `base` uses HTTPS, or HTTP to this machine.
+        """Creates a transport. Raises `ApiError` (`api.url`) unless `base` is HTTPS or local.
 
         `identity` is the principal ID and signing key to sign in with. `public_url` is the node's
-        sign-in address if it differs from `base`. `jitter` returns 0 ≤ x < 1.
+        sign-in address if it differs from `base`. `jitter` returns a random number in [0, 1).
         """
         self._base = _checked_base(base)
         self._session = session
@@ -204,10 +204,10 @@ class Transport:
     async def stream(
         self, path: str, query: Mapping[str, str] | None = None
     ) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Streams the body at `path`. The caller must check that it is complete.
+        """Streams the response body at `path`. The caller must check that the body is complete.
 
-        Retries like `call` until the body begins. After that, a lost connection or a pause longer
-        than the policy's `attempt_s` raises `ApiError`.
+        The request is retried until the body begins. After that, a lost connection or a pause
+        longer than the time limit for one attempt raises `ApiError`.
         """
         response = (await self.call(Request("GET", path, query or {}, streamed=True))).unread
         if response is None:
@@ -273,8 +273,8 @@ class Transport:
             raise failure if call.once else _Retry(failure) from None
 
     async def _valid_token(self, deadline_s: float, rejected: Token | None = None) -> Token | None:
-        """Returns the cached access token, first signing in again if it is about to expire or is
-        the one that the node `rejected`. Returns None for an anonymous client."""
+        """Returns an access token, or None for an anonymous client. Signs in again if the cached
+        token is about to expire, or equals `rejected`, a token that the node has refused."""
         if self._identity is None:
             return None
         try:

@@ -17,7 +17,7 @@ ASSERTION_TYPE: Final = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
 TOKEN_PATH: Final = "/auth/token"  # noqa: S105 - a path
 IDEMPOTENCY_HEADER: Final = "Idempotency-Key"
 PATIENT_HEADER: Final = "Medlock-Patient"
-"""Names the patient to whom every resource of a FHIR write must belong."""
+"""The HTTP header that names the patient to whom every resource of a FHIR write must belong."""
 CORRECTION_HEADER: Final = "Medlock-Correction"
 """Declares, with the value `true`, that a FHIR write corrects the details of its Patients."""
 DISCOVERY_PATH: Final = "/.well-known/smart-configuration"

@@ -25,7 +25,7 @@ from ledger.schema.record import EPOCH, SCOPE
 
 
 class Organization(Protocol):
-    """The interface of any object that has a member's ID and public encryption key."""
+    """A member to which keys can be sealed, given by its ID and public encryption key."""
 
     @property
     def id(self) -> str: ...
@@ -91,11 +91,10 @@ async def category_target(
 async def event_target(
     api: Client, reader: RecordReader, category: bytes, readers: Sequence[Organization]
 ) -> CategoryTarget:
-    """Looks up the category key with which an organization writes its own events or records, for
-    the members in `readers` to decrypt.
+    """Looks up the category key for an organization's own events or records, shared with `readers`.
 
-    The result calls for a new key if the current one was retired, was chosen by someone else or is
-    not sealed to all readers.
+    The result has no key, so a new one must be created, if the current key was retired, was created
+    by another principal, or is not sealed to all `readers`.
     """
     wallet = reader.wallet
     wanted = [organization_recipient(each) for each in readers]

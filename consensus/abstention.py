@@ -1,11 +1,11 @@
 """Abstention after a lost vote record (rule 18 of docs/consensus.md).
 
 A replica without its vote record could contradict its earlier votes, so it must not vote until it
-is past every height at which it may have voted. It learns that height from the tips of n − quorum +
-f + 1 other validators: they include an honest member of every quorum, so their highest tip is at
-most two heights below anything the replica signed. The tips must be reported after the loss, so
-only a Status heartbeat received directly from its author counts: a Byzantine node could otherwise
-end the abstention early by replaying an old one.
+is past every height at which it may have voted. To find that height, it collects the tips of
+`n-quorum+f+1` other validators. That many include an honest validator from every quorum, so the
+highest tip is at most two heights below anything the replica signed. Only a heartbeat received
+directly from its author counts, because the tips must date from after the loss. Otherwise, a
+Byzantine node could end the abstention early by replaying an old heartbeat.
 """
 
 from chain.validators import ValidatorSet
@@ -47,10 +47,10 @@ class Abstention:
     def reach(self, before: Tip, tip: Tip) -> bool:
         """Handles a new latest block, `tip`, and returns whether this replica may vote again.
 
-        If the validator set changed, the heights reported by peers are discarded and collected
-        again. This loses no progress. The discarded heights could not have ended the abstention
-        earlier, because one of them came from an honest validator that was at most one block behind
-        the change.
+        If the validator set differs from that of the previous tip, `before`, the tips reported by
+        peers are discarded and collected again. They could not have ended the abstention yet,
+        because it lasts two blocks past the highest one, and an honest validator reported a tip at
+        most one block before the change.
         """
         if before.validators != tip.validators:
             self._proven.clear()

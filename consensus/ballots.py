@@ -17,7 +17,7 @@ BALLOTS_PER_VALIDATOR_MAX: Final = len(_KINDS)
 
 
 class Ballots:
-    """Counts votes by validator. Stores each validator's highest view and at most three votes."""
+    """Counts votes. Stores each validator's highest view and its latest vote of each kind."""
 
     def __init__(self, validators: ValidatorSet) -> None:
         self._validators = validators
@@ -55,7 +55,6 @@ class Ballots:
             slots[signed.sender] = signed
 
     def vote(self, kind: type[Vote], member: str) -> Signed | None:
-        """Returns the stored vote of `kind` from `member`, if any."""
         return self._slots[kind].get(member)
 
     def view_of(self, member: str) -> int | None:

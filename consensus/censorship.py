@@ -1,11 +1,11 @@
 """Detects a primary that omits a transaction it could include (rule 21 of docs/consensus.md).
 
 The node reports committed blocks, and valid pending transactions that are next in line for their
-sender. A block counts as skipping such a transaction if the block had capacity left, gave another
-member far more of its capacity, or includes a transaction of the same member and no higher priority
-that arrived at least `timeout_s` later. Smaller delays prove nothing, because transactions reach
+sender. A block *skips* such a transaction if it has room left or gives another member far more
+room. It also does so if it includes a transaction from the same member that has no higher priority
+and arrived at least one timeout later. Smaller delays prove nothing, because transactions reach
 nodes in different orders. The primary is suspected once two blocks have skipped a transaction and
-`timeout_s` has passed since the first. A backlog alone is not censorship.
+the timeout has passed since the first. A backlog alone is not censorship.
 """
 
 from collections import Counter
@@ -34,9 +34,9 @@ class WatchedTransaction(NamedTuple):
 class CommittedBlock:
     """A summary of a committed block, for judging whether it unfairly left out a transaction.
 
-    `received_s` maps (member, lane) to the latest time at which such a transaction in the block
-    reached this node. `weights` is the total weight of each member's transactions in the block, and
-    `weight_max` is the weight of the heaviest transaction.
+    `received_s` groups the block's transactions by (member, lane), and has the time at which the
+    last of each group reached this node. `weights` is the total weight of each member's
+    transactions, and `weight_max` is the weight of the heaviest transaction.
     """
 
     proposer: str
@@ -55,7 +55,7 @@ class _Watched:
     primary: str = ""
     skips: int = 0
     blocks: int = 0
-    """The number of `skips` that are blocks of the current `primary`."""
+    """The number of blocks from the current primary that have left out this transaction."""
     passed_at: float = 0.0
     voted: set[str] = field(default_factory=set)
 
@@ -111,8 +111,8 @@ class CensorshipWatch:
 
     @property
     def has_skipped(self) -> bool:
-        """Whether blocks have repeatedly left out a transaction that is still being monitored for
-        censorship. A busy network leaves many out once."""
+        """Whether several blocks have left out the same transaction, and it is still pending. A
+        single omission does not count, because it is normal on a busy network."""
         return any(each.skips >= PASSED_OVER_BLOCKS for each in self._passed.values())
 
     def suspect(self, now: float) -> str | None:
@@ -153,9 +153,8 @@ def _fits(transaction: WatchedTransaction, block: CommittedBlock) -> bool:
 
 
 def _latest_from(group: tuple[str, int], latest: Mapping[tuple[str, int], float]) -> float:
-    """Returns the latest arrival time of a block's transactions from one member, counting only
-    those of a given lane or a lower priority. `group` is that (member, lane), and `latest` has the
-    block's latest arrival time for each such pair."""
+    """Returns the latest arrival time in `latest`, which is keyed by (member, lane), among the
+    entries with the same member as `group` and the same or a lower priority."""
     member, lane = group
     times = [at for (other, behind), at in latest.items() if other == member and behind >= lane]
     return max(times, default=float("-inf"))

@@ -39,12 +39,10 @@ class Evidence(Record, frozen=True):
 
     @property
     def author(self) -> str:
-        """The validator that signed both messages."""
         return self.first.sender
 
     @property
     def height(self) -> int:
-        """The height of both messages."""
         return self.first.message.height
 
     @property

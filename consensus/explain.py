@@ -26,8 +26,7 @@ Waiting = Literal[
     "disk",
 ]
 Stage = Phase | Literal["observing"]
-"""How far a replica has come in deciding the current height. Observers have a stage of their
-own."""
+"""A replica's consensus phase at the current height, or `observing` for an observer."""
 Timer = Literal["view", "idle", "none"]
 VoteName = Literal["prepare", "commit", "view-change"]
 _NAMES: Final[tuple[tuple[type[Vote], VoteName], ...]] = (
@@ -63,7 +62,7 @@ class Voter:
     vote_view: int | None
     hears: tuple[str, ...] | None
     prepared_view: int | None = None
-    """The highest view in which its votes show that it prepared a block at this height."""
+    """The highest view in which this validator is known to have prepared a block at this height."""
 
 
 @dataclass(frozen=True, slots=True)

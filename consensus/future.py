@@ -1,7 +1,7 @@
 """A bounded buffer of votes for later heights (rule 27 of docs/consensus.md).
 
-Blocks are dropped and fetched later, because a block can be a thousand times larger than a vote.
-The one exception is a proposal that the next height's primary sends slightly early.
+A block sent with a vote is dropped and fetched later, because it can be a thousand times larger
+than the vote. The one exception is a proposal that the next height's primary sends slightly early.
 """
 
 from typing import Final
@@ -20,7 +20,7 @@ class FutureVotes:
         self._packets: dict[int, dict[tuple[str, type[Message]], Packet]] = {}
 
     def add(self, packet: Packet, height: int, *, keep_block: bool) -> None:
-        """Buffers `packet` if it is at most `HEIGHTS_AHEAD_MAX` above the current `height`."""
+        """Buffers `packet` if it is for one of the next few heights after `height`."""
         message = packet.signed.message
         assert not isinstance(message, Status), "a Status message must not be buffered"
         if not height < message.height <= height + HEIGHTS_AHEAD_MAX:

@@ -93,7 +93,6 @@ class HeightState:
 
     @property
     def is_primary(self) -> bool:
-        """Whether this replica is the primary of the current view."""
         return self.primary_of(self.view) == self.me
 
     @property
@@ -104,8 +103,8 @@ class HeightState:
 
     @property
     def phase(self) -> Phase:
-        """How far this replica has come in the current view's voting steps, assuming that it
-        votes."""
+        """This replica's consensus phase in the current view, assuming that it is allowed to
+        vote."""
         if self.certificate is not None and not self.finalizing:
             return "syncing"
         if self.is_prepared:
@@ -194,8 +193,8 @@ class HeightState:
             self.candidates.add(block)
 
     def add_view_change(self, signed: Signed, asked: ViewChange, block: Block | None) -> None:
-        """Counts a ViewChange. An invalid one reveals its sender's view but is not stored, so it
-        cannot displace a valid one."""
+        """Counts a ViewChange. For an invalid one, only the sender's view is recorded, so that it
+        cannot replace a valid one."""
         if not is_valid_view_change(asked, self.height, self.tip.validators):
             self.ballots.observe_view(signed.sender, asked.view)
             return
@@ -245,8 +244,8 @@ class HeightState:
         return Packet(own, block) if block is not None else None
 
     def denied_votes(self, member: str, status: Status) -> tuple[Packet, ...]:
-        """Returns the votes that `member` sent but, according to its heartbeat `status`, has not
-        cast yet. Such votes suggest that its vote record was restored from an old copy."""
+        """Returns the votes received from `member` if its heartbeat `status` says that it has not
+        cast them. This suggests that its vote record was restored from an old copy."""
         if status.height != self.height or status.phase not in {"new", "view_change"}:
             return ()
         votes = [self.ballots.vote(kind, member) for kind in (ViewChange, Prepare, Commit)]

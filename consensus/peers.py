@@ -15,8 +15,8 @@ RESPONSES_PER_PEER_MAX: Final = 16
 RECENT_HEIGHTS_MAX: Final = 1_000
 REQUESTED_BLOCKS_MAX: Final = 4
 REQUEST_PERIOD_S: Final = 600.0
-"""A peer can cause up to `REQUESTED_BLOCKS_MAX` empty blocks in this period. Abstaining takes
-two, and more if the first ones are decided before it has heard from enough validators."""
+"""The period over which a peer's requests for empty blocks are limited. Ending an abstention takes
+two blocks, or more if some are decided before the peer has heard from enough validators."""
 T = TypeVar("T")
 
 
@@ -67,7 +67,7 @@ class Peers:
         return self._heard_at.get(member)
 
     def update_status(self, member: str, status: Status) -> bool:
-        """Stores `status` and returns True if it is newer than the stored one."""
+        """Stores `status` if it is the newest from `member`, and returns whether it was."""
         held = self._status.get(member)
         if held is not None and status.sequence <= held.sequence:
             return False
@@ -101,7 +101,7 @@ class Peers:
 
     def may_follow_hint(self, now: float) -> bool:
         """Returns whether to request blocks from a peer that claims, without proof, to be ahead.
-        This is allowed at most once per `Timing.response_s`."""
+        Such requests are rate-limited across all peers."""
         if self._asked_at is not None and now - self._asked_at < self._timing.response_s:
             return False
         self._asked_at = now
@@ -110,9 +110,9 @@ class Peers:
     def may_send_decided(self, member: str, height: int, now: float) -> bool:
         """Returns whether to send a decided block to `member`, whose vote shows that it is behind.
 
-        This is allowed once per `response_s` for each height, and for only a few heights at a time.
-        Votes that arrive just after the decision get no response, because their authors usually
-        decide on their own, and otherwise retransmit.
+        Responses are rate-limited for each height, and cover only a few heights at a time. Votes
+        that arrive just after the decision get no response, because their authors usually decide on
+        their own, and otherwise retransmit.
         """
         decided_at = self._decided_at.get(height)
         is_late = decided_at is not None and now - decided_at < self._timing.retransmit_s / 2
@@ -131,7 +131,7 @@ class Peers:
 
     def start_pushing(self, now: float) -> None:
         """Restarts each peer's resend timer when this replica proposes a block. The block is not
-        sent to a peer again until that timer expires (see `may_push`)."""
+        sent to a peer again until that timer expires."""
         self._pushes.clear()
         interval_s = self._timing.retransmit_s
         for member in self._connected:

@@ -1,7 +1,7 @@
 """Relays messages around broken links (rule 12 of docs/consensus.md).
 
-The engine reports connections and the `heard` lists of Status messages, and asks where to forward
-each incoming message. A broken link then costs latency but not liveness.
+The engine reports this node's connections and those listed in peers' heartbeats, and asks where to
+forward each incoming message. A broken link then slows consensus but does not stop it.
 """
 
 from typing import Final
@@ -44,8 +44,7 @@ class RelayTable:
     def targets(self, author: str, source: str, signature: bytes, now: float) -> tuple[str, ...]:
         """Returns the peers to which to relay a message by `author` that came from `source`.
 
-        `signature` identifies the message. Retransmissions are relayed too, but at most once per
-        `INTERVAL_S` to each peer.
+        `signature` identifies the message. Repeats are relayed too, but rate-limited for each peer.
         """
         if author == self._me:
             return ()

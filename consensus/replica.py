@@ -97,10 +97,10 @@ class Replica:
     ) -> None:
         """Restores the replica from the persisted `record` and `blocks`, if there are any.
 
-        `signer` returns the signing function for a validator set. `abstaining` means that the
-        record cannot be trusted and is ignored. Status messages are numbered from `first_sequence`,
-        which must increase with every restart. `unrecorded_ms` is the chain time up to which an
-        operator has accepted that votes may be missing from the record.
+        The primary changes every `term_blocks` blocks. `signer` returns the signing function for a
+        validator set. If `abstaining`, the record is untrusted and ignored. Heartbeats are numbered
+        from `first_sequence`, which must increase with every restart. `unrecorded_ms` is the block
+        time up to which an operator has accepted that votes may be missing from the record.
         """
         self.me = me
         self._timing = timing
@@ -143,7 +143,7 @@ class Replica:
 
     @property
     def phase(self) -> Stage:
-        """How far this replica has come in the current view's voting steps."""
+        """This replica's consensus phase in the current view, or `observing` for an observer."""
         if self._abstention is None and not self._signer.can_sign:
             return "observing"
         return self._phase
@@ -194,9 +194,9 @@ class Replica:
 
     @property
     def read_index(self) -> int | None:
-        """The highest height that this validator has committed or sent a Commit for. Peers ask for
-        it to check that they are up to date before a read (rule 30). It is None for an observer,
-        and if the vote record may lack a vote or is ahead of the chain."""
+        """The highest height that this validator has committed or sent a Commit vote for. Peers
+        compare it with their own height before they serve a read (rule 30). None for an observer,
+        or if the vote record may be incomplete or is ahead of the chain."""
         if not self._is_recorded:
             return None
         return self.height if self._state.record.prepared is not None else self.height - 1

@@ -41,7 +41,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 
 
 def on_page_markdown(markdown: str, **_: object) -> str:
-    """Adapts links, and collapses lists of tests in tables so that they leave space for text."""
+    """Rewrites repository links for the site, and collapses table cells that list test names."""
     for in_repository, on_site in LINKS.items():
         markdown = markdown.replace(in_repository, on_site)
     collapsed = r"| <details><summary>Tests</summary>\1</details> |"

@@ -47,7 +47,7 @@ _PUBLIC_FILES: Final = (
 
 class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The content of a backup. `files` is keyed by path within the node's directory, `passphrase`
-    decrypts the key files, and `entries` has the saved `EncryptedMap` contents by namespace."""
+    decrypts the key files, and `entries` has the gateway's key-value data by namespace."""
 
     time_ms: int
     files: dict[str, bytes]

@@ -1,7 +1,7 @@
-"""Stores the actions that block consumers failed to process until a retry succeeds.
+"""Remembers each action that a block consumer failed to process, until a retry succeeds.
 
 A failure records only a position on the chain, never personal data or content. At the size limit,
-one entry is dropped: the oldest of the transaction sender who has caused the most failures.
+the transaction sender with the most failures is found, and their oldest failure is dropped.
 """
 
 import asyncio
@@ -43,7 +43,7 @@ class FailurePosition(Record, frozen=True):
 
 class _StoredFailure(Record, frozen=True):
     """A block consumer's failure on one action, as stored in the database. `sender` signed the
-    action's transaction. At the size limit, the sender with the most failures loses one."""
+    action's transaction, and is used to choose which failure to drop if there are too many."""
 
     place: FailurePosition
     sender: Annotated[bytes, Meta(max_length=32)]
@@ -119,8 +119,8 @@ class Failures:
         self._waiting.pop(sender, place)
 
     def next(self, consumer: str) -> tuple[float, FailurePosition, bytes] | None:
-        """Returns the failed action that `consumer` must retry next, or None. The result has the
-        event loop time of the retry, the action's position on the chain, and its sender."""
+        """Returns the failed action that `consumer` must retry next, or None. The result is a tuple
+        of (event loop time of the retry, position on the chain, sender)."""
         return min(
             (
                 (waiting.due_s, place, sender)

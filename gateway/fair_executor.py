@@ -18,8 +18,8 @@ T = TypeVar("T")
 class FairExecutor:
     """Runs searches on dedicated threads, so that slow searches never delay reads and writes.
 
-    Each caller has at most `CALLER_THREADS_MAX` searches running or queued for a thread, which
-    bounds the wait for other callers. The API already limits each caller's pending requests.
+    Each caller may have only a few searches running or queued for a thread, which bounds the wait
+    for other callers. The API already limits each caller's pending requests.
     """
 
     def __init__(self) -> None:

@@ -19,8 +19,8 @@ _TERM: Final = re.compile(
 
 
 class ProductData(NamedTuple):
-    """A product's `name` with strength and form, and its national `code`, such as a US drug code.
-    Both fit the ledger's fields, and are empty if the document does not give them."""
+    """A product's `name`, including strength and dosage form, and its national drug `code`. Each is
+    short enough to store on the ledger, and is empty if the document does not give it."""
 
     name: str
     code: str

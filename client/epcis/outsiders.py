@@ -28,8 +28,8 @@ from ledger.supply.events.steps import INTAKE_EFFECTS, RETURNED, SURPLUS, is_exp
 from ledger.supply.naming import names_in
 
 Exports = Callable[[str], AsyncIterator[tuple[Event | None, Amount | None]]]
-"""A function that yields the organization's exports of an item or lot, and the returns of a lot.
-Each is a pair of the event (None if it is unreadable) and its unserialized amount."""
+"""A function that yields the organization's exports of the named item or lot, and a lot's returns.
+Each is a pair: the event (None if unreadable), and the amount without serial numbers."""
 _OTHER_PARTNER: Final = "the goods were not sold to the company that the event names as its source"
 
 
@@ -152,7 +152,7 @@ async def check_return(event: Event, action: SupplyCapture, exports: Exports) ->
     """Checks an event in which a company outside the consortium returns goods.
 
     `exports` looks up the earlier shipments of an item or lot to such companies. Raises
-    `InvalidMessage` if the company did not buy the goods, or returns more of a lot than it has.
+    `InvalidMessage` if the company did not buy the goods, or its returns exceed its purchases.
     """
     sources = set(glns_of(event.sources))
     for item in names_in(action.items) if action.parent is None else (action.parent,):

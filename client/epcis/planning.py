@@ -33,8 +33,8 @@ from ledger.schema.supply_fields import NAMES_MAX, NO_PATIENT, QUANTITIES_MAX, D
 from ledger.supply.events.steps import DISPENSING_STEPS
 
 PART_ITEMS: Final = 1_000
-"""The items in each part of a divided event. This leaves capacity for amounts and readings within
-the weight limit of a transaction."""
+"""The number of items in each part when a large event is split. It leaves room for the event's
+quantities and sensor readings within a transaction's weight limit."""
 PLAN_BYTES_MAX: Final = 8 << 20
 """The maximum total size of a document's events, each including its JSON-LD contexts."""
 
@@ -47,12 +47,12 @@ _AMOUNT_LISTS: Final = (
 )
 _NO_PRODUCT_KEY: Final = "product.key_not_shared"
 _ABOUT_GOODS: Final = ("supply.", "facts.", "capture.", _NO_PRODUCT_KEY)
-"""The prefixes of the error codes that reject an event's content, as opposed to its sender."""
+"""The prefixes of the error codes that concern an event's content, not its sender's permissions."""
 _ABOUT_ONE_ITEM: Final = (
     *("supply.unknown_item", "supply.final", "supply.not_custodian", "supply.not_receiver"),
     *("supply.in_transit", "supply.not_in_transit", "supply.not_in_container"),
 )
-"""The error codes with which one wrong item or lot fails a whole event."""
+"""The error codes that mean an event was rejected because of a single item or lot in it."""
 _MISDATED: Final = "supply.future_event"
 _MEASURED: Final = ("type", "value", "minValue", "maxValue", "meanValue", "uom")
 
@@ -81,17 +81,17 @@ class CaptureOptions:
 
 
 class PlanTooLarge(Exception):  # noqa: N818 - named after the condition, like `Rejected`
-    """A document's events exceed `PLAN_BYTES_MAX`."""
+    """Raised when the total size of a document's events exceeds the limit for one capture."""
 
 
 class PlannedEvent(Redacted, frozen=True):
     """An event that is ready for capture. It does not name the patient, so it can be stored.
 
     `index` is its position in the submitted document, and `document` is its self-contained JSON.
-    `tags` are its patient tags, which depend on its ID, so `fallback_tags` replace them if the
-    event has to be recorded under another ID. If any event of a plan is `stepwise`, each one gets
-    its own transaction. The events of an intake are `vouched`, and the first one carries the
-    supplier's original `file` and the ID of the `record` that will store the file.
+    Its patient `tags` depend on its ID, so `fallback_tags` are for use under a substitute ID. If
+    any event of a document is `stepwise`, each one gets its own transaction. The events of an
+    intake are `vouched`, and the first one carries the supplier's original `file` and the ID of the
+    `record` that will store the file.
     """
 
     index: Unsigned
@@ -116,7 +116,7 @@ class PlannedEvent(Redacted, frozen=True):
         return f"events[{self.index}]" + (f" ({self.place})" if self.place else "")
 
     def pointer(self, *path: str) -> str:
-        """Returns the position of the event, or of its field `path`, in the sender's document."""
+        """Returns where the event, or its field at `path`, is in the submitted document."""
         if self.place:
             return ".".join((self.label, *path))
         return "/".join((f"/epcisBody/eventList/{self.index}", *path))
@@ -133,8 +133,9 @@ class PlannedEvent(Redacted, frozen=True):
         parties: Mapping[str, str],
         hidden: Mapping[str, bytes],
     ) -> SupplyCapture:
-        """Returns the `supply.capture` action for this event. `event` is the result of
-        `self.parsed()`; see `capture_of` for the other arguments and the errors."""
+        """Returns the `supply.capture` action for `event`, the parsed form of this planned event.
+        `named` is its ledger key, `parties` maps GLNs to members, and `hidden` maps GTINs to
+        product keys. Raises `InvalidMessage` if the ledger cannot represent a binding event."""
         tag = self.tags[0] if self.tags else None
         action = capture_of(
             event, named, content, parties, binding=self.binding, tag=tag, hidden=hidden
@@ -275,8 +276,8 @@ def _observation(event: PlannedEvent, parsed: Event, now_ms: int) -> PlannedEven
 
 
 def _by_product(event: Event) -> dict[str, Value]:
-    """Returns an event with its packs replaced by counts of their products, because serial numbers
-    that should be hidden cannot be recorded without the product key."""
+    """Returns the JSON of `event` with a count per product instead of individual packs, because
+    hidden serial numbers cannot be recorded without the product key."""
     counts = Counter(each.gtin for each in event.epcs if each.gtin)
     amounts: list[Value] = [
         {"epcClass": f"{DOMAIN}01/{gtin}", "quantity": Number(str(count))}

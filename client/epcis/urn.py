@@ -2,7 +2,7 @@
 
 Unlike a barcode or link, a URN separates the company prefix from the rest of the key. An identifier
 parsed from a URN remembers the prefix length. For others, the caller must supply it, because GS1's
-prefix table is licensed and not included. See EPC Tag Data Standard 6 and 7.
+prefix table is licensed and not included. See the EPC Tag Data Standard, sections 6 and 7.
 """
 
 import re
@@ -28,12 +28,12 @@ _NON_GS1_SCHEMES: Final = frozenset({"gid", "usdod", "adi", "bic", "imovn"})
 
 @dataclass(frozen=True, slots=True)
 class _Layout:
-    """How the fields of an EPC URN scheme map to a GS1 key.
+    """How the fields of an EPC URN (company prefix, reference, optional last field) form a GS1 key.
 
-    `digits` is the length of the company prefix plus the reference number, or 0 if the reference is
-    free text. If `moved` is true, the reference's first digit moves to the start of the key. `lead`
-    is prepended to the key. `tail` is the last field's application identifier, `+` to append that
-    field to the key, or empty if there is no such field.
+    `digits` is the combined length of the prefix and the reference, or 0 if the reference is free
+    text. If `moved` is true, the reference's first digit moves to the start of the key. `lead` is
+    prepended to the key. `tail` is the last field's application identifier, `+` if that field is
+    appended to the key, or empty if there is no such field.
     """
 
     ai: str

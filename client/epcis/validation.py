@@ -72,7 +72,6 @@ FIELDS: Final[Mapping[EventType, frozenset[str]]] = MappingProxyType(
         EventType.ASSOCIATION: frozenset((*_COMMON, *_CHILDREN)),
     }
 )
-"""The fields that each event type allows."""
 
 _INSTANCE_KEYS: Final = frozenset({Kind.SGTIN, Kind.SSCC, Kind.GIAI, Kind.GSRN, Kind.GSRNP})
 _LOT_NUMBER: Final = ("cbvmda:lotNumber", "urn:epcglobal:cbv:mda:lotNumber", "lotNumber")
@@ -154,8 +153,8 @@ class _Fields:
         return tuple(quantity for quantity in read if quantity)
 
     def typed(self, name: str, key: str, vocabulary: Vocabulary) -> tuple[Typed, ...]:
-        """Reads an event's list of sources, destinations or business transactions. Only business
-        transactions may omit `type`."""
+        """Reads the list `name` of sources, destinations or business transactions. Each entry has
+        an identifier in the field `key`, and a `type` that only business transactions may omit."""
         read = list[Typed]()
         for value, here in self.reader.items(
             self.found.get(name, []), self.pointer(name), ENTRIES_MAX

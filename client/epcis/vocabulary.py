@@ -15,7 +15,7 @@ from client.epcis.identifiers import URI_CHARS_MAX, is_uri
 CBV_WEB: Final = "https://ref.gs1.org/cbv/"
 GS1_WEB: Final = "https://ref.gs1.org/voc/"
 GS1_WEB_20: Final = "https://gs1.org/voc/"
-"""The GS1 Web Vocabulary URL used by CBV 2.0. GS1 has since moved it to the URL in `GS1_WEB`."""
+"""The URL of the GS1 Web Vocabulary in CBV 2.0. GS1 has since moved it to ref.gs1.org."""
 
 _CBV_URN: Final = "urn:epcglobal:cbv:"
 _BARE: Final = re.compile(r"[A-Za-z][A-Za-z_]{0,63}\Z")

@@ -1,4 +1,4 @@
-"""Converts EPCIS 1.2 and 2.0 XML to the JSON form, so that both share one validator and hash ID.
+"""Converts EPCIS 1.2 and 2.0 XML to EPCIS JSON, so that events are validated and hashed alike.
 
 The conversion ignores the order of elements, the names of prefixes, and the `extension` and
 `baseExtension` wrappers of version 1.2. Values in user extensions stay strings.
@@ -27,7 +27,7 @@ DEPTH_MAX: Final = 32
 NODES_MAX: Final = 80_000
 """Maximum number of elements and attributes in a document."""
 DISTINCT_NAMES_MAX: Final = 1_000
-"""Maximum number of different names among them. EPCIS itself has fewer than 200."""
+"""Maximum number of distinct element and attribute names per document. EPCIS has under 200."""
 NAMESPACES_MAX: Final = 64
 NAMESPACE_CHARS_MAX: Final = 512
 MASTER_DATA: Final = "urn:epcglobal:cbv:mda"
@@ -56,7 +56,7 @@ _LISTS: Final = MappingProxyType(
         "correctiveEventIDs": "correctiveEventID",
     }
 )
-"""The elements that are lists in JSON, and the name of their entries."""
+"""Maps each XML element that becomes a JSON list to the element name of its entries."""
 _TERMS: Final = MappingProxyType(
     {
         "bizStep": (BIZ_STEPS.urn,),

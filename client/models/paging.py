@@ -21,7 +21,7 @@ class Page(Record, Generic[T], frozen=True):
 
 
 class GoodsPage(Page[T], Generic[T], frozen=True):
-    """One page of a list about goods. `product_names` maps the GTINs on it to product names."""
+    """One page of a list about goods. `product_names` has the product name for each listed GTIN."""
 
     product_names: dict[Gtin, ProductName] = field(default_factory=dict)
 

@@ -85,8 +85,8 @@ class ExplainedExemption(Record, frozen=True):
 class Grantee(Record, frozen=True):
     """The recipient of a consent: a whole `organization`, or one of its clinicians or apps.
 
-    If `is_app` is true, `clinician` is the ID of a patients' app. `name` is the hash of a note with
-    the clinician's or app's name, if the organization has sealed one to the patient.
+    If `is_app` is true, `clinician` is the app's ID. `name` is the hash of a note with the
+    clinician's or app's name, if the organization has sealed one to the patient.
     """
 
     organization: MemberId

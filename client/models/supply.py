@@ -231,11 +231,11 @@ class Holder(Record, frozen=True):
 
 
 class LotHolders(AboutGoods, frozen=True):
-    """The organizations that have goods of a lot or product, with their quantities by expiry.
+    """The organizations that have goods of the lot or product `id`, with quantities by expiry.
 
-    `lot` is null for a product unless it has goods without a lot. `reasons` explains its quality
-    `holds`. `next` is the cursor of the following page, or null on the last one. `vouched_by` lists
-    the members that took some of the lot in from outside the consortium.
+    `lot` is the lot's ledger entry. A product has one only if some of its goods have no lot number.
+    `reasons` explains the quality `holds`. `next` is the next page's cursor, or null on the last.
+    `vouched_by` lists the members that took some of the lot in from outside the consortium.
     """
 
     id: ItemClass
@@ -300,7 +300,7 @@ class DerivedLot(Record, frozen=True):
 
 
 class DerivedLots(AboutGoods, frozen=True):
-    """The lots made from a lot or product, or packed in it. `cut` is true if the list is
+    """The lots made from, or packed in, the lot or product `id`. `cut` is true if the list is
     truncated. `quantity` is how much of `id` itself was commissioned, not counting packaging."""
 
     id: ItemClass

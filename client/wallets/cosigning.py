@@ -61,9 +61,9 @@ class Cosigning(Record, frozen=True):
     """The state of a co-signing session. Anyone with `code` can join, and `link` opens the web app.
 
     `organization` names the patient's hospital. `card` has the co-signer's ID and public keys, and
-    `enrolled` is true if the ledger already knew them. `opened_ms` is the time of the last block
-    before the session opened, and `effective_ms` is when the card's keys take effect, once the
-    transaction is committed.
+    `enrolled` is true if they were already on the ledger. `opened_ms` is the time of the last block
+    before the session opened. Once the transaction is committed, `effective_ms` is the time at
+    which the card's keys take effect.
     """
 
     code: PrincipalId

@@ -102,8 +102,8 @@ def unlock(kind: Kind, raw: bytes, passphrase: bytes) -> bytes:
 
 
 def relock(raw: bytes, old: bytes, new: bytes, limits: KdfLimits, random: Random) -> bytes:
-    """Returns a file of any kind, encrypted with the passphrase `new` instead of `old`. Raises
-    `WalletError` like `unlock`."""
+    """Returns the encrypted file `raw` with its passphrase changed from `old` to `new`. Raises
+    `WalletError` if the file is malformed or `old` does not decrypt it."""
     kind = _opened(raw)[1].magic
     return lock(kind, unlock(kind, raw, old), new, limits, random)
 

@@ -61,7 +61,7 @@ def _from_descriptor(descriptor: int) -> bytes:
     except OSError as error:
         raise WalletError(
             "passphrase.unreadable",
-            f"cannot read the passphrase descriptor: {error.strerror}",
+            f"cannot read the passphrase file descriptor: {error.strerror}",
             _FIX,
         ) from None
 

@@ -88,8 +88,8 @@ class Wallet(Redacted, frozen=True):
     def current_key(self, owner: bytes, category: bytes | None = None) -> CategoryKey | None:
         """Returns the wallet's newest key for writing `owner`'s records in `category`, or None.
 
-        `category` defaults to the general category. That is taken to be the owner's first category
-        in the wallet that is not for supply chain events.
+        `category` defaults to the general category, which is assumed to be the owner's first
+        category in the wallet, not counting categories for supply chain events.
         """
         ours = [
             key

@@ -59,7 +59,7 @@ class Code(msgspec.Struct, frozen=True):
 
 class _Connection(msgspec.Struct, frozen=True):
     """A patient's connection to an app. `digest` is the hash of the one secret that the app may use
-    next: its authorization code at first, and a refresh token once `code` is None."""
+    next: first an authorization code, whose conditions are in `code`, and then a refresh token."""
 
     approval: Approval
     digest: bytes

@@ -12,7 +12,7 @@ _REDIRECT: Final = re.compile(
     r"(?P<origin>https://[a-z0-9.-]+(:[0-9]+)?|http://(localhost|127\.0\.0\.1|\[::1\])(:[0-9]+)?)"
     r'([/?][!"$-~]*)?|[a-z][a-z0-9+-]*(\.[a-z0-9+-]+)+:/[!"$-~]*'
 )
-"""HTTPS, HTTP on loopback or a native app's own scheme (RFC 8252 §7), without a fragment."""
+"""An allowed redirect URI: HTTPS, loopback HTTP or an app's scheme (RFC 8252 §7), without `#`."""
 
 
 class App(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -35,7 +35,7 @@ def read_apps(raw: bytes) -> dict[bytes, App]:
         try:
             apps[principal] = msgspec.convert(table, App)
         except msgspec.ValidationError as error:
-            raise ValueError(f"{principal.hex()} is invalid: {error}") from None
+            raise ValueError(f"app {principal.hex()} is invalid: {error}") from None
         if not all(map(_REDIRECT.fullmatch, apps[principal].redirect_uris)):
             raise ValueError(
                 f"{principal.hex()} has an invalid redirect URI: use https with a lowercase host, "

@@ -192,7 +192,7 @@ class Database(ABC):
 
     @abstractmethod
     def purge(self) -> None:
-        """Wipes deleted rows from the disk, if the engine can. Call it outside a transaction."""
+        """Wipes deleted rows from the disk, if possible. Call it outside a database transaction."""
 
     def is_unreachable(self) -> bool:
         """Returns whether the last attempt to reach the database server failed."""
@@ -363,9 +363,9 @@ class Database(ABC):
             raise
 
     def _succeeded(self, *, changed: bool) -> None:
-        """Clears the recorded error if a successful transaction shows that the database has
-        recovered. A corruption error is never cleared. A failed write is cleared only by a
-        successful one, because a server that is full or waits for a standby still serves reads."""
+        """Clears the recorded error after a successful transaction, which `changed` rows or only
+        read. Corruption errors are never cleared. Only a write clears a write error, because a
+        server that is full or waiting for replication still serves reads."""
         problem = self.problem
         if problem is None or problem.code == "database.damaged":
             return

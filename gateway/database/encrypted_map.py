@@ -21,7 +21,7 @@ class EncryptedMap:
     """An encrypted, thread-safe map in the database. Methods block and raise `DatabaseProblem`."""
 
     def __init__(self, database: Database, namespace: str) -> None:
-        """`namespace` separates this map from the others in `database`. Does not block."""
+        """Opens the map called `namespace` in `database`. Does not block."""
         database.declare(SCHEMA)
         self._database = database
         self._namespace = namespace

@@ -79,4 +79,4 @@ class TooCostly(Exception):  # noqa: N818 - FHIR's name for it
 
 
 class StatementError(Exception):
-    """Raised when the engine rejects a statement or its arguments, which indicates a bug."""
+    """Raised when the database rejects an SQL statement or its arguments, which indicates a bug."""

@@ -34,7 +34,7 @@ class Keys:
         return blake2b(key=self._id_secret, person=purpose, digest_size=32).digest()
 
     def tag(self, *parts: bytes | str) -> bytes:
-        """Returns a 16-byte keyed hash of `parts`. (`ab`, `c`) and (`a`, `bc`) hash differently."""
+        """Returns a 16-byte keyed hash of `parts`, which also depends on where they are split."""
         state = self._hash.copy()
         state.update(_joined(parts))
         return state.digest()
@@ -52,7 +52,7 @@ class Keys:
         )
 
     def open(self, sealed: bytes, *context: bytes | str) -> bytes:
-        """Decrypts the result of `seal`. Raises `DatabaseProblem` if it was altered or moved."""
+        """Decrypts `sealed`. Raises `DatabaseProblem` if it was altered or `context` differs."""
         try:
             return bindings.crypto_aead_xchacha20poly1305_ietf_decrypt(
                 sealed[_NONCE_BYTES:], _joined(context), sealed[:_NONCE_BYTES], self._sealing

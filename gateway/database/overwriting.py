@@ -1,10 +1,11 @@
 """Overwrites deleted data that SQLite leaves behind despite `secure_delete`.
 
 Rebalancing a b-tree leaves copies of moved rows in the unallocated part of their old page, and the
-write-ahead log is truncated without being overwritten. No setting prevents either, so two methods
-of the open log file are wrapped during checkpoints (https://sqlite.org/c3ref/io_methods.html). This
-needs ctypes because it must happen above the cipher. Never wrap the main file's methods: the cipher
-recognizes a database by them, and would leave the log unencrypted.
+write-ahead log is truncated without being overwritten. No setting prevents either, so this module
+wraps two I/O methods of the open log file during SQLite checkpoints (see
+https://sqlite.org/c3ref/io_methods.html). It uses ctypes because it must see decrypted pages. Never
+wrap the main file's methods: SQLite's encryption extension recognizes a database by them, and would
+leave the log unencrypted.
 """
 
 import ctypes
@@ -20,8 +21,8 @@ import apsw
 
 PAGE_BYTES: Final = 8_192
 PAGES_MAX: Final = (2 << 24) - 1
-"""The most pages in the database file. Below this limit, a page that starts with a page number
-(overflow or freelist) cannot be mistaken for a b-tree page when deleted data is wiped."""
+"""The most pages in the database file. Overflow and freelist pages start with a page number. This
+limit keeps its first byte below 2, so the wiping code cannot mistake it for a b-tree page type."""
 _HEADER_BYTES: Final = {2: 12, 5: 12, 10: 8, 13: 8}
 """The header size of each b-tree page type (https://sqlite.org/fileformat2.html, section 1.6)."""
 _HEADER: Final = struct.Struct(">B2xHH")

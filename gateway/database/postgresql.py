@@ -59,8 +59,8 @@ _PROBLEMS: Final = {
 
 
 class _TimedConnection(psycopg.Connection[Any]):
-    """A driver connection that disconnects if a statement takes over `response_s()` seconds. The
-    server's timeouts do not cover a commit that waits for a standby, or a frozen server."""
+    """A psycopg connection that disconnects if a statement takes too long. The server's own
+    timeouts do not cover a frozen server, or a commit that waits for replication."""
 
     response_s: Callable[[], float]
 

@@ -18,12 +18,12 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 DATABASE_FILE: Final = "gateway.db"
 LOCK_WAIT_MS: Final = 2_000
 PURGE_WAIT_MS: Final = 10_000
-"""How long `purge` may block writers while it waits for open read transactions to finish."""
+"""How long wiping deleted data may block writers while it waits for open reads to finish."""
 LOG_PAGES: Final = 4_096
 """The size of the write-ahead log, in pages, that triggers a SQLite checkpoint."""
 LOG_OVERRUN: Final = 16
-"""The multiple of `LOG_PAGES` at which the writer waits for readers and empties the write-ahead
-log. Overlapping reads could otherwise make the log grow without limit."""
+"""When the write-ahead log reaches this multiple of its normal size limit, the writer waits for
+readers and empties it. Overlapping reads could otherwise make the log grow without limit."""
 WRITER_CACHE_KIB: Final = 32_768
 READER_CACHE_KIB: Final = 8_192
 _STEPS: Final = 100_000

@@ -31,7 +31,7 @@ EVENT_EXISTS: Final = "supply.event_exists"
 
 
 class EpcisProblem(Problem):
-    """An API problem that is reported with one of the standard's `exception` types."""
+    """An API problem that also names one of the `exception` types that EPCIS defines."""
 
     def __init__(
         self, status: int, exception: EpcisException, code: str, detail: str, **options: Any

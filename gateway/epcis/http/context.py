@@ -60,7 +60,7 @@ _FITS: Final[Mapping[str, Callable[[tuple[int, int], tuple[int, int]], bool]]] =
 }
 _VERSION: Final = re.compile(r"(\d{1,4})(?:\.(\d{1,4}))?(?:\.\d{1,4})?\Z")
 DOCUMENT_BYTES_MAX: Final = 4 << 20
-"""Maximum size of a document to capture."""
+"""Maximum size in bytes of a document to capture."""
 QUERY_BYTES_MAX: Final = 1 << 16
 """Maximum size of a named query or subscription request."""
 PAGE_MAX: Final = 1_000
@@ -106,7 +106,6 @@ class RequestContext:
 
     @property
     def query(self) -> list[tuple[str, str]]:
-        """The URL's query parameters, in order."""
         return list(self.request.query.items())
 
     async def in_thread(self, work: Callable[[], T]) -> T:

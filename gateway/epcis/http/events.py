@@ -1,4 +1,4 @@
-"""Routes that search events: overall, under a resource such as `/epcs`, or by ID (EPCIS §12.4)."""
+"""Routes that search all events, those under a path such as `/epcs`, or by ID (EPCIS §12.4)."""
 
 from dataclasses import replace
 

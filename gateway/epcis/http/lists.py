@@ -103,8 +103,8 @@ async def epcs(context: RequestContext) -> web.Response:
 
 
 def member(top: TopLevel) -> Handler:
-    """Returns the handler for a path with one value, such as `/bizSteps/shipping`. If the value is
-    known, the response lists the only path below it, `events`."""
+    """Returns the handler for one value of the top-level resource `top`, such as
+    `/bizSteps/shipping`. If the value is known, the response lists its only subpath, `events`."""
 
     async def respond(context: RequestContext) -> web.Response:
         per_page(context)

@@ -152,7 +152,6 @@ async def _send_new(
 
 
 async def _listen(socket: web.WebSocketResponse) -> None:
-    """Discards incoming messages until the client disconnects."""
     async for _ in socket:
         continue
 

@@ -46,7 +46,7 @@ async def release(context: RequestContext) -> web.Response:
 
 
 def next_link(context: RequestContext, numbers: Numbers | None) -> dict[str, str]:
-    """Returns the `Link` header for the next page, or no header on the last page (§12.5)."""
+    """Returns the `Link` header (§12.5) for the next page, at position `numbers`, if any."""
     if numbers is None:
         return {}
     url = context.request.rel_url.update_query(nextPageToken=make(context, numbers))

@@ -79,8 +79,8 @@ class Matching:
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """The (field, value) pairs to look up in the event index. A pattern for all of a company's
-        products gives an empty value, which finds every event that has the field."""
+        """The (field, value) pairs to look up in the event index. If an EPC pattern covers several
+        products, the value is empty, which finds every event that has the field."""
         wanted = [(facet, value) for facet in self.facets for value in self.values]
         for facet in self.facets:
             for pattern in self.patterns:
@@ -105,8 +105,8 @@ class Within:
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """The (field, value) pairs to look up in the event index, for the locations and
-        sublocations."""
+        """The (field, value) pairs that find events at these locations, or within them, in the
+        index."""
         facets = (self.facet, PRODUCT + self.facet)
         return frozenset((facet, each) for facet in facets for each in self.values)
 

@@ -22,7 +22,7 @@ MEDLOCK_NAMESPACE: Final = "urn:medlock:epcis:"
 DIFFERS: Final = f"{MEDLOCK_PREFIX}:differsFromLedger"
 """The name of the response field that lists events whose documents contradict the ledger."""
 VOUCHED_FOR: Final = f"{MEDLOCK_PREFIX}:vouchedFor"
-"""The name of the response field that lists events from outside, and who vouched for each."""
+"""The name of the response field that lists intake events and the member that vouched for each."""
 
 Document = dict[str, Value]
 EpcFormat = Literal[
@@ -77,7 +77,7 @@ def query_document(
     query: str = SIMPLE_EVENT_QUERY,
     subscription: str | None = None,
 ) -> Document:
-    """Returns the EPCISQueryDocument with the results of the query `query`, created at `at_ms`."""
+    """Returns an EPCISQueryDocument with the events `shown`. `query` is the query's name."""
     contexts = _Contexts()
     events: list[Value] = [contexts.add_event(each, epc_format) for each in shown]
     results: Document = {"queryName": query}

@@ -1,7 +1,7 @@
 """Extracts facets, the queryable values of an event, for indexing and for exact matching.
 
 A facet is named after its SimpleEventQuery parameter (EPCIS 2.0 §8.2.7.1), so `EQ_bizStep` queries
-the facet `bizStep`. Facets of user-defined fields are named by scope, depth and field.
+the facet `bizStep`. A user-defined field's facet name also says where in the event the field is.
 """
 
 import re
@@ -85,8 +85,8 @@ _SENSOR_TIMES: Final = ("time", "startTime", "endTime")
 
 @dataclass(slots=True)
 class Facets:
-    """The queryable values of an event. `texts` support equality, `numbers` and `times` (Unix
-    milliseconds) support ordering, and `present` lists the fields that exist."""
+    """An event's searchable values, by field. Queries can test `texts` for equality, and compare
+    `numbers` and `times` (Unix milliseconds). `present` lists the fields that the event has."""
 
     texts: dict[str, set[str]] = dataclass_field(default_factory=lambda: defaultdict(set))
     numbers: dict[str, list[Decimal]] = dataclass_field(default_factory=lambda: defaultdict(list))

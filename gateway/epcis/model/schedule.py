@@ -1,8 +1,8 @@
 """Query schedules, which determine when a subscription is due, in UTC (EPCIS 2.0 §8.2.5.3).
 
 Each field has comma-separated numbers, ranges (`[1-5]`) or steps (`0/30`). An omitted field matches
-every value if a finer field is given, and otherwise only its first value, so `hour=1, minute=5`
-runs once a day.
+every value if a smaller time unit is given, and otherwise only its first value. For example,
+`hour=1, minute=5` runs every day at 01:05:00.
 """
 
 import re
@@ -27,7 +27,7 @@ FIELDS: Final[Mapping[str, range]] = MappingProxyType(
 """The valid values of each schedule field, finest first. Day 1 of the week is Monday."""
 FIELD_CHARACTERS_MAX: Final = 256
 DAYS_AHEAD_MAX: Final = 366 * 9
-"""How many days ahead to search. A schedule with no match by then (February 30) is never due."""
+"""Days to search ahead. A schedule with no match by then, such as February 30, never runs."""
 _ELEMENT: Final = re.compile(r"(\d{1,2})\Z|\[(\d{1,2})-(\d{1,2})\]\Z|(\d{1,2})/(\d{1,2})\Z")
 
 

@@ -53,7 +53,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 RUNNING_BYTES_MAX: Final = 256 << 20
 """Memory limit for the events of all unfinished jobs."""
 JOB_BYTES_MIN: Final = 1 << 20
-"""The least memory charged for a capture job, so that a caller's quota also limits their number."""
+"""The least memory that a job counts for, so that the memory limit also caps the job count."""
 RETRY_S_MIN: Final = 0.2
 RETRY_S_MAX: Final = 10.0
 _REJECTIONS: Final = (Rejected, InvalidMessage, EpcisProblem)
@@ -184,8 +184,8 @@ class Captures:
         return captured, errors
 
     async def _is_kept(self, event: PlannedEvent) -> bool:
-        """Returns whether `event` came in an outside supplier's file, and the gateway's copy of
-        that file is already on the chain as a record."""
+        """Returns whether the outside supplier's file that `event` came in is already stored on the
+        chain as a record. Returns False if there is no such file."""
         record, state = event.record, decoded(self._backend.store.state)
         if record is None:
             return False
@@ -199,8 +199,8 @@ class Captures:
 
     @asynccontextmanager
     async def _recording_if_refused(self, events: Sequence[PlannedEvent]) -> AsyncIterator[None]:
-        """If the ledger rejects `events` in this context, tries to commit substitute events that
-        let a recall find the goods. Raises `Recorded` if that works, or else the original error."""
+        """Catches a ledger rejection of `events` in the `with` body, and commits substitute events
+        that let a recall find the goods. Raises `Recorded` if that works, or else the rejection."""
         try:
             yield
         except _REJECTIONS as error:

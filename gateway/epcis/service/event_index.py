@@ -184,8 +184,8 @@ class EventIndex:
     def known(
         self, facets: Sequence[str], names: Iterable[str], bound: int = _LAST_NUMBER
     ) -> set[str]:
-        """Returns those of the values `names` that occur in the fields `facets` of any event
-        numbered `bound` or lower."""
+        """Returns the values in `names` that occur in one of the fields `facets`, in any event with
+        a number up to `bound`."""
         terms = [(facet, name) for name in names for facet in facets]
         by_key = dict(zip(self._keys(terms), terms, strict=True))
         with self._database.reading() as rows:

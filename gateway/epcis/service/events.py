@@ -35,7 +35,7 @@ RETRY_S: Final = 1.0
 
 
 class Page(NamedTuple):
-    """A page of matching events. `next` is None on the last page."""
+    """A page of matching events. `next` is where the next page starts, or None on the last page."""
 
     events: tuple[ResultEvent, ...]
     next: Position | None
@@ -68,8 +68,8 @@ class Events:
     async def existing(self, event_id: str, key: CategoryKey | None = None) -> list[Opened]:
         """Returns the events and error declarations with this `event_id` that the gateway can read.
 
-        This gateway's own captures are found even before they are indexed, if they are readable by
-        all members or encrypted with `key`.
+        Events that this gateway captured are found even before they are indexed, provided that all
+        members can read them or `key` is their category key.
         """
         names = [sha256(event_id.encode()).digest()]
         if key is not None:
@@ -126,9 +126,9 @@ class Events:
     async def next_for_subscriber(
         self, caller: bytes, query: Query, sent: int, bound: int, events_max: int
     ) -> Page:
-        """Returns a subscriber's next page after event number `sent`, in chain order. It never
-        skips events: it waits while the database is down, a download is pending or the member is
-        suspended."""
+        """Returns a subscriber's next page of the events numbered above `sent` and up to `bound`,
+        in chain order. Rather than skip events, it waits while the database is down, a download is
+        pending or the member is suspended."""
         # Bound the work by a range of events, because a time limit could fail on every attempt.
         end = min(bound, sent + SCANNED_EVENTS_MAX)
         query = replace(query, order_by=None)
@@ -248,7 +248,7 @@ class Events:
 
 
 class EpcPage(NamedTuple):
-    """A page of item identifiers. `next` is None on the last page."""
+    """A page of item identifiers. `next` is where the next page starts, or None if none follows."""
 
     names: tuple[str, ...]
     next: tuple[int, int] | None

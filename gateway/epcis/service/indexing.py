@@ -76,8 +76,8 @@ class EventIndexer:
         return self.progress.indexed
 
     async def wait_until_settled_past(self, number: int) -> int:
-        """Waits until every event up to and including event number `number` + 1 has been indexed or
-        skipped as unreadable. Returns the highest event number for which that is true."""
+        """Waits until indexing has moved past event `number`. Returns the highest event number up
+        to which every event has been indexed or skipped as unreadable."""
         async with self._progressed:
             await self._progressed.wait_for(lambda: self.progress.settled > number)
         return self.progress.settled

@@ -34,16 +34,14 @@ class ProductKeys:
         self._lock = Lock()
 
     def hidden_in(self, event: Event) -> dict[str, bytes | None]:
-        """Maps each GTIN in `event` with hidden serial numbers to its key, or None if unreadable.
-
-        Raises `Busy` if this node has not downloaded a sealed key yet.
-        """
+        """Maps each GTIN in `event` with hidden serial numbers to its product key, or to None if
+        this organization lacks the key. Raises `Busy` if this node has yet to download one of the
+        keys."""
         return self._hidden(serials_named(event))
 
     def readable(self, event: Event) -> dict[str, bytes | None]:
-        """Maps each GTIN in `event` with hidden serial numbers to its product key. Unlike
-        `hidden_in`, it gives None for a key that is not downloaded yet, instead of raising
-        `Busy`."""
+        """Maps each GTIN in `event` with hidden serial numbers to its product key, or to None if
+        this organization lacks the key or this node has yet to download it. Never raises `Busy`."""
         found: dict[str, bytes | None] = {}
         for gtin in serials_named(event):
             try:

@@ -290,9 +290,9 @@ class Subscriptions:
                 await asyncio.sleep(RETRY_S_MAX)
 
     async def _rewind_other_history(self, subscription: Subscription) -> None:
-        """Restarts a subscription from the first event if the last event that it handled is not on
-        the chain. This happens if it was restored from a backup after the network lost blocks, so
-        that event numbers were reused."""
+        """Restarts a subscription from the first event if its last handled event is not on the
+        chain. This happens when the network has lost blocks and reused their event numbers, and the
+        subscription comes from an earlier backup."""
 
         def chain_ms() -> int:
             with self._backend.store.snapshot() as state:
@@ -371,7 +371,7 @@ class Subscriptions:
     async def _attempt(
         self, session: aiohttp.ClientSession, subscription: Subscription, body: bytes
     ) -> tuple[str, str]:
-        """Posts `body` to the webhook once. Returns (error code, message), empty on success."""
+        """Posts `body` once. Returns (error code, message), or two empty strings on success."""
         if not await self._backend.in_thread(lambda: self._has_valid_key(subscription.caller)):
             return "epcis.caller_ended", "the subscriber no longer has a valid key on the ledger"
         headers = {"Content-Type": "application/json"}

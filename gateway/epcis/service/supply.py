@@ -42,8 +42,8 @@ _TOKENS_KEY: Final = b"epcis tokens"
 @dataclass(frozen=True, slots=True)
 class EpcisSettings:
     """The operator's EPCIS settings. If `binding` is true, captured events change custody;
-    otherwise they are only logged. `hosts` are the allowed webhook hosts, and `visibility` is the
-    default for who can decrypt captured events."""
+    otherwise they are only recordings. `hosts` are the allowed webhook hosts, and `visibility` is
+    the default for who can decrypt captured events."""
 
     binding: bool = True
     hosts: tuple[str, ...] = ()
@@ -51,7 +51,7 @@ class EpcisSettings:
     parties_file: Path | None = None
     """The JSON file with the names and addresses for shipment files."""
     affirms: bool = False
-    """Whether shipment files affirm the DSCSA transaction statement."""
+    """Whether shipment files include the statement of compliance that US law (DSCSA) requires."""
 
 
 DEFAULTS: Final = EpcisSettings()

@@ -35,7 +35,7 @@ RECORDS_MAX: Final = 5_000_000
 """The most records in one job, which needs 44 bytes of memory for each."""
 BATCH_PATIENTS_MAX: Final = 32
 BATCH_RECORDS: Final = 4_096
-"""A batch of patients, whose accesses are logged together, ends once it has this many records."""
+"""An export logs accesses for several patients at once. A batch is full at this many records."""
 RETRY_S: Final = 1.0
 _RECORD_ID: Final = re.compile(rb"/([0-9a-f]{64})")
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -48,7 +48,7 @@ def is_included(job: Job, permissions: Permissions, owner: bytes) -> bool:
 
 
 async def run_job(gateway: Gateway, job: Job) -> None:
-    """Fills the files of `job`, or sets its `failure`."""
+    """Selects the records for each file of an export job. On error, sets the job's `failure`."""
     try:
         await _Run(gateway, job).run()
     except FhirProblem as failure:
@@ -145,10 +145,9 @@ class _Run:
         return batch
 
     def _plans(self, permissions: Permissions, patient: bytes) -> list[tuple[ReadPlan, int]]:
-        """Returns a read plan and the current version number for each exportable record of
-        `patient`. The list is empty if no record has changed or become readable since the export's
-        `_since` time. Otherwise it has the unchanged records too, so that the Patient resource can
-        be found."""
+        """Returns (permitted read, current version number) for each exportable record of `patient`.
+        The list is empty if no record has changed or become readable since the export's `_since`
+        time. Otherwise it includes unchanged records, so that the Patient resource can be found."""
         if not is_included(self._job, permissions, patient):
             return []
         if permissions.widened_ms(patient) > self._since_ms:

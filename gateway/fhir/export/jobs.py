@@ -17,7 +17,7 @@ from node.clock import Clock
 LIFETIME_MS: Final = 24 * 3_600_000
 SWEEP_S: Final = 60.0
 _LINE: Final = struct.Struct("16sI24s")
-"""A record id, version and access id. Both ids start with the owner, which is stored only once."""
+"""An exported record's ID, version and access ID. Both IDs omit their prefix, the owner ID."""
 
 
 class File:
@@ -44,7 +44,7 @@ class Job:
     id: str
     requester: Requester
     key: bytes
-    """The key with which this service's ids are hashed."""
+    """The key that hashes ledger ids in the export. Each exporting service has its own."""
     url: str
     groups: tuple[str, ...]
     types: frozenset[str]
@@ -55,12 +55,12 @@ class Job:
     is_complete: bool = False
     failure: FhirProblem | None = None
     registered: set[bytes] = field(default_factory=set)
-    """The patients who are included whether or not they consent."""
+    """The organization's own patients, if requested. They are included even without consent."""
     patients: dict[bytes, bytes] = field(default_factory=dict)
-    """The Patient record that each pseudonym stands for in the files."""
+    """Maps each pseudonym to the ID of the Patient record that exported references point to."""
     files: dict[str, File] = field(default_factory=dict)
     omitted: dict[Issue, File] = field(default_factory=dict)
-    """The records that did not open, by cause."""
+    """The records left out of the export because they could not be decrypted, grouped by cause."""
     notices: list[Issue] = field(default_factory=list)
 
     def rank(self, named: bytes) -> str:

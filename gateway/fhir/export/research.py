@@ -20,9 +20,9 @@ from ledger.state import DecodedState
 _OURS: Final = "urn:medlock:"
 _HEX: Final = re.compile(r"([0-9a-fA-F]{32,})(?:/_history/[0-9]+)?")
 _BASE64: Final = re.compile(r"(?![0-9a-f]{64}\b)(?<![A-Za-z0-9.-])[A-Za-z0-9.-]{43,}")
-"""The ids of Consents, AuditEvents and Provenances, which also start with a pseudonym."""
+"""Matches base64 ids of Consents, AuditEvents and Provenances, which start with a pseudonym."""
 _PREFIX_MAX: Final = 16
-"""The most id-like characters that can directly precede an id, such as the `2F` in `%2F`."""
+"""How many leading characters to skip when looking for a ledger id, such as the `2F` in `%2F`."""
 
 
 def hashed(key: bytes, text: str) -> str:
@@ -39,8 +39,8 @@ class Pseudonymizer:
     owner: bytes
 
     def apply(self, value: Value) -> Value:
-        """Returns the JSON `value` with ledger ids hashed, and without Medlock's extensions or
-        copies of resources built from the ledger. Returns None if nothing is left."""
+        """Returns the JSON `value` with ledger ids hashed. Removes Medlock's extensions, and nested
+        resources that were generated from the ledger. Returns None if nothing is left."""
         if isinstance(value, str):
             return _HEX.sub(self._hex, _BASE64.sub(self._base64, value))
         if not isinstance(value, dict):
@@ -83,8 +83,8 @@ class Pseudonymizer:
         return self._replaced(found[1], starts) or found[0]
 
     def _replaced(self, text: str, starts: Iterable[bytes]) -> str | None:
-        """Returns a keyed hash to replace `text` if it encodes a ledger id, or else None. `starts`
-        has the byte strings that `text` may decode to. A ledger id begins with a known owner ID."""
+        """Returns a keyed hash to replace `text` if it contains a ledger id, or else None. `starts`
+        has decoded parts of `text`. A part that starts with a known owner ID counts as an id."""
         for named in (each[:OWNER_BYTES] for each in starts):
             if named == self.owner or queries.organization_of_owner(self.state, named):
                 return hashed(self.key, text)

@@ -1,7 +1,7 @@
 """Uploads and downloads of Binary (FHIR R4 §2.16), as a resource or as streamed raw bytes.
 
 Even a raw upload is sealed as the Binary's canonical JSON, built and parsed in bounded memory, so
-that `record get` and other gateways can read it like any other record.
+that the command line and other gateways can read it like any other record.
 """
 
 import asyncio

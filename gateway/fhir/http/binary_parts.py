@@ -88,7 +88,7 @@ class BinaryParts:
         yield opening + (await self._backend.in_thread(lambda: canonical(whole)))[1:]
 
     async def _data(self) -> AsyncIterator[bytes]:
-        """Yields the JSON-escaped base64 text of `data`, then parses the JSON fields after it."""
+        """Yields the Binary's data as JSON-escaped base64, then parses the JSON fields after it."""
         chunk = self._first_data
         if chunk is None:
             data = self._members.get("data")
