@@ -2,9 +2,9 @@
 
 Gossip goes to validators, and observers receive transactions in proposals. With at most
 `full_push_validators_max` validators, the node that receives a transaction from a client pushes it
-to them. With more, it announces the ID, and those that lack the transaction request it from one
-announcer at a time. A node forwards a transaction only to peers that are not connected to its
-source, so it crosses each connection once.
+to them. With more validators, that node announces the ID, and each validator that lacks the
+transaction requests it from one announcer at a time. A node forwards a transaction only to peers
+that are not connected to the node it came from, so that it crosses each connection once.
 
 Any of these messages can be dropped, so transactions that remain pending are offered again
 (`Reminders`). Repeated offers carry only IDs, because resending everything would keep an overloaded
@@ -69,8 +69,8 @@ class Gossip:
         held: Callable[[bytes], TransactionItem | None],
         arriving: Container[bytes],
     ) -> None:
-        """`held` looks up a pending transaction by ID. `arriving` contains the IDs that have been
-        received but not yet validated."""
+        """Creates the gossip state. `held` looks up a pending transaction by ID. `arriving`
+        contains the IDs that have been received but not yet validated."""
         self._limits = limits
         self._held = held
         self._arriving = arriving

@@ -72,7 +72,7 @@ def check_hello(raw: bytes, *, member: str, channel: str | None = None) -> Hello
         )
     if channel is not None and hello.channel != channel:
         raise InvalidMessage(
-            WRONG_CHANNEL, "handshake.channel", "the peer opened another channel than requested"
+            WRONG_CHANNEL, "handshake.channel", "the peer did not open the requested channel"
         )
     return hello
 

@@ -38,7 +38,8 @@ class Limits:
     handshakes_max: int = 128
     """The most concurrent inbound handshakes. The oldest is dropped for a new one."""
     certificate_overlap_s: float = 600.0
-    """How long a peer may keep using a certificate that it has replaced, so that it can restart."""
+    """How long a peer's replaced TLS certificate is still accepted, so that the peer can
+    restart."""
     close_s: float = 0.5
     tick_s: float = 0.5
     ping_s: float = 3.0

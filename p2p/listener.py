@@ -39,7 +39,7 @@ class Arrival:
 
 Serve = Callable[[], Awaitable[None]]
 Handshake = Callable[[Arrival], Awaitable[Serve | None]]
-"""A function that performs a peer handshake and returns the function that serves the connection."""
+"""Performs a handshake. Returns the function that serves the connection, or None if rejected."""
 
 
 class Listener:
@@ -177,7 +177,7 @@ class Listener:
 
 
 def abort(transport: asyncio.BaseTransport) -> None:
-    """Drops a connection without sending its buffered data. It may already be closed."""
+    """Drops a connection, which may already be closed, without sending its buffered data."""
     # In Debian 12's Python 3.11.2, aborting a TLS transport that was closed twice raises this.
     with suppress(AttributeError):
         # uvloop's transports do not subclass those of asyncio.

@@ -57,7 +57,7 @@ class _Peer:
     last_error: str | None = None
     hello: Hello | None = None
     former_certificate: bytes | None = None
-    """A replaced certificate, accepted until `former_until_s` or the first use of the new one."""
+    """The old TLS certificate, accepted until `former_until_s` or the first use of the new one."""
     former_until_s: float = 0.0
 
     def connections(self) -> Iterator[Connection]:
@@ -81,8 +81,8 @@ class Network:
         limits: Limits,
         events: NetworkEvents,
     ) -> None:
-        """`clock` returns monotonic seconds and `wall_ms` UTC milliseconds. `rng` provides the dial
-        jitter and the instance nonce."""
+        """Creates the peer network of member `me`. `clock` returns monotonic seconds, and `wall_ms`
+        UTC milliseconds. `rng` randomizes retry delays and the ID that reveals a restart."""
         self.me = me
         self._identity = identity
         self._clock = clock
@@ -445,7 +445,7 @@ class Network:
         serves the connection, or None if the handshake was rejected."""
         member = self._trusted.member_of(arrival.certificate_der)
         if member is None:
-            raise ConnectionRefusedError("the certificate does not belong to a member")
+            raise ConnectionRefusedError("the TLS certificate does not belong to a member")
         socket, channel = arrival.socket, arrival.channel
         try:
             hello = await self._read_hello(socket, member, channel)

@@ -49,9 +49,9 @@ class TrustedPeers:
         certificates: Mapping[str, bytes],
         former: Iterable[tuple[str, bytes]] = (),
     ) -> None:
-        """`certificates` maps the other members' IDs to their TLS certificates in DER format.
-        `former` has (member, certificate) pairs for certificates that were recently replaced and
-        are still accepted."""
+        """Creates the TLS contexts. `certificates` maps the other members' IDs to their TLS
+        certificates in DER format. `former` has (member, certificate) pairs for certificates that
+        were recently replaced and are still accepted."""
         self.server = _context(ssl.PROTOCOL_TLS_SERVER, identity)
         self.client = _context(ssl.PROTOCOL_TLS_CLIENT, identity)
         self.unusable: dict[str, str] = {}
@@ -70,8 +70,8 @@ class TrustedPeers:
                 self.unusable[member] = f"the certificate {error}"
 
     def _trust(self, der: bytes) -> str | None:
-        """Trusts a certificate for inbound and outbound TLS. Returns an error description on
-        failure."""
+        """Trusts the TLS certificate `der` for inbound and outbound connections. Returns None on
+        success, and otherwise the reason why the certificate is unusable."""
         try:
             check_transport_certificate(der, "transport_certificate")
             self.server.load_verify_locations(cadata=der)

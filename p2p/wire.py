@@ -121,7 +121,7 @@ class BlockRange(Record, frozen=True):
 
 
 class ReadIndexRequest(Record, frozen=True):
-    """Asks a validator which blocks may be committed. The response is a `ReadIndexResponse`."""
+    """Asks a validator for the highest possibly committed height (see `ReadIndexResponse`)."""
 
     round: Unsigned
 

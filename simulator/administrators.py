@@ -25,7 +25,7 @@ RETRY_S: Final = 3.0
 """How long an administrator waits for a receipt before submitting a transaction again."""
 
 Attempts = dict[str, tuple[float, Submission]]
-"""The time and transaction of each member's latest attempt to open a proposal, vote or announce."""
+"""Maps each member to the virtual time and the transaction of its latest governance action."""
 
 
 class Administrators:

@@ -34,7 +34,7 @@ class Violation(Exception):  # noqa: N818 - named for the condition
 class ValidatorHistory:
     """The validator set at each height, taken from the first honest machine to commit the block.
 
-    Invariant S3 checks that all other machines agree.
+    A separate invariant (S3) checks that all other machines agree.
     """
 
     def __init__(self, genesis: Genesis) -> None:
@@ -89,8 +89,8 @@ class ParameterHistory:
     """The parameters and rules version at each height, taken from the first honest node to commit
     each block.
 
-    This class computes the height at which new rules apply by itself, so that it can check the
-    ledger's logic.
+    To check the ledger's logic, this class independently computes the height at which new rules
+    apply.
     """
 
     def __init__(self, genesis: Genesis) -> None:
@@ -189,8 +189,8 @@ class Cluster:
         return EPOCH_MS + (self.loop.now_us + self.loop.skipped_us) // 1_000
 
     def signing_ms(self, *nodes: str) -> int:
-        """Returns the time, in Unix milliseconds, from which a client of `nodes` calculates a
-        transaction's expiry: the virtual time, or the timestamp of those nodes' latest block if
+        """Returns the time, in Unix milliseconds, from which a client of the given nodes calculates
+        a transaction's expiry: the virtual time, or the timestamp of those nodes' latest block if
         that is later (ADR 0034)."""
         processes = [self.machines[name].process for name in nodes]
         tips = [process.store.tip() for process in processes if process is not None]

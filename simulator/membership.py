@@ -17,12 +17,12 @@ from simulator.consortium import announce_action
 
 ChangeKind = Literal["announce", "rotate", "admit", "remove"]
 PENDING_MAX: Final = 3
-"""The most membership changes pending at a time. Three can already yield eight validator sets."""
+"""The most membership changes pending at a time. Each can double the possible validator sets."""
 
 _WEIGHTED: Final[tuple[ChangeKind, ...]] = (
     "announce", "announce", "announce", "admit", "admit", "admit", "remove", "rotate",
 )  # fmt: skip
-"""The kinds of membership change to draw from. Admissions are repeated, to make them likelier."""
+"""The kinds of membership change to draw from. A kind is repeated to make it more likely."""
 
 
 @dataclass(slots=True, eq=False)
@@ -152,9 +152,9 @@ class Membership:
                 return change.member not in self._cluster.validators.current.members
 
     def _announce(self, change: Change) -> None:
-        """Submits the transaction that registers the member's node and key. A validator includes a
-        readiness statement from its node. Any other member's node may not be connected yet, so that
-        member only proves that it owns the key."""
+        """Submits the transaction that registers a member's node and consensus key. For a
+        validator, it includes a readiness statement from the node. A non-validator's node may not
+        be connected yet, so the transaction then proves only that the member has the key."""
         member = change.member
         if member in self._cluster.validators.current.members:
             ready = self._administrators.readiness({member: change.key})

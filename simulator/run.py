@@ -239,7 +239,7 @@ def _is_enough(simulation: Simulation, core: list[str], later: list[frozenset[st
 
 def require_liveness(simulation: Simulation, core: list[str], views: DecisionViews) -> None:
     """Checks that the quorum of recovered nodes in `core` reaches one tip, and commits a
-    transaction within f+2 view changes."""
+    transaction within f+2 view changes. `views` records the view in which each block commits."""
     require(
         simulation,
         lambda: len({simulation.height(name) for name in core}) == 1,
@@ -307,7 +307,7 @@ def _require_pending_commits(simulation: Simulation, core: list[str]) -> None:
 def _submit_and_wait(simulation: Simulation, core: list[str]) -> Submission:
     """Submits a transaction and waits until all `core` nodes commit it, or it fails or expires.
 
-    It can expire if a block from a time when the clocks were an hour fast commits first.
+    It can expire if an earlier block, proposed while the clocks were an hour fast, commits first.
     """
     submission = simulation.submit(core[0])
     end_ms = simulation.signing_ms(core[0]) + VALID_MS

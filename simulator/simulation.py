@@ -122,7 +122,7 @@ class Simulation(Cluster):
         adversary.attach(self, machine, self.streams[f"byzantine/{name}"])
 
     def runs_during_healing(self, name: str) -> bool:
-        """Returns whether machine `name` is Byzantine and keeps attacking after healing starts."""
+        """Returns whether machine `name` is Byzantine and keeps attacking once faults end."""
         adversary = self._adversaries.get(name)
         return adversary is not None and adversary.runs_during_healing
 
@@ -238,7 +238,8 @@ class Simulation(Cluster):
     def crash_after(
         self, name: str, effects: int, kind: str | None = None, loss: Loss = "torn"
     ) -> None:
-        """Cuts a machine's power after `effects` more sends, writes, syncs or worker jobs."""
+        """Cuts a machine's power after `effects` more sends, writes, syncs or worker jobs. If
+        `kind` is given (`send`, `write`, `sync` or `work`), only operations of that kind count."""
         process = self.machines[name].process
         assert process is not None, f"{name} is down"
         self._loss[name] = loss

@@ -38,14 +38,14 @@ from storage.pending import NOBODY, PendingAttachment, PendingAttachments
 from storage.protocols import Disk, DiskFile, KeyValues, Position
 
 PENDING_BYTES_MAX_DEFAULT: Final = 4 << 30
-"""The default quota for uncommitted attachments. One member's share fits the largest one."""
+"""The default quota for uncommitted attachments. A member's share fits any single attachment."""
 UNSYNCED_BYTES_MAX: Final = 64 << 20
 """The attachment store syncs by itself once this many bytes are unsynced."""
 INDEX_CACHE_BYTES: Final = 8 << 20
 INDEX_BUFFER_BYTES: Final = 8 << 20
 """The size of the attachment index's write buffer. It is small, as the entries are tiny."""
 ERASED_BATCH_MAX: Final = 128
-"""How many attachments are erased at a time, because the store is locked for part of that."""
+"""The most attachments erased in one batch, which limits how long the store stays locked."""
 _ERASED: Final = b""
 """The index value that marks an attachment as permanently erased."""
 
@@ -246,7 +246,7 @@ class AttachmentStore:
     ) -> set[bytes]:
         """Stores (hash, content) pairs without syncing, and returns the hashes that were new.
 
-        `owners` maps each hash to the account whose quota it uses. The caller must have verified
+        `owners` maps each hash to the uploader whose quota it uses. The caller must have verified
         the hashes. Raises `AttachmentErased` or `QuotaExceeded` without storing anything.
         """
         owners = owners or {}
@@ -330,8 +330,8 @@ class AttachmentStore:
         hashes of those that are now awaited.
 
         `remote` has the sizes, by hash, of attachments that this node fetches only on demand, and
-        so does not await. If `block` is given, it becomes the store's `position` and the write is
-        not synced: after a crash, the caller repeats the blocks after `position`.
+        so does not await. If `block` is given, it is recorded as the last block processed, and the
+        write is not synced. After a crash, the caller must repeat this call for all later blocks.
         """
         with self.lock:
             named = dict.fromkeys(hashes)
@@ -356,8 +356,7 @@ class AttachmentStore:
             self._claimed.update(hashes)
 
     def release_claims(self) -> None:
-        """Makes the attachments of proposed blocks expire and count toward the storage quota
-        again."""
+        """Ends the exemption of proposed blocks' attachments from expiry and the quota."""
         with self.lock:
             self._claimed.clear()
 
@@ -370,8 +369,8 @@ class AttachmentStore:
         self.finish_erasures()
 
     def expired(self, before_ms: int, named: Container[bytes]) -> list[bytes]:
-        """Returns the hashes of the uncommitted attachments that arrived before `before_ms` and are
-        not in `named`."""
+        """Returns the hashes of the uncommitted attachments that arrived before `before_ms`, except
+        those in `named`, which the caller still needs."""
         with self.lock:
             old = (each.hash for each in self._pending if each.arrived_ms < before_ms)
             return [each for each in old if each not in named]
@@ -417,14 +416,14 @@ class AttachmentStore:
 
     def mark_erased(self, hashes: Iterable[bytes]) -> None:
         """Durably prevents attachments from ever being read or stored, even if they are not here
-        yet. `finish_erasures`, or else the next `open`, overwrites them."""
+        yet. Their content is overwritten later, by `finish_erasures` or when the store reopens."""
         with self.lock:
             self._check_usable()
             fresh = [each for each in dict.fromkeys(hashes) if not self.erased(each)]
             self._unlist(fresh, marker=_ERASED)
 
     def finish_erasures(self) -> None:
-        """Returns once the store holds no content that is marked as erased or was dropped."""
+        """Overwrites all erased or deleted content that is still on disk, then returns."""
         with self._erasing:
             with self.lock:
                 begun = [
@@ -455,7 +454,7 @@ class AttachmentStore:
 
     def movable(self) -> list[bytes]:
         """Returns the hashes of the large committed attachments on the local disk, which can be
-        moved to the object store. Unlike `is_movable`, this takes no lock."""
+        moved to the object store. This takes no lock, so confirm each hash with `is_movable`."""
         return self._pending.others(map(bytes.fromhex, self._disk.names(self._files.large)))
 
     def is_movable(self, digest: bytes) -> bool:
@@ -706,8 +705,8 @@ class AttachmentStore:
                 del self._packs[number]
 
     def _unreadable(self, digest: bytes, location: Location) -> Exception:
-        """Returns the error for a hash mismatch. Corrupt content is deleted and, if it was
-        committed, listed as missing so that it is fetched again."""
+        """Returns the error to raise when content read from `location` does not match `digest`.
+        Corrupt content is deleted and, if it was committed, becomes awaited again."""
         with self.lock:
             try:
                 if self._location(digest) != location:
@@ -783,7 +782,7 @@ class AttachmentWriter:
         reserved: tuple[bytes, int],
     ) -> None:
         """Initializes the writer. Callers use `AttachmentStore.writer` instead. `reserved` is the
-        account and the number of bytes charged to the storage quota."""
+        ID of the uploader whose quota was charged, and the number of bytes charged."""
         self._store = store
         self._digest = digest
         self._size = size

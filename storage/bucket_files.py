@@ -25,9 +25,9 @@ from storage.errors import StoreDamaged
 from storage.protocols import Disk, DiskFile
 
 CYCLE_CHANGES: Final = 1 << 17
-"""The fewest state changes over which one bucket file is written. A large state takes more."""
+"""The work of writing a bucket file is spread over at least this many state changes."""
 SYNC_BYTES: Final = 4 << 20
-"""A bucket file is synced after this many new bytes, so that no block waits for all of it."""
+"""A bucket file is synced after this many new bytes, so that no block waits for a long sync."""
 _MAGIC: Final = b"MLBUCK\0\1"
 """The signature at the start of a bucket file. Its last byte is the format version."""
 _ROW_BYTES: Final = 8
@@ -140,15 +140,15 @@ class BucketFolder:
     deleted together with their database."""
 
     def __init__(self, disk: Disk, directory: Path, *, cycle_changes: int = CYCLE_CHANGES) -> None:
-        """A new bucket file is written a little with each block. `cycle_changes` is the minimum
-        number of state changes over which that work is spread."""
+        """Manages the bucket files in `directory`. A new one is written a little with each block,
+        and that work is spread over at least `cycle_changes` state changes."""
         self.cycle_changes = cycle_changes
         self._disk = disk
         self._directory = directory
 
     def create(self, named: int) -> BucketFile:
-        """Creates the bucket file that follows the one in use, whose number is `named` (0 for
-        none). Deletes all other bucket files, which are obsolete or were left by crashes."""
+        """Creates the next bucket file. `named` is the number of the file in use (0 for none).
+        Deletes all other bucket files, which are obsolete or were left by crashes."""
         self._disk.make_directory(self._directory)
         keep = self._path(named).name
         for name in self._disk.names(self._directory):
@@ -179,7 +179,7 @@ class BucketFolder:
         return found
 
     def save_digests(self, raw: bytes) -> None:
-        """Replaces the saved bucket digests. They need no sync, because a start verifies them."""
+        """Replaces the saved bucket hashes, without a sync because they are verified at startup."""
         self._disk.remove(self._directory / _DIGESTS)
         with closing(self._disk.open(self._directory / _DIGESTS, create=True)) as file:
             file.write_at(0, raw)

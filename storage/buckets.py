@@ -5,7 +5,7 @@ make transactions more expensive as the chain grows, and LevelDB would rewrite t
 compaction. So a bucket's content is spread over three places, which `after` combines:
 
     the current file    all buckets as of some past height (`storage.bucket_files`); immutable
-    the journal         each block's changed pairs, written in the block's own batch
+    the journal         each block's state changes, written in the block's own batch
     the next file       written a little with each block; it covers the journal up to the height
                         at which it was started (`_covered`)
 
@@ -15,7 +15,7 @@ Invariant: replaying the journal over the current file gives the state at the ti
 idempotent, so a file may contain more than it covers, but never less.
 
 For each block, `step` appends buckets to the next file and syncs it if it is complete. The store
-then writes one batch with the block's pairs and, if the file is complete, its number and the
+then writes one batch with the block's changes and, if the file is complete, its number and the
 deletion of the journal that it covers. Finally, `apply` updates memory. A crash before the batch
 leaves the previous block and possibly an unreferenced file, which is deleted later. A crash after
 it leaves the new block and the file that the batch refers to.
@@ -38,8 +38,8 @@ from storage.protocols import KeyValueReader
 RUN_BUCKETS: Final = 1_024
 """How many buckets are read or written in one operation."""
 ENTRIES_PER_CHANGE: Final = 32
-"""How many stored pairs are copied to the next bucket file for each state change, at most. A large
-state takes more changes to rewrite, so the cost of a change does not grow with the state."""
+"""The most state entries that are copied to the next bucket file for each state change. This limit
+bounds the cost of a change; a larger state just takes longer to rewrite."""
 _JOURNAL_CYCLES_MAX: Final = 3
 _REPEATED_BYTES: Final = 32 * PAIR_BYTES
 """Once a bucket's unwritten changes exceed this size, only the latest for each key is kept."""
@@ -112,8 +112,8 @@ class Buckets:
         return _FINGERPRINT.pack(height, 0 if self._file is None else self._file.number, checks)
 
     def changed_since(self, fingerprint: bytes) -> Iterator[tuple[int, bytes]] | None:
-        """Returns (index, bucket) for the buckets that have changed since `fingerprint` was taken,
-        or None if the journal no longer shows which ones those are."""
+        """Returns (index, bucket) for the buckets that have changed since the `fingerprint` method
+        returned this value, or None if the journal no longer shows which ones those are."""
         height = int.from_bytes(fingerprint[:8], "big")
         if fingerprint != self.fingerprint(height):
             return None
@@ -144,7 +144,7 @@ class Buckets:
 
     def all(self) -> Iterator[tuple[int, bytes]]:
         """Yields (index, bucket) for each non-empty bucket of the state tree. Use it only at
-        startup, before `step` is first called."""
+        startup, before any new block is stored."""
         if self._file is None:
             yield from ((index, bucket) for index in self._pending if (bucket := self.get(index)))
             return
@@ -159,7 +159,7 @@ class Buckets:
     def step(self, height: int, changes: Mapping[int, Pairs]) -> Step:
         """Writes part of the next bucket file and returns the database writes for block `height`.
 
-        Readers see `changes` only after `apply`, so this can be retried after an `OSError`.
+        This does not make `changes` visible to readers, so it can be retried after an `OSError`.
         """
         journal = b"".join(changes.values())
         # `height - 1`: the file will not contain this block's changes, so its journal must stay.

@@ -88,8 +88,8 @@ class _UnchangedFile(RealFile):
 
 
 class UnchangedDisk(RealDisk):
-    """Reads the real file system and discards every change, so that a check can open a store in
-    place although opening it makes repairs."""
+    """Reads the real file system but discards every change. Opening a store normally repairs it;
+    with this disk, a check can open the store without modifying it."""
 
     make_directory = replace = remove = sync_directory = _ignore
 

@@ -54,7 +54,7 @@ class AttachmentDamaged(Exception):  # noqa: N818 - reads better without the suf
 
 
 class QuotaExceeded(Exception):  # noqa: N818 - reads better without the suffix
-    """The quota for uncommitted attachments, or this owner's share of it, is used up."""
+    """The quota for uncommitted attachments, or the uploader's share of it, is used up."""
 
 
 class ObjectStoreProblem(AttachmentMissing):

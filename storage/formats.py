@@ -13,8 +13,8 @@ from storage.protocols import KeyValues
 
 
 class Conversion(NamedTuple):
-    """An upgrade of the store's format that runs once `rules_version` is active. `batches` yields
-    its writes. It runs again after a crash, so it must handle a partly converted store."""
+    """An upgrade of the store's format that runs when `rules_version` is active. `batches` yields
+    the writes, and must handle a partly converted store because a crash restarts the upgrade."""
 
     rules_version: int
     batches: Callable[[KeyValues], Iterable[Sequence[tuple[bytes, bytes | None]]]]

@@ -79,7 +79,8 @@ def open_store(
 ) -> LedgerStore:
     """Opens and checks a store for the network `genesis_hash`. Raises `StoreProblem` on failure.
 
-    Without `use_digests`, every bucket of the state tree is read and hashed.
+    `blocks` is the number of recent headers to check. With `use_digests`, the saved hashes of the
+    state tree's buckets are reused; otherwise, every bucket is read and hashed.
     """
     pairs = LevelKeyValues.open(directory, compression, cache_bytes)
     try:
@@ -106,7 +107,7 @@ def open_over(
     cycle_changes: int = CYCLE_CHANGES,
     use_digests: bool = False,
 ) -> LedgerStore:
-    """Opens and checks a ledger store on a key-value database that is already open."""
+    """Works like `open_store`, but on the key-value database `pairs`, which is already open."""
     try:
         mark = HighWaterMark(disk, mark_path(directory))
         folder = BucketFolder(disk, directory, cycle_changes=cycle_changes)

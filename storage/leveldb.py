@@ -90,8 +90,8 @@ class LevelKeyValues:
 
     @staticmethod
     def open_unchanged(path: Path, scratch: Path) -> "LevelKeyValues":
-        """Opens the database in `path` through links in the empty directory `scratch`, which
-        receives everything that LevelDB writes. Raises as `open` does."""
+        """Opens the database in `path` without changing it. Its files are linked or copied into the
+        empty directory `scratch`, where LevelDB then writes. Raises the same errors as `open`."""
         if not (path / "CURRENT").exists():
             return LevelKeyValues.open(path)  # This raises the usual error for a missing database.
         listings = [path / "CURRENT", *path.glob("MANIFEST-*")]
@@ -126,9 +126,9 @@ class LevelKeyValues:
             raise _os_error(error) from error
 
     def _sync_full_log(self) -> None:
-        """Syncs LevelDB's log file if it is full. LevelDB starts the next one without a sync, so a
-        power loss could keep later batches and lose earlier ones. An empty batch triggers that
-        switch before any data can follow, and then does not grow the old file."""
+        """Syncs LevelDB's log file if it is full. LevelDB starts the next file without syncing the
+        old one, so a power loss could keep later batches and lose earlier ones. This method writes
+        an empty batch to trigger the switch; if the old file does not grow, it was full."""
         size = os.fstat(self._log.fileno()).st_size
         self._database.write_batch().write()
         if os.fstat(self._log.fileno()).st_size == size:

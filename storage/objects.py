@@ -24,7 +24,7 @@ TIMEOUT_S: Final = 8.0
 """How long the object store may take for a request, in addition to the time for its content."""
 BYTES_PER_S_MIN: Final = 1 << 20
 MARKER: Final = "medlock-owner"
-"""The object that names the one node that may use the prefix."""
+"""The name of the S3 object that records which node may store attachments under its prefix."""
 _PROBE: Final = "medlock-probe"
 _DENIED: Final = {"AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "NoSuchBucket"}
 _ABSENT: Final = {
@@ -42,8 +42,8 @@ class ObjectStore:
     """The objects below `url`, which has the form https://HOST/BUCKET/PREFIX. It is thread-safe."""
 
     def __init__(self, url: str, access_key: str, secret_key: str, owner: str) -> None:
-        """`owner` is this node's name in the marker object, which records the one node that may use
-        the S3 prefix. The object store is not contacted yet."""
+        """Creates the client without contacting the object store. `owner` is this node's name in
+        the marker object, which records the one node that may use the S3 prefix."""
         self.url, parts = url, urlsplit(url)
         self._bucket, _, self._prefix = f"{parts.path[1:]}/".partition("/")
         self._owner = owner.encode()
@@ -73,7 +73,7 @@ class ObjectStore:
             raise
         self.is_usable = owner == self._owner
         if not owner:
-            raise ObjectStoreProblem("objects.left", f"the prefix has no object {MARKER}")
+            raise ObjectStoreProblem("objects.left", f"the S3 prefix has no {MARKER} object")
         if owner != self._owner:
             raise ObjectStoreProblem("objects.taken", "another node uses the prefix")
 

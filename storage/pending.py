@@ -73,8 +73,8 @@ class PendingAttachments:
         return list(filterfalse(self._entries.__contains__, hashes))
 
     def add(self, arrived: Iterable[tuple[bytes, int, int, bytes]]) -> None:
-        """Tracks uncommitted attachments, given as (hash, size, arrival time, owner), in memory
-        only."""
+        """Tracks uncommitted attachments in memory only. Each is given as (hash, size, arrival time
+        in ms, ID of the uploader whose quota it uses)."""
         sizes: dict[bytes, int] = {}
         for digest, size, arrived_ms, owner in arrived:
             self._entries[digest] = _ARRIVAL.pack(digest, size, arrived_ms, owner)
@@ -99,7 +99,7 @@ class PendingAttachments:
         return gone
 
     def check(self, more: Mapping[bytes, int]) -> None:
-        """Raises `QuotaExceeded` unless the quota has room for `more`, a map of owner to bytes."""
+        """Raises `QuotaExceeded` unless the quota has room for `more`, the bytes by uploader."""
         taken: list[tuple[bytes, int]] = []
         try:
             for owner, size in more.items():
@@ -115,8 +115,7 @@ class PendingAttachments:
                 self.release(owner, size)
 
     def reserve(self, owner: bytes, size: int) -> None:
-        """Charges `size` bytes to the storage quota of `owner`. The caller must have called
-        `check`."""
+        """Charges `size` bytes to the quota of uploader `owner`, without checking for room."""
         self.budget.take(_path(owner), size)
 
     def release(self, owner: bytes, size: int) -> None:
@@ -126,8 +125,8 @@ class PendingAttachments:
     def arrivals(self, hashes: Iterable[bytes]) -> Changes:
         """Returns the database writes that record these attachments as uncommitted.
 
-        The writes may list all uncommitted attachments again, so the content of every one must be
-        synced before they are applied.
+        The writes may compact the log and so list every uncommitted attachment again. Sync the
+        content of all uncommitted attachments before applying the writes.
         """
         changes: Changes = []
         if len(self._keys) > LOG_KEYS_MAX + 2 * (len(self._entries) // KEY_ENTRIES_MAX):

@@ -136,8 +136,8 @@ class Store(Protocol):
         time, so that `is_recent` rarely needs the disk. This reads each of their IDs once."""
 
     def is_recent(self, transaction_id: bytes) -> bool:
-        """Returns whether a transaction was committed recently. The result may be False for one
-        that is older than the window passed to `remember_recent`."""
+        """Returns whether a transaction was committed within the period that `remember_recent`
+        configures. For an older transaction, the result may be either True or False."""
 
     def transaction_ids(self, height: int) -> list[bytes]:
         """Returns the IDs of a block's transactions in order; empty for an unknown block."""
@@ -164,7 +164,7 @@ class Store(Protocol):
         """Returns the value of `key` at the tip, or its absence, with a proof."""
 
     def state_entries(self) -> int:
-        """Returns the approximate number of state entries. Recent ones are not counted."""
+        """Returns the approximate number of state entries, which may omit recently added ones."""
 
     def save_digests(self) -> None:
         """Saves the digests of the state tree's buckets, so that the next start need not compute

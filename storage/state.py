@@ -28,13 +28,11 @@ _CHILDREN: Final = [
 
 Digests = list[tuple[int, bytes]]
 Nodes = dict[int, bytearray]
-"""The inner nodes of one level of the state tree, by index. Each is a prefix byte followed by its
-children's digests. Nodes are replaced, never modified."""
+"""The inner nodes of one level of the state tree, by index. Each is a byte that marks it as an
+inner node, followed by its children's digests. Nodes are replaced, never modified."""
 
 
 class BucketReader(Protocol):
-    """The source of a tree's buckets."""
-
     def after(self, index: int, changes: Pairs) -> bytes:
         """Returns the bucket at `index` with `changes` applied."""
 
@@ -93,9 +91,9 @@ class StateTree:
         return list(self._levels[0].values()) if self._levels else []
 
     def load_nodes(self, raw: bytes) -> None:
-        """Fills an empty state tree from `raw`, a saved concatenation of `lowest_nodes`, so that no
-        bucket has to be hashed. Ignores `raw` if it has the wrong size. The caller must verify the
-        resulting root."""
+        """Fills an empty state tree from `raw`, the concatenated nodes of its lowest inner level,
+        so that no bucket has to be hashed. Ignores `raw` if it has the wrong size. The caller must
+        verify the resulting root."""
         size = _CHILDREN[-1].stop
         if not self._levels or len(raw) != size * len(self._levels[0]):
             return

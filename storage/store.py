@@ -70,8 +70,7 @@ class RecentIds:
             page[position >> 3] |= 1 << (position & 7)
 
     def may_contain(self, identifier: bytes) -> bool:
-        """Returns False only if the transaction was certainly not committed in the last
-        `window_ms`."""
+        """Returns False only if the transaction is certainly not among those recently committed."""
         position = int.from_bytes(identifier[:8], "big") >> self._shift
         number, position = position >> _PAGE_BITS, position & _IN_PAGE
         bit, position = 1 << (position & 7), position >> 3
@@ -86,7 +85,7 @@ BITS_MAX: Final = 25
 """The largest size of the bitmap that tracks which state keys exist: 2^25 bits, or 4 MiB. Its
 false-positive rate is 1 in 30 at a million keys and 1 in 4 at ten million."""
 KNOWN_KEYS_MAX: Final = 1 << 24
-"""Above this many state entries, the bitmap would be nearly full, so a start does not fill it."""
+"""Above this many state entries, the bitmap of existing keys is too full to be worth building."""
 _BITS_PER_BUCKET: Final = 9
 """The bitmap that tracks which state keys exist has 2^9 bits for each bucket of the state tree, so
 that a small state gets a small bitmap."""
@@ -94,8 +93,8 @@ _PREFIX: Final = Struct(">I")
 """Extracts the first four bytes of a state key's hash, which select the key's bit in the bitmap
 that tracks which keys exist."""
 _PAIR: Final = Struct(f">I{PAIR_BYTES - _PREFIX.size}x")
-"""Extracts the first four bytes of a state key's hash from a (key hash, value hash) pair. They
-select the key's bit in the bitmap that tracks which keys exist."""
+"""Reads a (key hash, value hash) pair, and extracts the first four bytes of the key hash. Those
+bytes select the key's bit in the bitmap that tracks which state keys exist."""
 
 
 class KnownKeys:
@@ -111,7 +110,7 @@ class KnownKeys:
         return KnownKeys(min(BITS_MAX, buckets.bit_length() - 1 + _BITS_PER_BUCKET))
 
     def assume_all(self) -> None:
-        """Makes the filter report that any key may exist."""
+        """Makes `may_contain` return True for every state key."""
         self._map = bytearray(b"\xff") * len(self._map)
 
     def add(self, pairs: bytes) -> None:
@@ -184,8 +183,8 @@ class LedgerStore(BlockReader):
         mark: HighWaterMark | None = None,
         folder: BucketFolder | None = None,
     ) -> "LedgerStore":
-        """Creates a store without blocks. `buckets` is a genesis parameter, and `folder` may be
-        None only for an in-memory store."""
+        """Creates a store without blocks in the database `pairs`. `buckets`, a genesis parameter,
+        is the number of state tree buckets. `folder` may be None only for an in-memory store."""
         tree = StateTree(buckets)
         if pairs.get(keyspace.FORMAT) is not None:
             raise StoreExists("store.exists", "the store already exists")
@@ -206,8 +205,8 @@ class LedgerStore(BlockReader):
         folder: BucketFolder | None = None,
         digests: bytes = b"",
     ) -> "LedgerStore":
-        """Opens a store and rebuilds the state tree, starting from the saved `digests` if they are
-        usable. `storage.integrity` checks the result."""
+        """Opens a store and rebuilds the state tree, reusing the saved bucket hashes in `digests`
+        if they are usable. `storage.integrity` checks the result."""
         version = pairs.get(keyspace.FORMAT)
         buckets = pairs.get(keyspace.BUCKETS)
         if version is None or buckets is None:

@@ -2,7 +2,7 @@
 
 The store is built next to its final directory, and is renamed once its state matches the last
 block. Each block is one batch, so an interrupted build continues after its last block. The state is
-written from scratch each time, because the source has moved on in the meantime.
+written from scratch each time, because the node that supplies it has committed more blocks since.
 """
 
 import shutil
@@ -28,10 +28,10 @@ from storage.protocols import Store
 from storage.state import StateTree
 
 PARTS: Final = 256
-"""The number of temporary files through which the state's digests are sorted."""
+"""The number of temporary files used to sort the hashes of an imported state into buckets."""
 SKEW_BYTES_MAX: Final = 64 << 20
-"""How far one temporary file can exceed twice the average. Hashes are uniform, so a larger one has
-keys that were chosen to exhaust the memory that sorts it."""
+"""How far a temporary file of key hashes may exceed twice the average size. Hashes are uniform, so
+a larger file means that an attacker chose keys to exhaust memory during sorting."""
 _DELETIONS_MAX: Final = 10_000
 
 
@@ -41,8 +41,8 @@ class UnfinishedStore(BlockReader):
     def __init__(
         self, target: Path, buckets: int, begin: Callable[[Store], None], compression: Compression
     ) -> None:
-        """Opens the unfinished store for the directory `target`. If there is no intact one, creates
-        one and calls `begin` to write its genesis block."""
+        """Opens the partly built store that will become the directory `target`. If it is missing or
+        damaged, creates a new one and calls `begin` to write its genesis block."""
         self.path = target.with_name(f"{target.name}.part")
         self._target, self._buckets = target, buckets
         try:

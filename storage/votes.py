@@ -2,15 +2,15 @@
 docs/consensus.md, ADR 0052). Records and blocks are opaque bytes here. Its directory contains:
 
     slot-0, slot-1     alternating snapshots, each with a sequence number, the record and all blocks
-    log                the entries since the newer snapshot, with one copy of each in either half
+    log                the entries since the newer snapshot, stored twice: once in each half
     mark               the highest sequence number ever acknowledged
     override-NNNNNN    an operator's acceptance of a loss, kept permanently
-    contradicted       exists if a vote is known that the record lacks
+    contradicted       exists if the record lacks a vote signed with this node's key
     forgotten          exists if an operator has said that the directory is an old copy
 
 `save` appends an entry and syncs once. The log has a fixed size, so that sync writes no metadata.
 If the entry does not fit, `save` writes a snapshot instead, syncs the mark and starts the log over.
-An entry's checksum covers the checksum before it, so leftovers of earlier rounds are never read.
+An entry's checksum covers the checksum before it, so entries from before a snapshot are ignored.
 
 An entry counts if either copy is intact. If neither is, a crash interrupted its `save`, and nothing
 that depends on it was sent. The mark follows each entry, but is synced only by `flush`. It is never
@@ -40,19 +40,19 @@ from storage.protocols import Disk, DiskFile
 
 RECORD_BYTES_MAX: Final = 64 << 20
 HALF_BYTES: Final = 1 << 20
-"""The size of each half of the log. It is part of the file format."""
+"""The size of each of the two copies of the vote log. It is part of the file format."""
 BLOCKS_MAX: Final = 1_024
 _PAGE_BYTES: Final = 4_096
-"""Each entry starts on a new page, so that a torn write cannot damage the entry before it."""
+"""Each vote log entry starts on a new page, so that a torn write cannot damage earlier ones."""
 _HASH_BYTES: Final = 32
 _HEAD_BYTES: Final = _HASH_BYTES + 4
-"""The size of an entry's checksum and length, which precede it."""
+"""The size of the checksum and length that precede each entry in the vote log."""
 _SLOTS: Final = ("slot-0", "slot-1")
 _LOG: Final = "log"
 _MARK: Final = "mark"
 _OVERRIDE: Final = "override-"
 _MARKERS: Final[tuple["Condition", ...]] = ("forgotten", "contradicted")
-"""The conditions that are recorded by an empty file of the same name."""
+"""The reasons to distrust the vote record that are each stored as an empty file of that name."""
 _UNFINISHED: Final = ".new"
 OVERRIDE_BYTES_MAX: Final = 4_096
 
@@ -61,11 +61,11 @@ Condition = Literal["ok", "missing", "behind", "corrupt", "contradicted", "forgo
 
 
 class StoredVotes(NamedTuple):
-    """The result of `load`. `record` is None if none was saved or `condition` is not `ok`.
+    """What the vote store has on disk. `record` is None if none was saved or it is untrusted.
 
-    `missing`: there is no vote store. `behind`: the newest readable record is older than an
-    acknowledged one. `corrupt`: a file is unreadable or has been cut short. `contradicted`: a
-    vote signed with this node's key is not in the record. `forgotten`: see `VoteStore.forget`.
+    `condition` is `ok`, `missing` (there is no store), `behind` (the newest record was lost),
+    `corrupt` (a file is unreadable or truncated), `contradicted` (the record lacks a vote signed
+    with this node's key) or `forgotten` (an operator reported that it may be an old copy).
     """
 
     record: bytes | None
@@ -128,7 +128,7 @@ class VoteStore:
         self._disk.sync_directory(self.directory.parent)
 
     def load(self) -> StoredVotes:
-        """Reads the vote record. If its condition is not `ok`, call `renew` before `save`."""
+        """Reads the vote record. If it is lost or untrusted, call `renew` before saving again."""
         stored = self._load()
         for marker in _MARKERS:
             if self._disk.exists(self.directory / marker):
@@ -184,11 +184,11 @@ class VoteStore:
         return self.condition != "ok"
 
     def distrust(self) -> None:
-        """Durably marks the record as untrusted, as it lacks a vote signed with this node's key."""
+        """Durably marks the vote record as untrusted, as it lacks a vote that this node signed."""
         self._give_up("contradicted")
 
     def forget(self) -> None:
-        """Durably marks the record as lost, because it may be an old copy."""
+        """Durably marks the vote record as lost, because it may be an old copy."""
         self._disk.make_directory(self.directory)
         self._give_up("forgotten")
 
@@ -227,8 +227,8 @@ class VoteStore:
     def accept_loss(self, note: bytes) -> None:
         """Records an operator's decision to vote despite a lost vote record, and resets the store.
 
-        `note` is kept permanently and covers only this loss. If a crash comes before the reset, the
-        operator must repeat the override.
+        `note` documents the decision and is kept permanently, but does not apply to later losses.
+        If the node crashes before the reset, the operator must repeat the decision.
         """
         assert self.lost, "an intact vote record must never be discarded"
         assert len(note) <= OVERRIDE_BYTES_MAX

@@ -59,7 +59,7 @@ def plan_members(validators: int) -> tuple[PlannedMember, ...]:
 
 
 def free_ports(count: int, below: Callable[[int], int] = secrets.randbelow) -> list[int]:
-    """Returns `count` distinct random loopback ports that are currently free."""
+    """Returns `count` distinct free loopback ports. `below(n)` draws a random number under n."""
     held: list[socket.socket] = []
     try:
         for _ in range(PORT_TRIES_MAX):

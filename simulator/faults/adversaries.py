@@ -138,8 +138,8 @@ class WrongRoots(Adversary):
 
 
 class InvalidBlocks(Adversary):
-    """An adversary that proposes blocks with duplicates, a wrong timestamp or undecodable
-    content."""
+    """An adversary that proposes blocks with duplicate transactions, a wrong timestamp or
+    undecodable content."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         signed, block = packet.signed, packet.block
@@ -301,7 +301,7 @@ class Flooder(Adversary):
 
 
 class Garbler(Adversary):
-    """An adversary that truncates or flips a bit in about 2% of its own consensus frames."""
+    """An adversary that damages about 2% of its consensus frames, by truncation or a bit flip."""
 
     def consensus(self, frame: Frame, packet: Packet) -> Iterable[Frame]:
         if packet.signed.sender != self.me or self.rng.random() > 0.02:

@@ -44,10 +44,10 @@ class FaultProfile:
     conditions: NetworkConditions = field(default_factory=NetworkConditions)
     partitions: float = 0.0
     filters: float = 0.0
-    """The rate of faults that drop all messages of one type until the network next heals."""
+    """How many times per minute the network starts to drop all messages of one type."""
     crashes: float = 0.0
     armed_crashes: float = 0.0
-    """The rate of crashes that occur between two I/O operations, such as a write and its sync."""
+    """Crashes per minute that occur between two I/O operations, such as a write and its sync."""
     torn: float = 0.5
     """The fraction of crashes that keep a random part of the unsynced writes."""
     pauses: float = 0.0
@@ -55,7 +55,7 @@ class FaultProfile:
     clock_jumps: float = 0.0
     drift_ppm_max: int = 0
     disk_errors: float = 0.0
-    """The rate of ENOSPC and EIO errors, which stop a node until it is repaired."""
+    """ENOSPC and EIO errors per minute. Each stops a node until it is repaired."""
     disk_failures: dict[str, str] = field(default_factory=dict)
     """The members whose disk fails, each with one of `DISK_FAILURES`. They count toward f."""
     byzantine: dict[str, str] = field(default_factory=dict)
@@ -63,11 +63,11 @@ class FaultProfile:
     standbys: int = 0
     """The number of members beyond `n` that have a machine but do not start as validators."""
     membership: float = 0.0
-    """The rate of node announcements, key rotations, admissions and removals."""
+    """Node announcements, key rotations and validator admissions or removals per minute."""
     bursts: float = 0.0
-    """The rate of transaction bursts sent to a single node."""
+    """Bursts of transactions per minute, each sent to a single node."""
     outages: float = 0.0
-    """The rate of outages, which break the quorum for minutes to days in the middle of a vote."""
+    """Outages per minute. Each interrupts a block's voting, and can leave no quorum for days."""
 
 
 def draw(seed: int) -> FaultProfile:
@@ -169,8 +169,8 @@ def _draw_load(profile: FaultProfile, rng: Random) -> None:
 def _draw_membership(profile: FaultProfile, rng: Random) -> None:
     """For some seeds, enables validator changes in `profile` and reduces its length and load.
 
-    Votes need at least three members. A faulty standby member is admitted only if at most f
-    validators end up faulty.
+    Governance votes need at least three members. A faulty standby member is admitted only if at
+    most f validators end up faulty.
     """
     if rng.random() >= MEMBERSHIP_SHARE:
         return

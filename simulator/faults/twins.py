@@ -1,10 +1,10 @@
-"""Enumerates leader and partition schedules in which two honest machines share one key.
+"""Enumerates schedules of leaders (primaries) and partitions, with two machines sharing one key.
 
 Based on Bano et al., "Twins: BFT Systems Made Robust" (2020). Four members run five processes. Each
 of seven rounds picks a leader and splits the processes into one or two groups. A primary changes
 only with the view, so a round enforces its leader by dropping all other nodes' proposals until view
 changes make the leader the primary. A node has one connection per member; if both twins are in a
-group, its nodes alternate between them.
+group, its nodes alternate between them. To run the first 1,000 schedules:
 
     python -m simulator.faults.twins 1..1000
 """
@@ -32,12 +32,12 @@ PARTITIONS: Final = tuple(
     tuple(name for index, name in enumerate(PROCESSES[1:]) if bits >> index & 1)
     for bits in range(1 << len(PROCESSES) - 1)
 )
-"""Every way to split the simulated nodes in two, each given as those cut off from node `a`."""
+"""Every way to split the machines in two. Each item lists the machines cut off from `a`."""
 CHOICES: Final = len(LEADERS) * len(PARTITIONS)
 SCENARIOS: Final[int] = CHOICES**ROUNDS
 _STRIDE: Final = 2_654_435_769_443
 """The multiplier that spreads consecutive scenario numbers over all possible sequences of primaries
-and partitions. It is coprime to their count."""
+and partitions. It is coprime to the number of sequences, so none is repeated."""
 PACES_S: Final = (0.15, 0.25, 0.35, 1.5, 5.0)
 """How long each partition of a twins scenario lasts, from less than one voting phase to a full
 rotation of primaries."""
@@ -81,7 +81,7 @@ class TwinsReport:
     last: int
     rounds: int = 0
     rounds_decided: int = 0
-    """The number of steps, across all twins scenarios, in which a block was committed."""
+    """The number of rounds (choices of primary and partition) in which a block was committed."""
     heights: int = 0
     views: set[int] = field(default_factory=set)
     """The views in which blocks were decided."""
@@ -191,8 +191,8 @@ def _require_progress(simulation: Simulation) -> None:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Runs the twins scenarios in the command line's range, `FIRST..LAST`. Returns 1 if any
-    failed."""
+    """Runs the twins scenarios whose numbers are given on the command line as `FIRST..LAST`.
+    Returns the exit code, which is 1 if any scenario failed."""
     first, _, last = arguments[0].partition("..")
     report = run_twins(int(first), int(last or first))
     print(report)  # noqa: T201 - this is the command's output

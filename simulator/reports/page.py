@@ -40,7 +40,6 @@ class PageInfo:
     lanes: Mapping[str, bool]
     """Maps each machine to whether it is honest, in the order in which they are displayed."""
     violation: str = ""
-    """The description of the violation, or "" if there was none."""
     reproduce: str = ""
     commit: str = ""
     trace_hash: str = ""
@@ -53,11 +52,11 @@ class _Picture:
 
     lanes: dict[str, int]
     arrows: list[list[Any]] = field(default_factory=list)
-    """One row per message: [sent, arrived, source, target, type, height, view, block, note,
-    fate]."""
+    """One row per message: [time sent, time arrived, source, target, type, height, view, block,
+    note, delivery outcome]."""
     marks: list[list[Any]] = field(default_factory=list)
-    """One row per other event: [time, machine index or -1, kind, peer, height, view, block,
-    note]."""
+    """One row per event other than a message: [time, machine index or -1, kind, peer, height, view,
+    block, note]."""
     bands: list[list[int]] = field(default_factory=list)
     """One row per period in a view: [start, end, machine index, height, view]."""
     absences: list[list[Any]] = field(default_factory=list)
@@ -223,7 +222,6 @@ def _draw_bands(events: Sequence[Event], end_us: int, picture: _Picture) -> None
 
 
 def _draw_absences(events: Sequence[Event], end_us: int, picture: _Picture) -> None:
-    """Adds the periods in which a node was down or paused to the timeline `picture`."""
     since: dict[str, tuple[int, str]] = dict.fromkeys(picture.lanes, (0, "down"))
 
     def close(node: str, at_us: int) -> None:

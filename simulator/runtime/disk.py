@@ -272,7 +272,6 @@ class _OpenFile:
         self._disk.synced(self._path)
 
     def close(self) -> None:
-        """Closes the file without syncing it."""
         self._check()
         self._is_closed = True
 

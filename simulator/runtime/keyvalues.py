@@ -69,7 +69,7 @@ class MachineKeyValues:
     ) -> None:
         """Opens the database in `tables`. `written` is called with each synced batch.
 
-        Opening syncs any remaining batches, because LevelDB compacts its log into a synced table.
+        As in LevelDB, opening the database makes all earlier unsynced batches durable.
         """
         tables.sync()
         self._tables = tables

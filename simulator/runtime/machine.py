@@ -51,18 +51,18 @@ from storage.votes import StoredVotes, VoteStore
 OldVotes = Literal["kept", "slots", "image", "forgotten"]
 """How much of the vote record is rolled back when a backup is restored.
 
-With `kept`, none of it is. With `slots`, all but its mark is, which the node detects if the mark is
-newer. With `image`, all of it is, which the node cannot detect, so it counts as Byzantine.
-`forgotten` is `image` followed by `medlock votes forget`, after which the node counts as honest.
+`kept`: nothing. `slots`: all but the high-water mark, which reveals the rollback if it is newer.
+`image`: everything; the node cannot detect this, and so counts as Byzantine. `forgotten`:
+everything, but the operator then runs `medlock votes forget`, so the node counts as honest.
 """
 ROOT: Final = Path("/node")
 VOTES: Final = ROOT / "votes"
 DATA: Final = ROOT / "data"
 ATTACHMENTS: Final = ROOT / "attachments"
 CYCLE_CHANGES: Final = 32
-"""The state changes over which a bucket file is written. It is low, so short runs write several."""
+"""The fewest state changes between two bucket files. It is low, so short runs write several."""
 LOG_HALF_BYTES: Final = 48 << 10
-"""The size of each half of the vote store's log. It is low, so short runs start the log over."""
+"""The size of each of the vote log's two copies. It is small, so that short runs fill the log."""
 MEMPOOL: Final = MempoolLimits(bytes_max=1 << 20, transactions_max=2_000)
 _NODE_SPECIFIC_KEYS: Final = (keyspace.CERTIFICATE, keyspace.JOURNAL, keyspace.BUCKET_FILE)
 """Database key prefixes whose values may differ between honest nodes, such as certificates."""
@@ -282,7 +282,7 @@ class Machine:
         """Opens the stores and assembles a node, as the daemon does.
 
         Raises `StoreProblem`, `OSError` or `OperatorError` if the node refuses to start, and
-        `PowerCut` if an armed crash fires during startup.
+        `PowerCut` if a scheduled crash occurs during startup.
         """
         process = self.process = NodeProcess(self, network, partial(self._listener.cut, self))
         process.context.run(self._assemble, process, metrics)
@@ -425,9 +425,9 @@ class Machine:
         """Returns the high-water mark of the vote store in `files`, as a number that grows with
         each saved vote. A node uses the mark to detect that its vote record was rolled back.
 
-        With `load`, the store is first loaded, which advances the mark to the last saved vote. An
-        unreadable mark gives infinity, or minus infinity with `load`, so that damage compares as a
-        rollback that the node would detect.
+        With `load`, the store is first loaded, which advances the mark to the last saved vote. If
+        the mark is unreadable, returns minus infinity with `load` and infinity without. The caller
+        then treats the damage as a rollback that the node would detect.
         """
         device = SimulatedDisk()
         device.restore(ROOT, files)
@@ -437,7 +437,7 @@ class Machine:
         return -math.inf if load else math.inf
 
     def rot(self) -> str:
-        """Corrupts the vote record or the ledger database, and returns which one."""
+        """Corrupts the vote record or the ledger database, and returns text that says which."""
         self.data_lost = self.votes_lost = self.damaged = True
         files = self.device.files_below(VOTES)
         draw = self._rng.random()

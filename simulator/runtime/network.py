@@ -242,7 +242,6 @@ class Network:
         self.dial_all()
 
     def is_linked(self, one: str, other: str) -> bool:
-        """Returns whether two machines are connected."""
         endpoint = self._endpoints.get(one)
         peer = self._endpoints.get(other)
         if endpoint is None or peer is None:

@@ -57,8 +57,8 @@ def play(
 ) -> Outcome:
     """Runs `scenario` with `seed`.
 
-    An event that never fires or is impossible at its time makes the run fail, unless the caller
-    passes `actions` and inspects `actions.skipped` itself.
+    An event that never fires or is impossible at its time makes the run fail. To allow such events,
+    pass `actions`, the object that performs the events; it lists them in `skipped`.
     """
     views, is_strict = DecisionViews(), actions is None
     actions = actions or ScenarioActions(scenario)

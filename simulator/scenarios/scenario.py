@@ -158,8 +158,7 @@ _TOP: Final = {
 }  # fmt: skip
 _EVENT: Final = ("do", "at", "when", "after", "delay_s", "id")
 _PREREQUISITES: Final = {"restore_backup": "back_up", "resume": "pause"}
-"""The scenario actions that require an earlier action on the same node, such as resume and
-pause."""
+"""Maps a scenario action to the action that must precede it on the same node."""
 _NOT_RATES: Final = {"n", "standbys", "chaos_s", "conditions", "byzantine", "disk_failures"}
 """The fault profile's fields that a scenario file cannot set as numbers in its `[swarm]` table."""
 RATE_MAX: Final = 100_000

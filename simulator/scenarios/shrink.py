@@ -280,7 +280,6 @@ def _simplifications(event: ScenarioEvent) -> Iterator[ScenarioEvent]:
 
 
 def _with_members(scenario: Scenario, n: int, standbys: int) -> Scenario:
-    """Returns `scenario` restricted to its first `n` validators and `standbys` standbys."""
     members = NAMES[: n + standbys]
     names = {*members, *(f"{each}2" for each in members)}
     byzantine = {name: kind for name, kind in scenario.byzantine.items() if name in names}

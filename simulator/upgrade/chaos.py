@@ -16,14 +16,13 @@ from simulator.upgrade.releases import Samples
 
 AFTER_MS: Final = (0, 0, 100, 500, 1_500, 4_000)
 CHANGE_FACTOR: Final = 4
-"""The factor by which new rules are delayed in runs that change the validator set in the
-meantime."""
+"""Multiplies the delay before new rules apply, in runs that also change the validator set."""
 DOWNGRADE_SHARE: Final = 0.2
 """The probability that an operator downgrades a machine, if one can be downgraded."""
 ALL_IN_TIME_SHARE: Final = 0.4
 """The fraction of runs in which all operators upgrade before the new rules stop their node."""
 TIMEOUT_MS_MAX: Final = 20_000
-"""The highest value given to a timeout parameter, since recovery checks wait only minutes."""
+"""The highest value drawn for a timeout parameter, since a run must recover within minutes."""
 _TIMEOUTS: Final = ("timeout_base_ms", "timeout_ms_max", "idle_timeout_ms", "censorship_ms")
 _EXERCISED: Final = (
     *_TIMEOUTS,
@@ -34,7 +33,7 @@ _EXERCISED: Final = (
     "inline_attachment_bytes_max",
     "validity_ms_max",
 )
-"""The parameters that affect the simulated load, which are drawn more often than the others."""
+"""The parameters that affect the simulated load. They are changed more often than the others."""
 BUNDLE_ACTIONS: Final = PARAMETER_RANGES["actions_max"].lowest + 1
 ATTACHMENT_BYTES: Final = (1_000, PARAMETER_RANGES["attachment_bytes_max"].lowest + 1)
 
@@ -71,8 +70,8 @@ class UpgradeChaos(Chaos):
             machine.release = self._releases.old
 
     def _wait(self, seconds: float) -> None:
-        """Lets up to `seconds` of virtual time pass. If a block is committed while approved rules
-        are waiting to take effect, stops early to submit transactions and often inject a fault."""
+        """Lets up to `seconds` of virtual time pass. Stops early if a block commits while approved
+        rules are not active yet, and then submits transactions and may inject a fault."""
         simulation, rng = self._simulation, self._upgrades
         before = simulation.validators.decided
         with suppress(NotReached):
@@ -168,7 +167,7 @@ class UpgradeChaos(Chaos):
 
 
 def draw_parameters(current: Parameters, rng: Random) -> dict[str, int]:
-    """Returns new, often extreme, values for a few parameters, or {} if they are inconsistent."""
+    """Returns new, often extreme, values for a few parameters, or {} if the result is invalid."""
     values: dict[str, int] = {}
     for name in (*rng.sample(_EXERCISED, 3), rng.choice(list(PARAMETER_RANGES))):
         lowest, highest, _ = PARAMETER_RANGES[name]

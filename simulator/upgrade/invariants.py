@@ -13,8 +13,8 @@ from storage import keyspace
 
 
 class ActivatedWhenReady(Invariant):
-    """New rules are approved only after all validators have run software that supports them. A
-    forced activation needs only a quorum. The validators may have downgraded since."""
+    """Invariant: new rules are approved only if every validator has at some time run software that
+    supports them. If the proposal is marked as forced, a quorum of validators is enough."""
 
     name = "ready"
 
@@ -138,7 +138,7 @@ class ActiveParametersApply(Invariant):
 
     def signed(self, machine: Machine, message: Message) -> None:
         """Checks that a proposal in view 0 comes from the right primary: the previous block's
-        proposer, or the next validator if that proposer's term has ended or it was removed."""
+        proposer, or the next validator if that proposer was removed or its turn is over."""
         height = message.height
         last = self._proposers.get(height - 1)
         if not machine.honest or not isinstance(message, PrePrepare) or message.view or not last:

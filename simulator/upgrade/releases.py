@@ -23,7 +23,8 @@ class Releases(NamedTuple):
     withdrawn: Callable[[bytes], Action]
 
     def activation(self, after_ms: int, *, forced: bool) -> RulesActivate:
-        """Returns the subject of a proposal to activate the new software's rules version."""
+        """Returns the subject of a proposal to activate the new rules `after_ms` after the vote.
+        With `forced`, only a quorum of validators, rather than all, must support those rules."""
         return RulesActivate(self.new.rules_version, self.new.name, after_ms, forced)
 
 

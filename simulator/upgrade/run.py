@@ -32,8 +32,8 @@ from simulator.upgrade.invariants import upgrade_invariants
 from simulator.upgrade.releases import Releases, Samples
 
 CHAOS_S_MIN: Final = 15.0
-"""The minimum time for which faults are injected, which leaves time to upgrade and vote. It applies
-only to networks of up to `SMALL` members, because larger ones are too slow to simulate."""
+"""The shortest period of fault injection, so that members have time to upgrade and vote. Only small
+networks get this minimum, because larger ones are too slow to simulate."""
 SMALL: Final = 7
 
 

@@ -74,8 +74,8 @@ async def consented_read_ms(
     """Measures how long `count` readers at hospital `away` take to read a record from hospital
     `home`.
 
-    Returns the median times, in ms, of each reader's first read, which waits for its access log
-    entry to commit, and of their second. The key grant is obtained beforehand and is not timed.
+    Each reader reads twice. Returns the median time in ms of the first reads, which wait for an
+    access log entry to commit, and that of the second reads. Obtaining the key grant is not timed.
     """
     read = await _permitted(testnet, home, away)
     async with operating(testnet, away, WAIT_S) as transport:
@@ -116,7 +116,7 @@ async def _permitted(testnet: Testnet, home: str, away: str) -> Request:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A benchmark's means of building transactions as a member: its network and service wallet."""
+    """The network and service wallet with which a benchmark builds a member's transactions."""
 
     network: Network
     wallet: Wallet

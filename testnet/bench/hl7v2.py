@@ -13,8 +13,8 @@ RESULTS: Final = 5
 
 
 async def messages_per_s(testnet: Testnet, member: str, patients: int) -> float:
-    """Returns the messages per second that `member` commits, given an admission and a laboratory
-    result for each of the `patients`."""
+    """Returns the HL7 v2 messages per second that `member` commits. It sends one hospital admission
+    and one laboratory result for each of `patients` patients."""
     address = testnet.node(member).mllp
     assert address is not None, "every hospital of a test network has an MLLP port"
     reader, writer = await asyncio.open_connection(*split_address(address))

@@ -59,7 +59,8 @@ from testnet.state import Testnet
 VALIDATORS: Final = 4
 AUTHOR: Final = "hospital-a"
 TRANSACTIONS_PER_KV: Final = {True: 240.0, False: 175.0}
-"""The target with and without the native library. docs/performance.md defines the units."""
+"""The target number of transactions in the time of 1,000 signature verifications, with (True) and
+without (False) the native library. See docs/performance.md."""
 RECORDS_PER_KV: Final = 640.0
 LATENCY_V: Final = {50: 170.0, 99: 500.0}
 SENDERS: Final = 1_000
@@ -79,7 +80,7 @@ ITEMS_FROM: Final = 10_000
 """The number of items on the ledger at which the CPU time per EPCIS event is first measured."""
 TRACE_V: Final = 200.0
 STOCK_LIST_V: Final = 1_500.0
-"""The target for a stock list, in verifications. It equals 100 ms at 15,000 a second."""
+"""The target time to list a member's stock, in signature verifications (100 ms at 15,000/s)."""
 RECALL_S: Final = 2.0
 PATIENT_RECORDS: Final = (100, 100_000)
 SEARCH_FACTOR: Final = 2.0
@@ -100,7 +101,7 @@ class Figure:
     absolute: str = ""
 
     def document(self) -> dict[str, Any]:
-        """Returns the measurement as JSON. `met` tells whether it met its target, if it has one."""
+        """Returns the measurement as JSON, with a `met` field that says if it met its target."""
         met = None
         if self.aim is not None:
             met = self.value <= self.aim if self.at_most else self.value >= self.aim

@@ -109,7 +109,7 @@ class Growth:
     late: Throughput
     many_actions: Throughput
     curve: list[tuple[float, float]]
-    """The transactions on the chain, and the cost of the next ones in verifications."""
+    """Pairs of (transactions so far, CPU time per transaction in signature verifications)."""
 
 
 async def growth(
@@ -209,11 +209,10 @@ async def failover_s(testnet: Testnet, author: Author) -> float:
 
 async def catch_up(testnet: Testnet, author: Author, count: int) -> tuple[float, float]:
     """Stops one node while the others commit `count` transactions, and then restarts it. Returns
-    the transactions per second at which they committed, and at which that node caught up.
+    two rates in transactions per second: the others' commits, and that node's catching up.
 
     The restarted node is timed from when it opens its port for peers, which excludes Python's
-    startup. Its API cannot mark the start, because it may respond only after the node has caught
-    up.
+    startup. Its API cannot mark the start, as it may respond only after the node has caught up.
     """
     names = [node.name for node in testnet.nodes]
     primary = await _primary(testnet)

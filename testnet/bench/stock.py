@@ -28,7 +28,7 @@ _MEMBER, _DAY = "hospital-a", 20_000
 
 
 def stock_list_ms() -> float:
-    """Returns the median CPU time of the stock list, in milliseconds. This call blocks."""
+    """Returns the median CPU time to list a member's stock, in milliseconds. This call blocks."""
     times, known = [], KnownKeys.for_tree(1)
     known.assume_all()
     rows: list[StockRow] = []

@@ -21,7 +21,7 @@ async def bytes_per_record(path: Path, bundles: int) -> tuple[float, float, floa
     """Measures disk usage on a new network in `path`, and returns three sizes in bytes.
 
     They are the space per record at its author, the space per record at a member that stores only
-    its own attachments, and the space that logging a first search takes.
+    its own attachments, and the space to log a reader's first search of a patient's records.
     """
     testnet = make_testnet(path, Settings(2))
     author, other = names = [node.name for node in testnet.nodes]
