@@ -1,4 +1,4 @@
-"""Optional TOML files in the node's directory that describe principals, and need no restart."""
+"""Optional TOML files in the node directory that describe principals. Edits need no restart."""
 
 import logging
 import re

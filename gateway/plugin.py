@@ -58,11 +58,11 @@ class GatewayPlugin:
             self.extension = replace(own, routes=routes, reindex=self._serving(own.reindex))
 
     def _serving(self, work: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
-        """Wraps the request handler `work` so that it uses the request threads, and raises `Busy`
-        until `run` is called.
+        """Wraps the request handler `work` so that it uses the thread pool for requests, and raises
+        `Busy` until the plugin has started.
 
-        Until the node has reached its trusted checkpoint block, its chain may be forged, so the
-        gateway must not use its keys for the staff and consents in it.
+        Until the node has reached its trusted checkpoint, its chain may be forged, so the gateway
+        must not trust the staff and consents on that chain.
         """
 
         async def serve(*arguments: P.args, **options: P.kwargs) -> T:

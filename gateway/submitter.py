@@ -33,8 +33,8 @@ COMMIT_S: Final = 10.0
 """How long the gateway waits by default for its transaction to be committed, in seconds."""
 MANY_ATTACHMENTS: Final = 256
 LARGE_PENDING_MAX: Final = 3
-"""The most pending transactions with many attachments. The limit exists because a primary tracks
-only `replication.HOLDINGS_MEMBER_MAX` attachments per member when it proposes blocks."""
+"""The most pending transactions with many attachments. When a primary proposes blocks, it keeps
+track of only a limited number of attachments per member (`replication.HOLDINGS_MEMBER_MAX`)."""
 
 
 class NoQuorum(Exception):  # noqa: N818 - nobody here is at fault
@@ -168,7 +168,7 @@ class Submitter:
 
     async def _inline(self, built: BuiltTransaction) -> tuple[bytes, ...]:
         """Returns the attachments of `built` if they are small enough to send with the transaction.
-        Otherwise, stores them on the node for peers to fetch, and returns none."""
+        Otherwise, stores them on the node for peers to fetch, and returns an empty tuple."""
         if not built.attachments:
             return ()
         backend = self.backend

@@ -12,7 +12,7 @@ from typing import Final, Literal
 from node.backend import Busy
 
 TURN_S_MAX: Final = 30.0
-"""How long a request waits for a lock that earlier requests hold, before it raises `Busy`."""
+"""How many seconds a request waits for a lock that earlier requests hold before raising `Busy`."""
 
 
 @asynccontextmanager

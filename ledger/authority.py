@@ -30,12 +30,11 @@ PRIVACY_OFFICER_KINDS: Final[tuple[PrincipalKind, ...]] = ("auditor",)
 changes, so a reviewer cannot be the clinician whose access is being reviewed."""
 
 OUTSIDERS: Final = bytes(OWNER_BYTES)
-"""The placeholder reviewer id for emergencies and disputes that need an outside reviewer."""
+"""The reviewer id of the emergencies and disputes that any uninvolved member may review."""
 
 ALLOWED_WHILE_SUSPENDED: Final = (ErasureAttest, StorageDeclare, HandoverOffer)
-"""The actions that a suspended organization can still send: confirming an erasure, declaring the
-object store that this depends on, and handing its keys to a successor. All are duties to
-patients."""
+"""The actions that a suspended organization can still send, as duties to patients: attesting an
+erasure, declaring its object store (which erasures need), and handing over its keys."""
 
 
 def organization_of(state: EntryReader, member: str) -> OrganizationEntry:

@@ -11,8 +11,6 @@ from ledger.versions import rule_set
 
 
 class _Empty:
-    """The state before genesis."""
-
     def get(self, key: bytes) -> bytes | None:  # noqa: ARG002 - a `StateReader`
         return None
 

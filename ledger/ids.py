@@ -66,8 +66,7 @@ def restricted_category(patient: bytes) -> bytes:
 
 
 def derived_categories(patient: bytes) -> dict[str, bytes]:
-    """Returns the ids of a patient's built-in categories, such as the emergency summary, keyed by
-    the names that tags and commands use for them."""
+    """Returns the ids of a patient's built-in categories, such as `emergency-summary`, by name."""
     return {
         "emergency-summary": emergency_summary(patient),
         "restricted": restricted_category(patient),
@@ -93,7 +92,7 @@ def new_consent_id(patient: bytes, grantee: bytes, random: bytes) -> bytes:
 
 
 def grantee_of(consent: bytes) -> bytes:
-    """Extracts the id of the clinician or organization that a consent applies to from its id."""
+    """Extracts the grantee's id from the consent id `consent`."""
     return consent[OWNER_BYTES : 2 * OWNER_BYTES]
 
 

@@ -39,12 +39,12 @@ def parameters_in(state: EntryReader) -> Parameters:
 
 
 def highest_parameters_in(state: EntryReader) -> Parameters:
-    """Returns the highest value that each parameter has ever had, as limits for old blocks."""
+    """Returns the highest value that each parameter has ever had, which no past block exceeds."""
     return HIGHEST_PARAMETERS.get(state) or parameters_in(state)
 
 
 def latest_activation(state: EntryReader) -> ActivationEntry | None:
-    """Returns the last approved rules version, unless it was canceled, or None."""
+    """Returns the latest approved activation, or None if there is none or it was canceled."""
     return ACTIVATION.get(state)
 
 
@@ -98,7 +98,7 @@ def predecessors(state: StateReader, member: str | None) -> tuple[str, ...]:
 
 
 def organization(state: StateReader, member: str) -> OrganizationEntry | None:
-    """Returns a current or former member, or None."""
+    """Returns the entry of a current or former member, or None if the id is unknown."""
     return ORGANIZATION.get(decoded(state), member)
 
 
@@ -109,7 +109,6 @@ def organization_of_owner(state: StateReader, owner: bytes) -> str | None:
 
 
 def principal(state: StateReader, principal: bytes) -> PrincipalEntry | None:
-    """Returns a person, device or service, or None."""
     return PRINCIPAL.get(decoded(state), principal)
 
 

@@ -12,7 +12,7 @@ UNKNOWN: Final = "(unknown)"
 OUTCOMES: Final = {"AA": "accepted", "AE": "error", "AR": "rejected", "": "unanswered"}
 REJECTIONS_MAX: Final = 20
 CONTROL_ID_MAX: Final = 199
-"""The longest MSH-10 that any version of the standard allows."""
+"""The longest message control ID (field MSH-10) that any version of HL7 v2 allows."""
 
 
 class Traffic(Collector):

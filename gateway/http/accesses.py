@@ -40,7 +40,7 @@ ACCESS_ROUTES: Final = Router()
 
 
 class AccessFlags:
-    """Flags suspicious reads of patient records. `staff` lists all staff names. Methods block."""
+    """Flags suspicious record reads. `staff` lists all staff names. Its methods are blocking."""
 
     def __init__(self, record_index: RecordIndex, staff: Iterable[str]) -> None:
         self._record_index = record_index

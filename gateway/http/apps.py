@@ -36,7 +36,7 @@ from node.api.server.routing import TEXT, Media, ResponseSpec, Router, responds_
 APP_ROUTES: Final = Router()
 APPROVAL_PAGE: Final = "/#/patient/connect?"
 QUERY_BYTES_MAX: Final = 4_096
-"""The longest request of an app. Once it is encoded, it must still fit into a URL."""
+"""The longest query in an app's authorization request. Once encoded, it must still fit in a URL."""
 _PEOPLE: Final = scoped(Scope.RECORDS_READ)
 _REQUEST: Final = Parameter(
     "request",
@@ -218,7 +218,7 @@ async def _parse(call: Call, query: str) -> _Request:
         await read_state(call, lambda it: queries.principal(it, principal)) if principal else None
     )
     if entry is None or (entry.kind, entry.organization) != ("app", call.backend.me):
-        raise _invalid("client_id is not an app that this hospital has enrolled and listed")
+        raise _invalid("client_id is not an app enrolled by this hospital and listed in apps.toml")
     if fields.get("redirect_uri") not in apps[principal].redirect_uris:
         raise _invalid("redirect_uri is not exactly one of the app's registered addresses")
     return _Request(principal, apps[principal], fields)

@@ -215,9 +215,9 @@ def _proposed(call: Call, change: bytes) -> web.Response:
     problems=(400, 404, 409, 410, 413, 415, 422, 503),
 )
 async def separate_patients(call: Call) -> web.Response:
-    """Proposes to separate two people who share a patient record, and to move the other's records.
+    """Proposes to separate two people who share a pseudonym.
 
-    A privacy officer must approve. The gateway moves the records when the change is complete.
+    A privacy officer must approve. The gateway then moves the second person's records.
     """
     body = from_document(Separate, await read_document(call.request))
     with _as_problems():

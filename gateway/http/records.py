@@ -80,9 +80,9 @@ async def read_content(call: Call) -> web.Response:
     problems=(410, 413, 422, 424, 503),
 )
 async def read_reference(call: Call) -> web.Response:
-    """Returns the reference that care plans use to cite a record (logged as a read).
+    """Returns the keyed hash with which care plans cite a record.
 
-    The reference is a keyed hash that only the record's readers may learn.
+    Only the record's readers may learn this hash, so the request is logged as a read.
     """
     opened = await _read_record(call)
     found = await call.backend.in_thread(lambda: document_reference(gateway_of(call), opened))
@@ -112,9 +112,10 @@ async def _read_record(call: Call) -> Opened:
     identifier("hash", 32, "the hash of the note"),
 )
 async def read_note(call: Call) -> web.Response:
-    """Decrypts a note (privacy officers: any note; other staff: care plan responses).
+    """Decrypts a note.
 
-    A suspended caller gets no notes.
+    Privacy officers may read any note, other staff only care plan responses, and suspended callers
+    none.
     """
     submitter, inheritance = gateway_of(call).submitter, gateway_of(call).inheritance
     patient, digest = call.arguments["owner"], call.arguments["hash"]

@@ -21,10 +21,10 @@ from ledger.governance.succession import acting_for
 from ledger.state import decoded
 
 GRANT_TIMEOUT_S: Final = 5.0
-"""How long a read waits for the author's node to grant a key."""
+"""How many seconds a read waits for the author's node to grant a key."""
 
 POLL_S: Final = 0.25
-"""How often to check for a granted key while no new block arrives."""
+"""Seconds between checks for a granted key while no new block arrives."""
 
 Found = dict[CategoryName, CategoryKey | ReadError]
 

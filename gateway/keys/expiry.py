@@ -100,8 +100,8 @@ class ConsentExpiry:
         self._is_resumed = True
 
     def _assigned(self, height: int, failed: int) -> list[ConsentEnd]:
-        """Returns a page of the consent expiries that became due in the block at `height`. It skips
-        the first `failed` ones, whose key rotations have already been tried without success."""
+        """Returns a page of the consent expiries that became due in the block at `height`. `failed`
+        is how many to skip, because their key rotations were already tried without success."""
         with self._database.reading() as rows:
             found = []
             for at_ms, sealed, *tags in rows.all(

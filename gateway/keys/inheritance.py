@@ -32,7 +32,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 
 
 class Inheritance:
-    """Accepts and uses the private keys that departing members hand over. Sync methods block."""
+    """Accepts and uses the private keys of departing members. Non-async methods are blocking."""
 
     name = "handover"
     kinds: frozenset[type[Action]] = frozenset({HandoverOffer})

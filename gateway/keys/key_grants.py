@@ -202,8 +202,8 @@ def _emergencies(block: FollowedBlock) -> list[bytes]:
 
 
 def _recipient(state: DecodedState, reader: bytes, member: str | None) -> Recipient:
-    """Returns `reader` with the public key to seal key grants to. If the reader is the organization
-    `member`, that is its organization key. If `member` is None, it is the reader's own key."""
+    """Returns `reader` with the public key to which its key grants are sealed: the organization key
+    of `member`, or the reader's personal key if `member` is None."""
     if member is None:
         principal = queries.principal(state, reader)
         assert principal is not None, "the reader of a logged access is unknown"

@@ -68,7 +68,7 @@ class Keyring:
         return frozenset(each.recipient for each in seals.seals)
 
     def search(self, name: CategoryName) -> CategoryKey | None:
-        """Finds a category key like `find`, but blocks the calling thread."""
+        """Returns the category key `name`, or None. This is the blocking form of `Keyring.find`."""
         # Skip an unreachable database: reconnecting can outlast a reader's wait for a key grant.
         has_vault = not self._vault.database.is_unreachable()
         with suppress(DatabaseProblem):

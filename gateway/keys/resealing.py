@@ -106,8 +106,7 @@ class KeyResealer:
             await self._reseal_all(name.owner, [name])
 
     def _first_epochs(self, block: FollowedBlock) -> list[CategoryName]:
-        """For each category that `block` creates, returns the key name of this organization's first
-        epoch in that category."""
+        """Returns the name of this organization's first key in each category created in `block`."""
         return [
             CategoryName(action.owner, action.category, self._submitter.owner, FIRST_EPOCH)
             for action in (each.action for each in block.actions)
@@ -169,9 +168,8 @@ class KeyResealer:
             )
 
     def _needs_rotation(self, patient: bytes, current: Sequence[CategoryName]) -> bool:
-        """Returns whether the category keys `current` must still be rotated because `patient` got a
-        new encryption key. A grant of one of them to the patient after that change shows that the
-        rotation is done."""
+        """Returns whether the category keys in `current` still need the rotation that follows a new
+        encryption key for `patient`. They do not if one was granted to the patient since then."""
         state = decoded(self._submitter.backend.store.state)
         changed_ms = key_changes.changed_ms(state, patient)
         return not any(

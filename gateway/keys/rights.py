@@ -190,7 +190,7 @@ def current_names(state: DecodedState, owner: bytes, author: bytes) -> list[Cate
 
 
 def reader_grants(state: DecodedState, name: CategoryName) -> list[GrantedKey]:
-    """Returns the key grants for every epoch of the key `name`, except those to its owner."""
+    """Returns the grants for all epochs of the key `name`, except those to the records' owner."""
     return [each for each in all_grants(state, name) if each.reader != name.owner]
 
 

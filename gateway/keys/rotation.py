@@ -3,10 +3,11 @@
 A reader who loses access can still decrypt existing records, but not those written afterward.
 
 A rotation is triggered by a revocation, a denial, the end of an emergency, a patient merge or
-separation (`consume`), or a consent expiry (`gateway.keys.expiry`). Every write also calls `ready`
-first, so confidentiality does not depend on how quickly `consume` runs. All of these call `rotate`,
-which is idempotent because it derives the overdue epochs from the current state. An epoch that
-another principal opened is always overdue, because that principal knows its key.
+separation (`KeyRotator.consume`), or a consent expiry (`gateway.keys.expiry`). Every write also
+checks its key first (`KeyRotator.ready`), so confidentiality does not depend on how quickly
+`consume` runs. All of these call `rotate`, which is idempotent because it derives the overdue
+epochs from the current state. An epoch that another principal opened is always overdue, because
+that principal knows its key.
 
 A recipient with an unusable encryption key is skipped. If that is the patient, `consume` fails,
 shows up in `medlock status`, and is retried until a new epoch can be sealed to the patient.
@@ -71,7 +72,7 @@ class OverdueRotation(NamedTuple):
 
 
 class KeyRotator:
-    """The block consumer that performs all rotations of this organization's patient keys."""
+    """The block consumer that rotates this organization's category keys for patients' records."""
 
     name = "rotation"
     kinds: frozenset[type[Action]] = frozenset(
@@ -208,7 +209,7 @@ class KeyRotator:
     def _inspect(
         self, names: Sequence[CategoryName], *, force: bool = False
     ) -> tuple[list[OverdueRotation], list[CategoryName]]:
-        """Returns which of the named category keys need rotating, and the current epoch of each."""
+        """Returns the overdue rotations among the keys `names`, and each key's current name."""
         with self._submitter.backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             at_ms = self._submitter.next_block_ms()

@@ -51,13 +51,12 @@ _SIMILARITY: Final = 1
 _CORRECTED: Final = 2
 _RETIRED: Final = 3
 CORRECTIONS_MAX: Final = 1_024
-"""The number of corrections that are remembered for each Patient, counting from the latest."""
+"""How many of the latest changes to a Patient's personal details are remembered."""
 VAULT_KEY: Final = "gateway.key"
 KEY_BYTES: Final = 2 * SECRET_BYTES
-"""The vault key's size in bytes. One half encrypts the database, and IDs derive from the other."""
+"""The vault key's size in bytes. Half is for database encryption, and half for deriving IDs."""
 PURPOSE_PREFIX: Final = b"for "
-"""A label prefix that keeps subkeys derived for other components distinct from the database's
-own."""
+"""Prefixed to the purpose of other components' subkeys, so that none equals a database key."""
 _FILE_BYTES_MAX: Final = 4_096
 _WALLET_BYTES_MAX: Final = 64 << 20
 
@@ -124,8 +123,8 @@ class Vault(Cursors):
         return max(ours, key=lambda key: key.name.epoch, default=None)
 
     def store_write_keys(self, *keys: CategoryKey) -> None:
-        """Stores category keys that encrypt new records. The vault takes the category of the first
-        key that it gets for an owner to be that owner's general category."""
+        """Stores category keys that encrypt new records. The first key stored for an owner
+        determines which category the vault treats as that owner's general category."""
         with self.database.writing() as rows:
             for key in keys:
                 name = key.name
@@ -133,8 +132,8 @@ class Vault(Cursors):
                 self._store_key(rows, key, general=general)
 
     def store_recovered_keys(self, *keys: CategoryKey) -> None:
-        """Stores category keys recovered from the chain, without changing any owner's general
-        category."""
+        """Stores category keys recovered from the chain. Unlike `store_write_keys`, it never marks
+        their category as the owner's general category."""
         with self.database.writing() as rows:
             for key in keys:
                 self._store_key(rows, key, general=False)
@@ -316,8 +315,8 @@ class Vault(Cursors):
         return self._keys.derive(PURPOSE_PREFIX + purpose)
 
     def derive_for_ids(self, purpose: bytes) -> bytes:
-        """Derives a subkey for IDs on the chain, which must survive `medlock gateway
-        rotate-key`."""
+        """Derives a subkey from which on-chain IDs are computed. It stays the same when `medlock
+        gateway rotate-key` changes the vault key."""
         return self._keys.derive_for_ids(PURPOSE_PREFIX + purpose)
 
     def close(self) -> None:

@@ -34,10 +34,10 @@ ALGORITHMS: Final = (
 RESPONSE_BYTES_MAX: Final = 256 << 10
 TIMEOUT_S: Final = 10.0
 CACHE_S: Final = 300.0
-"""How long the provider's metadata and signing keys are cached."""
+"""How many seconds the provider's metadata and signing keys are cached."""
 LEEWAY_S: Final = 60.0
 AUTHENTICATION_AGE_S_MAX: Final = 120.0
-"""How long after the user has authenticated a sign-in can be completed."""
+"""The most seconds between a user's authentication at the provider and the end of the sign-in."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,7 +205,7 @@ class Provider:
         return tokens
 
     async def _verify(self, id_token: str) -> dict[str, Any]:
-        """Verifies an ID token and returns its claims (Core §3.1.3.7)."""
+        """Verifies an ID token and returns its claims (OpenID Connect Core §3.1.3.7)."""
         claims = self._decode_signed(id_token)
         if claims is None:
             # Fetch the key set again, in case the provider has rotated its keys.

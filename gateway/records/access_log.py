@@ -23,7 +23,7 @@ from limits.usage import Producer, Usage
 from node.backend import Busy
 
 COMMIT_S: Final = 5.0
-"""How long a read waits for its access to be committed."""
+"""How many seconds a read waits for its access to be committed."""
 WAITING_MAX: Final = 4_096
 """Maximum number of record accesses waiting to be logged on the chain."""
 BATCH_WEIGHT_SHARE: Final = 2
@@ -31,7 +31,7 @@ BATCH_WEIGHT_SHARE: Final = 2
 BATCH_WEIGHT_MAX: Final = 1_024
 """The most state writes in one batch of accesses. Other readers wait until it is on the chain."""
 SMALL_WEIGHT_MAX: Final = 64
-"""Up to this weight, signing a batch takes less time than handing it to a thread."""
+"""Access log transactions up to this weight are signed in the event loop, which is faster."""
 _FRAME_BYTES: Final = 1_024
 """The bytes reserved in a transaction for everything other than its actions."""
 

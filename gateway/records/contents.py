@@ -39,7 +39,6 @@ class Sealed:
 
     @property
     def content(self) -> RecordContent:
-        """The on-chain metadata of the record's content."""
         assert self.entry.content is not None, "a retracted version has no content"
         return self.entry.content
 

@@ -28,9 +28,9 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 TRANSACTION_ACCESSES_MAX: Final = 64
 TRANSACTION_BYTES_MAX: Final = 131_072
 POLL_S: Final = 2.0
-"""How often to check the local log for new lines."""
+"""Seconds between checks of the local log for new lines."""
 GATHER_MS: Final = 5_000
-"""How long a repeated read waits for others, with which it shares an entry on the chain."""
+"""How long repeated reads stay in the local log, so that several can share one on-chain entry."""
 RETRY_S_MAX: Final = 10.0
 
 

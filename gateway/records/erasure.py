@@ -28,7 +28,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 DECLARE_POLL_S: Final = 1.0
 
 Forget = Callable[[bytes, bytes | None, bytes | None], None]
-"""A function that durably deletes local data about an owner, category or record. It may block."""
+"""A blocking callback (owner, category, record) that durably deletes local data. None means all."""
 
 
 async def declare_object_store(submitter: Submitter) -> None:
@@ -62,9 +62,9 @@ class Eraser:
         has_former_database: Callable[[], bool],
         indexed: Callable[[], Awaitable[None]],
     ) -> None:
-        """`submitter` attests erasures on the chain, but not while `has_former_database()` is true,
-        because a leftover SQLite file then still has the data. `database` is wiped of deleted rows
-        after each erasure. `indexed()` waits for the record index to catch up."""
+        """`submitter` attests erasures, but not while `has_former_database()` reports that a SQLite
+        file with the data remains from before a move to PostgreSQL. `database` is wiped of deleted
+        rows after each erasure. `indexed()` waits for the record index to catch up."""
         self._indexed = indexed
         self._has_former_database = has_former_database
         self._database = database

@@ -29,8 +29,8 @@ class IndexStatus:
         self, backend: Backend, database: Database, indexed: Callable[[int], int], first_live: str
     ) -> None:
         """`indexed(needed)` returns the block height that the index has reached, and speeds up
-        indexing until the height `needed`. `first_live` is the name under which the database stores
-        the height of the first block after those that the index was initially built from."""
+        indexing until the height `needed`. `first_live` is the database key that stores the height
+        at which the index's initial build ends and it starts to follow new blocks."""
         self._backend = backend
         self._database = database
         self._cursors = Cursors(database)

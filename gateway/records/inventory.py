@@ -28,9 +28,9 @@ from node.backend import Backend
 
 OWNERS_MAX: Final = 2_048
 NOTED_MAX: Final = 1 << 18
-"""The most record ids that are remembered. The patients who were used longest ago are dropped."""
+"""The most record IDs that are cached. Beyond that, the least recently used owners are dropped."""
 BEHIND_BLOCKS_MAX: Final = 256
-"""The most blocks that are read to catch up. Beyond that, the inventory starts over."""
+"""The most blocks that the inventory reads to catch up. If it lags more, its cache is cleared."""
 _WRITES: Final = (RecordPut, RecordAmend, RecordRetract, RecordMove)
 
 
@@ -47,8 +47,8 @@ class _Holdings:
 
 
 class Inventory:
-    """Tracks each owner's unindexed records. The synchronous methods block, are thread-safe, and
-    raise the errors of `Permissions.plans_of`."""
+    """Tracks each owner's unindexed records. Its synchronous methods are blocking and thread-safe,
+    and can raise `Erased`, `Unknown` or `Denied`."""
 
     def __init__(
         self, backend: Backend, known: Callable[[Sequence[bytes]], Mapping[bytes, IndexedRecord]]
@@ -68,9 +68,8 @@ class Inventory:
         return tuple(each.record for each in permissions.plans_of(owner, sorted(unindexed)))
 
     def covering(self, permissions: Permissions, owner: bytes) -> list[ReadPlan]:
-        """Returns the reads to enter in the access log for a search of all records of `owner` that
-        `permissions` allows. If whole categories are allowed, one record for each category and
-        author is enough."""
+        """Returns the reads to log when the requester in `permissions` searches the records of
+        `owner`. If access is to whole categories, it returns one read per category and author."""
         groups = permissions.readable_groups(owner)
         if all(each.permit for each in groups.values()):
             samples, _ = self._look(owner, ())
@@ -130,8 +129,8 @@ class Inventory:
     def _look(
         self, owner: bytes, groups: Sequence[GroupKey]
     ) -> tuple[dict[GroupKey, bytes], list[bytes]]:
-        """Updates the cached list of the records of `owner`. Returns one record ID for each
-        category and author, and the IDs of the unindexed records of the (owner, category, author)
+        """Updates the cached list of the records of `owner`, and returns two values: a sample
+        record ID for each (owner, category, author) group, and the IDs of the unindexed records in
         `groups`."""
         self._catch_up()
         with self._lock:

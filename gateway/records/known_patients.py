@@ -81,7 +81,7 @@ class KnownPatients:
         return bool(self._systems)
 
     def numbers(self, person: Demographics) -> frozenset[str]:
-        """Returns the identifiers of `person` that belong to a configured system."""
+        """Returns the identifiers of `person` whose system is configured for matching patients."""
         return issued_by(person.numbers, self._systems)
 
     def recognize(
@@ -145,9 +145,8 @@ class KnownPatients:
         return {patient for patient, _ in self._with_number(self._state(), number)}
 
     def check_moved(self, state: DecodedState, record: bytes) -> None:
-        """Raises `Busy` while a join is moving the records of the patient of `record` to another
-        pseudonym, because a write would find only some of them. A failed move does not block
-        writes."""
+        """Raises `Busy` if `record` belongs to a patient whose records a join is still moving,
+        because a write would find only some of them. A failed move does not block writes."""
         link = join_of(state, owner_of(record))
         if link is not None:
             done = self._backend.store.header(self._moved_height())
@@ -193,8 +192,8 @@ class KnownPatients:
         is_correction: bool,
     ) -> None:
         """Raises `AnotherPerson` if updating the Patient `stored` to `person` would give it the
-        patient number or personal details of someone else. That can be a known patient, or one of
-        `more`, the other people in the same transaction."""
+        personal details of a known patient, or of one of `more`, the other people in the
+        transaction. If `is_correction` is true, taking a known patient's number is an error too."""
         current, state, numbers = stored.person, self._state(), self.numbers(person)
         own = survivor(state, owner_of(stored.record))
         # If a correction removed the name or birth date, the update that adds them completes it.
@@ -229,8 +228,8 @@ class KnownPatients:
         return says_less(self._stored(record), person, self._systems)
 
     def identifies(self, record: bytes, person: Demographics) -> bool:
-        """Returns whether `person` has a family name or birth date, and the Patient in `record`
-        has neither."""
+        """Returns whether `person` would identify the anonymous Patient in `record`: `person` has a
+        family name or birth date, and the stored Patient has neither."""
         stored = self._stored(record)
         return bool(person.families or person.birth_date) and not (
             stored.families or stored.birth_date

@@ -6,8 +6,8 @@
 A head is the hash of a line and the head before it (`ledger.access.local_log`), so the ledger
 accepts lines only in order. A separate mark file records how many lines are durable, authenticated
 with a key that someone editing the files does not have. Changed, removed or truncated lines are
-detected at startup and before each commit, and no more accesses are deferred until an operator
-intervenes. An incomplete line after the mark is a torn write that no reader relied on.
+detected at startup and before each commit, and no more reads are logged locally until an operator
+intervenes. An incomplete line after the durable ones is a torn write that no reader relied on.
 
 Lines contain only pseudonyms, like the chain. All methods block.
 """
@@ -36,16 +36,16 @@ from storage.protocols import Disk
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 FILE_BYTES_MAX: Final = 64 << 20
-"""Maximum size of the local log file, which is emptied only when all its lines are committed."""
+"""Maximum size of the local log file. Lines are dropped from it only after they are committed."""
 LINE_BYTES_MIN: Final = 1_024
-"""The least space that one line of the local access log counts toward a reader's quota."""
+"""Readers share the local log's space, and each line counts as at least this many bytes."""
 REPEATED_LINES_MAX: Final = 8_192
-"""Once this many lines are waiting, repeated reads are logged on the chain first. The log's
-remaining capacity is reserved for reads without a quorum."""
+"""Once this many lines are uncommitted, repeated reads are logged directly on the chain. The rest
+of the local log is reserved for reads without a quorum."""
 LOG_FILE: Final = "local.log"
 MARK_FILE: Final = "local.mark"
 SALVAGE_FILE: Final = "local.salvage"
-"""The start of the name of each log that was set aside, so that its lines are logged again."""
+"""The file name prefix of old local logs whose lines must still be copied into the current log."""
 _NEW: Final = "local.new"
 _BEGUN: Final = "local.begun"
 _MAGIC: Final = b"MLLOCAL\x01"
@@ -478,8 +478,8 @@ def _line(
 
 
 def _read_line(raw: bytes, start: int, previous: bytes | None) -> _Line | None:
-    """Returns the local log's line at `start`, or None if it is incomplete or its hash does not
-    follow from the `previous` hash. If that is None, the line is checked on its own."""
+    """Returns the local log's line at offset `start`, or None if it is incomplete or its hash does
+    not follow from the hash `previous`. If `previous` is None, the line is checked on its own."""
     size = int.from_bytes(raw[start : start + _SIZE_BYTES], "big")
     body = start + _SIZE_BYTES
     end = body + size + _HEAD_BYTES

@@ -5,7 +5,7 @@ separation lists are then copied to the other person's pseudonym, with all versi
 originals are erased. Choosing and moving them are both logged reads by the proposer. New IDs are
 derived from the old ones, so references stay valid even if a move is interrupted.
 
-A join moves all that this organization wrote, including what it later writes under the old ID.
+A join moves all of this organization's records, even those written later to the old pseudonym.
 """
 
 import hmac
@@ -75,7 +75,6 @@ _CHUNK_VERSIONS: Final = 128
 """The record versions to move per transaction. One record's versions are never split up."""
 
 _Contents: TypeAlias = dict[tuple[bytes, int], Opened]
-"""Decrypted versions, by record ID and version number."""
 
 
 class Separation(NamedTuple):
@@ -127,9 +126,9 @@ class PatientRepairs:
         self._separating = Turns()
 
     async def merge(self, patient: bytes, into: bytes, actor: bytes | None) -> bytes:
-        """Proposes to merge `patient` into `into`, and returns the ID of the change. `actor` is
-        None for an admission feed, which may repeat a merge. Raises `Rejected`, `NoQuorum` or
-        `Busy`."""
+        """Proposes to merge `patient` into `into`, and returns the ID of the identity change.
+        `actor` is None for an admission feed, which gets the earlier ID if it sends the same merge
+        again. Raises `Rejected`, `NoQuorum` or `Busy`."""
         await self._pending.settle()
         state = decoded(self._backend.store.state)
         for link in links_of(state, patient) if actor is None else ():
@@ -190,7 +189,7 @@ class PatientRepairs:
     async def _patients(
         self, actor: bytes, records: Sequence[_Record], *, required: bool
     ) -> AsyncIterator[list[tuple[_Record, dict[str, Value]]]]:
-        """Reads `records` in the name of `actor`, oldest first, and yields the Patient resources
+        """Reads `records` on behalf of `actor`, oldest first, and yields the Patient resources
         among them in batches. Records that `actor` may not read are skipped, unless `required` is
         true. Raises `ReadError`."""
         for chunk in _chunks(sorted(records, key=lambda each: each.versions[0].timestamp_ms)):
@@ -202,7 +201,7 @@ class PatientRepairs:
 
     async def _corrections(self, actor: bytes, patients: Sequence[_Record]) -> tuple[Signer, ...]:
         """Returns who changed a name or birth date in the Patient records `patients`, and when.
-        Their versions are read in the name of `actor`."""
+        Their versions are read on behalf of `actor`."""
         opened = await self._read(actor, [one for each in patients for one in each.sealed()])
         versions = sorted(opened.values(), key=lambda it: (it.entry.timestamp_ms, it.entry.version))
         return tuple(
@@ -311,8 +310,8 @@ class PatientRepairs:
     def _moved_id(self, record: bytes, owner: bytes) -> bytes:
         """Returns the ID that `record` gets when it moves to the pseudonym `owner`.
 
-        The new ID ends with the same hash of the client-assigned id. Otherwise, the client's next
-        PUT would create the resource again under the old pseudonym.
+        The new ID keeps the old one's suffix, a hash of the client-assigned id. Otherwise, the
+        client's next PUT would create the resource again under the old pseudonym.
         """
         digest = hmac.digest(self._vault.derive_for_ids(IDS_KEY), owner + record, "sha256")
         return new_record_id(owner, digest[: 16 - SUFFIX_BYTES] + record[-SUFFIX_BYTES:])
@@ -365,7 +364,7 @@ class PatientRepairs:
     async def _read(
         self, actor: bytes, versions: Sequence[tuple[bytes, int]], required: Collection[bytes] = ()
     ) -> _Contents:
-        """Reads `versions` in the name of `actor`, leaving out denied records unless they are
+        """Reads `versions` on behalf of `actor`, leaving out denied records unless they are
         `required`. Raises `ReadError`."""
         outcomes = await self._reader.versions(Requester(actor, "TREAT"), versions, to_move=True)
         opened = {}
@@ -380,8 +379,8 @@ class PatientRepairs:
         self, change: bytes, actor: bytes, records: Sequence[_Record], ids: Mapping[bytes, bytes]
     ) -> None:
         """Moves `records` to another pseudonym for the identity change `change`. It reads all their
-        versions in the name of `actor`, copies them to the new IDs in `ids`, and erases the
-        originals."""
+        versions on behalf of `actor`, copies them, and erases the originals. `ids` maps old record
+        IDs to new ones."""
         opened = await self._read(actor, [one for each in records for one in each.sealed()])
         readable = [each for each in records if opened.keys() >= set(each.sealed())]
         if len(readable) < len(records):

@@ -32,9 +32,8 @@ class PendingWrites:
 
     def __init__(self, submitter: Submitter, folder: Path, on_settled: Callable[[], None]) -> None:
         """Loads the pending transactions that were saved in `folder` before a restart. Blocking.
-
-        `on_settled` is called when a transaction may have been committed after its request ended.
-        """
+        `on_settled` is called when a transaction may have been committed after the API request that
+        sent it ended."""
         self._submitter = submitter
         self._folder = folder
         self._on_settled = on_settled

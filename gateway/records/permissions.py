@@ -35,7 +35,7 @@ from ledger.state import DecodedState, StateReader, decoded
 
 PAGE: Final = 256
 _ANY: Final = bytes(16)
-"""Stands for a category or an author that no consent names."""
+"""A placeholder category or author ID, used to test access to those that no consent names."""
 GROUPS_MAX: Final = 4_096
 """Maximum number of (category, author) pairs whose access is evaluated for one owner."""
 _PATIENT: Final[PrincipalKind] = "patient"
@@ -45,9 +45,8 @@ _PATIENT: Final[PrincipalKind] = "patient"
 class Requester:
     """A reader from the gateway's organization and the purpose of the read.
 
-    For an app, `consent` is the one consent under which it was connected. The app is limited to
-    that consent, although the ledger would also permit it to read other patients who use the same
-    app.
+    For an app, `consent` is the consent with which a patient connected it. Reads are limited to
+    that consent, even if other patients have also given the app one.
     """
 
     principal: bytes
@@ -99,8 +98,8 @@ class ReadPlan:
     """A permitted read of the record version `entry`.
 
     `basis` is None if the record belongs to an organization rather than a patient, because such
-    reads are not logged. If `whole_group` is true, the access is logged for the whole category and
-    author instead of this record.
+    reads are not logged. If `whole_group` is true, the log entry covers all of the author's records
+    in the category.
     """
 
     record: bytes
@@ -116,7 +115,7 @@ class Permissions:
     """The access decisions for one requester, state snapshot and timestamp."""
 
     def __init__(self, state: StateReader, requester: Requester, member: str, at_ms: int) -> None:
-        """Takes a `requester` from the organization `member`, and the time `at_ms` of the read."""
+        """`member` is the requester's organization, and `at_ms` is the block time of the read."""
         self._state = decoded(state)
         self._requester = requester
         self._member = member
@@ -137,9 +136,8 @@ class Permissions:
         return tuple(self._groups[owner].values())
 
     def searchable(self, only: Collection[GroupKey] | None) -> Collection[GroupKey] | None:
-        """Returns the (owner, category, author) groups to which a search is limited, or None for no
-        limit. `only` is the caller's own limit, which is narrowed for an app to what its consent
-        covers."""
+        """Returns the (owner, category, author) groups that the requester may search, or None for
+        no limit. The result is `only`, which for an app is narrowed to what its consent covers."""
         if self._requester.consent is None:
             return only
         groups = self.groups(owner_of(self._requester.consent))
@@ -242,7 +240,8 @@ class Permissions:
     # Records.
 
     def plan(self, record: bytes, version: int | None = None) -> ReadPlan:
-        """Authorizes reading `version` (default: the latest) of `record`, or raises `ReadError`."""
+        """Returns the authorized read of `version` (None: latest) of `record`. Raises
+        `ReadError`."""
         entry = queries.record(self._state, record)
         if entry is not None and version is not None:
             entry = queries.record_version(self._state, record, version)
@@ -272,8 +271,8 @@ class Permissions:
         return readable
 
     def plans_of(self, owner: bytes, among: Iterable[bytes] | None = None) -> list[ReadPlan]:
-        """Returns a `ReadPlan` for each current record of `owner` that the requester may read, or
-        only for those `among` the given ones. Raises like `readable_groups`."""
+        """Returns a `ReadPlan` for each current record of `owner` that the requester may read.
+        `among` limits the result to those record IDs. Raises `Erased`, `Unknown` or `Denied`."""
         groups, plans = self.readable_groups(owner), []
         records = (
             RECORD.scan(self._state, owner)
@@ -333,11 +332,10 @@ class Permissions:
         return max(each for each in times if each <= self._at_ms)
 
     def export_plan(self, record: bytes, version: int) -> ReadPlan | None:
-        """Returns the plan for reading `version` of `record` in a bulk export, or None if not
-        permitted.
+        """Authorizes reading `version` of `record` in a bulk export. Returns None if it is denied.
 
-        For a retraction, the plan reads the version before it. A record that another organization
-        wrote needs a consent that explicitly lists the purpose of use, and cannot be exported for
+        For a retraction, the version before it is read. A record that another organization wrote
+        needs a consent that explicitly lists the purpose of use, and cannot be exported for
         treatment. Raises `Denied` if the requester is blocked from all reads.
         """
         if (why := reader_blocking_reason(self._state, self._actor)) is not None:

@@ -23,8 +23,7 @@ END_MS: Final = (1 << 43) - 1
 """The end of an open-ended period: the latest time (in 2248) that fits into a search index row
 id."""
 GRANTEES_MAX: Final = 4_096
-"""Maximum number of distinct consent recipients examined when listing the staff that one patient's
-consents name."""
+"""The most distinct grantees of one patient's consents that are examined to find named staff."""
 _DECISION_COST: Final = 10
 """The work of one access decision, as the equivalent number of consents examined."""
 

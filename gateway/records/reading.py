@@ -46,7 +46,7 @@ from node.backend import Busy
 
 T = TypeVar("T")
 TRIES_MAX: Final = 3
-"""Maximum attempts to log a read, which is reauthorized if its consent ends before the commit."""
+"""Maximum attempts to log a read. If its consent ends before the commit, it is authorized again."""
 STREAM_CHUNK_BYTES: Final = 1 << 20
 """Approximate size of each decrypted chunk of a stream."""
 RECENT_MAX: Final = 32_768
@@ -85,15 +85,14 @@ class OpenedStream:
 
 @dataclass(frozen=True, slots=True)
 class _Permitted:
-    """A permitted read and the on-chain access that covers it, which is None if the read is logged
-    later or not at all. For a repeated read, `key` is the category key, which is already
-    available."""
+    """A permitted read. `logged` is its on-chain access, or None if it is logged later or never.
+    `key` is set only for a repeated read, whose category key is already available."""
 
     plan: ReadPlan
     logged: Logged | None
     key: CategoryKey | None = None
     is_logged: bool = False
-    """Whether an earlier access on the chain covers the read, although `logged` is None."""
+    """True for a read in a bulk export, which was logged on the chain when it was listed."""
 
 
 class Listed(NamedTuple):
@@ -171,10 +170,10 @@ class AuditedReader:
     async def continue_groups(
         self, requester: Requester, records: Sequence[bytes]
     ) -> tuple[_Outcome, ...]:
-        """Reads `records` for a later page of results, after `open_groups` logged the first page.
+        """Reads `records` for a search's second or later page of results.
 
-        Each read is authorized again, but gets no new access log entry if a recent one covers its
-        whole category and author.
+        Each read is authorized again, but gets no new access log entry if a recent one covers all
+        records with the same category and author.
         """
         owners = set(map(owner_of, records))
         logged = await self._log(
@@ -193,11 +192,11 @@ class AuditedReader:
         *,
         to_move: bool = False,
     ) -> tuple[_Outcome, ...]:
-        """Reads each (record, version), with None for the latest. Failures are returned, not
-        raised.
+        """Reads the (record ID, version number) pairs in `versions`. A number of None means the
+        latest version. Failures are returned, not raised.
 
         Set `to_move` when moving records to another pseudonym. It lifts the limit on their total
-        size, and logs every read on the chain at once, because the move must cite that access.
+        size, and logs every read directly on the chain, because the move must cite that access.
         """
         wanted = tuple(dict.fromkeys(versions))
         limit: Callable[[list[ReadPlan | ReadError]], list[ReadPlan | ReadError]]
@@ -237,7 +236,7 @@ class AuditedReader:
     ) -> dict[bytes, _Outcome]:
         """Reads every record of `owner` that `requester` may see, except retracted and erased ones,
         logging one access per category and author. If `only` is given, just those records are
-        decrypted, and the callback `covering` chooses the reads to log for the others.
+        decrypted, and `covering(permissions, owner)` returns additional reads to log.
 
         Maps each record to its current version or its `ReadError`. Raises `Unknown`, `Erased`, or
         `Denied` if there are records but none is permitted.
@@ -327,12 +326,12 @@ class AuditedReader:
         listed: Sequence[Listed],
         includes: Callable[[Permissions, bytes], bool],
     ) -> tuple[int, dict[Listed, _Outcome]]:
-        """Decrypts about 1 MiB of the record versions at the start of `listed`, which `log_export`
-        has logged for a bulk export. Access is checked again.
+        """Decrypts the next part of a bulk export: about 1 MiB from the start of `listed`, whose
+        reads are already logged. Access is checked again.
 
-        Returns how many items of `listed` it consumed, and the content or error of each. Records
-        that may no longer be exported, or whose owner the callback `includes` rejects, are left
-        out. Raises `Denied` if the requester is blocked from all reads.
+        Returns how many items of `listed` it consumed, and the content or error of each. A record
+        is left out if it may no longer be exported, or if `includes(permissions, owner)` is false.
+        Raises `Denied` if the requester is blocked from all reads.
         """
 
         def decide(permissions: Permissions) -> list[ReadPlan | None]:
@@ -522,9 +521,9 @@ class AuditedReader:
         return [_unsettled() if isinstance(each, ReadPlan) else each for each in outcomes]
 
     async def _may_repeat(self, requester: Requester, owners: Iterable[bytes]) -> bool:
-        """Returns whether reads may be logged locally as repeats: the requester has recently
-        accessed one of `owners`, and this node is up to date. Call it before checking permissions,
-        so that the check sees every revocation committed before the request arrived."""
+        """Returns whether reads may be logged locally as repeats: the requester recently read
+        records of one of `owners`, and this node is up to date. Call it before checking
+        permissions, so that the check sees every revocation committed before the request."""
         since_ms = self._submitter.clock.wall_ms() - REPEAT_MS
         found = (self._recent.get(requester.principal, (it, requester.purpose)) for it in owners)
         # A first read needs no confirmation, because the ledger decides it.
@@ -545,7 +544,7 @@ class AuditedReader:
     def _repeat(
         self, requester: Requester, plans: Sequence[ReadPlan], *, is_continued: bool
     ) -> dict[ReadPlan, _Permitted]:
-        """Writes those of `plans` that repeat a recent on-chain access to the local log, and
+        """Adds the reads in `plans` that repeat a recent on-chain access to the local log, and
         returns them. Reads whose key is missing are left out, because only an on-chain access
         triggers a key grant. Blocking."""
         groups: dict[tuple[Logged, Basis | None], list[ReadPlan]] = {}
@@ -668,7 +667,7 @@ class AuditedReader:
         return None
 
     def _committed_local_log(self) -> LocalLogEntry:
-        """Returns the ledger's count and last hash of this gateway's committed local log lines."""
+        """Returns how many local log lines this gateway has committed, and the last line's hash."""
         return patient_queries.local_log(self._backend.store.state, self._submitter.member)
 
 
@@ -690,8 +689,8 @@ def _wanted(permitted: _Permitted) -> WantedKey:
 
 
 def _plan_under(permissions: Permissions, requester: Requester, line: Listed) -> ReadPlan | None:
-    """Authorizes exporting the record version `line`. Returns None if `permissions` denies it, or
-    if `line.access` is not this requester's access log entry for that record."""
+    """Returns the authorized read for exporting the record version `line`. Returns None if it is
+    denied, or if `line.access` is not this requester's access log entry for that record."""
     plan = permissions.export_plan(line.record, line.version)
     if plan is None or plan.basis is None:
         return plan
@@ -716,9 +715,8 @@ def _plan_or_error(
 
 
 def _again(permissions: Permissions, plan: ReadPlan) -> ReadPlan | ReadError:
-    """Authorizes the read in `plan` again under new `permissions`. If it was to be logged as a read
-    of its whole category and author, it stays that way as long as all of those records are
-    permitted."""
+    """Authorizes the read in `plan` again under new `permissions`. A read that was to be logged for
+    all of an author's records in a category still is, if all of them are still permitted."""
     if plan.whole_group and plan.version is None:
         with suppress(ReadError):
             for each in permissions.plans_of(owner_of(plan.record), [plan.record]):
@@ -729,9 +727,9 @@ def _again(permissions: Permissions, plan: ReadPlan) -> ReadPlan | ReadError:
 def _claims(
     requester: Requester, plans: Sequence[ReadPlan]
 ) -> list[tuple[AccessClaim, Sequence[ReadPlan]]]:
-    """Groups the permitted reads in `plans` into access log entries. A category and author that is
-    read as a whole gets one entry. Other reads share one entry per patient and legal basis, with up
-    to 128 records each."""
+    """Groups the permitted reads in `plans` into access log entries. Reading all of an author's
+    records in a category takes one entry. Other reads share one entry per patient and legal basis,
+    with up to 128 records each."""
     grouped: dict[tuple[object, ...], list[ReadPlan]] = {}
     for plan in plans:
         assert plan.basis is not None, "a read that is logged must have a basis"

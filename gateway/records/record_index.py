@@ -112,8 +112,8 @@ def _resource(content: bytes) -> dict[str, Value] | None:
 
 
 class RecordIndex:
-    """The gateway's searchable index of records. Its synchronous methods block, so call them in a
-    thread, and they raise `DatabaseProblem`."""
+    """The gateway's searchable index of records. Its synchronous methods are blocking, and can
+    raise `DatabaseProblem`."""
 
     def __init__(
         self, submitter: Submitter, vault: Vault, keyring: Keyring, time_zone: tzinfo = UTC
@@ -185,7 +185,8 @@ class RecordIndex:
     def view(
         self, requester: Requester, only: Collection[GroupKey] | None = None
     ) -> Iterator[View]:
-        """Yields the view of the index that `requester` has at the current tip. Raises `Busy`."""
+        """Yields the view of the index that `requester` has at the current tip. `only` limits
+        patients' records to those (owner, category, author) groups. Raises `Busy`."""
         self._prepare()
         tip_ms = self._submitter.tip_ms()
         with (
@@ -218,16 +219,16 @@ class RecordIndex:
             return self._index.own_patients(rows)
 
     def erased_among(self, suffixes: Sequence[bytes]) -> dict[bytes, bool]:
-        """Returns those `suffixes` (hashed client-assigned ids) that belong to erased records. Each
-        maps to whether all of the patient's data was erased."""
+        """Looks up which `suffixes` (hashed client-assigned ids) belong to erased records. Maps
+        each one found to True if all of the patient's data was erased, and otherwise to False."""
         with self._reading() as rows:
             return erased_names.among(rows, suffixes)
 
     def own_with_identifier(
         self, resource_type: str, system: str, value: str, owner: bytes
     ) -> list[bytes]:
-        """Returns this organization's records with an identifier, without checking permissions.
-        `owner` is empty for any. Raises `InvalidMessage` if the identifier cannot be indexed."""
+        """Returns this organization's records with an identifier, without checking permissions. An
+        empty `owner` matches all. Raises `InvalidMessage` if the identifier cannot be indexed."""
         identifier: Value = {"system": system, "value": value}
         probe = extract({"resourceType": resource_type, "identifier": [identifier]})
         if not probe.tokens.get("identifier"):
@@ -238,8 +239,9 @@ class RecordIndex:
     async def open_own(
         self, versions: Sequence[tuple[bytes, int | None]]
     ) -> list[Opened | ReadError]:
-        """Decrypts each (record, version) of this organization, with None for the latest. This is
-        neither authorized nor logged, so the content must not reach anyone. Raises `Busy`."""
+        """Decrypts this organization's own records, given as (record ID, version number or None for
+        the latest). The reads are neither authorized nor logged, so the content must not be
+        disclosed to anyone. Raises `Busy`."""
         state, key_of = self._backend.store.state, cache(self._key)
 
         def entry_of(record: bytes, version: int | None) -> RecordEntry:
@@ -418,8 +420,8 @@ class RecordIndex:
         self, records: Sequence[bytes], height: int = 0, *, force: bool = False
     ) -> None:
         """Indexes those of `records` that this organization wrote or that belong to an organization
-        rather than a patient, and hides replaced versions. `force` also reindexes current entries.
-        `height` is saved as the last indexed block.
+        rather than a patient, and hides replaced versions. `force` also reindexes unchanged
+        records. `height` is saved as the last indexed block.
 
         Raises `Busy` if this node has not downloaded a record's content or key yet.
         """
@@ -439,8 +441,9 @@ class RecordIndex:
                     )
 
     async def rebuild(self) -> int:
-        """Reindexes the records that this organization wrote or that an organization owns, and
-        returns the index size. Searches keep working. A record that fails is logged and skipped."""
+        """Reindexes the records that this organization wrote or that an organization owns. Returns
+        the number of records in the index. Searches keep working. Failures are logged and
+        skipped."""
         after = b""
         while page := await self._backend.in_thread(partial(self._records, after)):
             after = page[-1]
@@ -491,8 +494,8 @@ class RecordIndex:
     def _select(
         self, records: Sequence[bytes], *, force: bool
     ) -> tuple[list[tuple[bytes, RecordEntry]], list[bytes]]:
-        """Returns which of `records` must be decrypted and indexed, and which may have an outdated
-        version in the index. `force` includes records whose current version is already indexed."""
+        """Returns two lists: the `records` to decrypt and index, and those that may have an
+        outdated version in the index. With `force`, the first includes already indexed ones."""
         wanted, outdated, indexed = [], [], self.known(records)
         with self._backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
@@ -528,7 +531,7 @@ def _is_current(state: DecodedState, item: IndexItem) -> bool:
 
 def _without_other_subjects(state: DecodedState, entry: Entry, owner: bytes) -> Entry:
     """Returns `entry` without subject references to patients other than `owner`. Otherwise, an
-    author could make a record appear in the lists of a patient who never consented to it."""
+    author could make a record appear in another patient's lists without their consent."""
 
     def is_another(resource_type: str, name: str) -> bool:
         named = to_record(name) or to_pseudonym(name)
@@ -559,8 +562,8 @@ def _listing(state: DecodedState, item: IndexItem, entry: Entry | None) -> Searc
 
 
 def _history(state: DecodedState, record: bytes, category: bytes, last: int) -> list[PastVersion]:
-    """Returns a record's versions up to number `last`, starting with the one that moved it into
-    `category`. A reader of that category may not be permitted to see earlier ones."""
+    """Returns a record's versions up to number `last`, leaving out those from before the record
+    moved into `category`. A reader of that category may not be permitted to see them."""
     count = min(last, HISTORY_VERSIONS_MAX)
     versions: list[PastVersion] = []
     for each in reversed(queries.record_versions(state, record, count, last - count)):

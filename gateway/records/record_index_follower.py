@@ -1,8 +1,8 @@
 """Keeps the record index up to date with the chain.
 
-Records written through this gateway are indexed by the writer. This adds those written in other
-ways, such as from the command line. It uses a separate follower and throttles itself, so that a
-burst of thousands of records takes only a small share of the node's CPU time.
+Records written through this gateway are indexed by the writer. This module adds those written in
+other ways, such as from the command line. It uses a separate follower and throttles itself, so that
+a burst of thousands of records takes only a small share of the node's CPU time.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ Change: TypeAlias = RecordPut | RecordAmend | RecordRetract
 
 
 class RecordIndexUpdater:
-    """The block consumer that updates the record index. It is also a `BatchConsumer`."""
+    """The block consumer that updates the record index. It can process several blocks at once."""
 
     name = CURSOR
     batch_actions = BATCH_RECORDS

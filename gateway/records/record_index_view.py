@@ -128,8 +128,8 @@ class View:
 
     @cached_property
     def _listed(self) -> str:
-        """Returns an SQL condition that the row aliased `own` has one of the (owner, category,
-        author) combinations to which this view is limited."""
+        """Returns an SQL condition that is true if the index row with the alias `own` is in one of
+        the (owner, category, author) groups to which this view is limited."""
         numbers = one_of("og.id + 0", group_numbers(self._rows, self._only or ()))
         same = "og.category = own.category AND og.author = own.author"
         owner = f"og.owner = substr(own.record, 1, {OWNER_BYTES})"

@@ -39,7 +39,7 @@ TRANSACTION_NAMES_MAX: Final = 16
 
 class StaffNames:
     """Staff names by principal ID, from the node's `staff.toml` or else from the identity provider
-    (`signed_in`). The names of `apps` are disclosed in the same way."""
+    (`signed_in`). The names of the apps that `apps()` returns are included too."""
 
     def __init__(
         self, path: Path, signed_in: EncryptedMap, apps: Callable[[], Mapping[bytes, App]] = dict
@@ -163,8 +163,8 @@ class ReaderIntroducer:
 
 
 def _accesses(state: DecodedState, block: FollowedBlock) -> Iterator[tuple[bytes, bytes]]:
-    """Yields (access ID, reader ID) for the reads whose reader's name may have to be sent to the
-    patient: those logged in `block`, and all reads about patients who got new keys in it."""
+    """Yields (access ID, reader ID) for each read whose patient may need the reader's name: the
+    reads logged in `block`, and all reads of patients who got new keys in that block."""
     for each in block.actions:
         if isinstance(each.action, AccessLog):
             yield access_id(each.action.access, block.timestamp_ms), each.action.actor

@@ -1,7 +1,7 @@
 """Stores who may see which records in SQL tables, which searches join against (ADR 0045).
 
-Each row of the search index belongs to a group. Group 0 is visible to all staff, and so is group -1
-except for research. For other groups, `permission` lists the periods that each reader may see.
+Each index row has a permission group. All staff may see group 0 for any purpose, and group -1 for
+any but research. For other groups, the table `permission` has the periods that each reader may see.
 Before each search, the tables are updated to the current tip and time. Records whose access is not
 yet evaluated are hidden.
 
@@ -109,19 +109,19 @@ ID_SHIFT: Final = 20
 UPDATE_COST_MAX: Final = 10_000
 """The most work, in consents examined, spent on one patient when their permissions change."""
 SEARCH_COST_MAX: Final = 500_000
-"""The most work, in consents examined, that a search spends on postponed access decisions."""
+"""The most consents that a search examines for patients whose permissions were not precomputed."""
 STEP_PATIENTS_MAX: Final = 32
-"""Maximum number of patients updated per database transaction."""
+"""Maximum number of patients whose permissions are updated per database transaction."""
 RETRY_MS: Final = 60_000
 """Delay before retrying a patient whose permission update failed."""
 CATCH_UP_S: Final = 10.0
-"""How long a search may spend catching up with the chain before it fails."""
+"""How many seconds a search may spend catching up with the chain before it fails."""
 _BITS: Final[Mapping[Purpose, int]] = MappingProxyType(
     {each: 1 << index for index, each in enumerate(get_args(Purpose))}
 )
 _EVERY_PURPOSE: Final = sum(_BITS.values())
 _SHARED_GROUPS: Final = MappingProxyType({_EVERY_PURPOSE: 0, _EVERY_PURPOSE - _BITS[RESEARCH]: -1})
-"""The groups that need no permission rows, by the purposes for which all staff may see them."""
+"""Maps a bit mask of purposes of use to the permission group that all staff may see for them."""
 _UNDECIDED: Final = (
     "SELECT u.owner, u.reader FROM undecided u WHERE u.reader IN (0, ?) AND (u.purposes & ?) <> 0"
     " AND (u.reader <> 0 OR NOT EXISTS"
@@ -132,7 +132,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 Regroup: TypeAlias = Callable[[Rows, bytes, bytes, bytes, int], None]
 """A callback that sets the permission group of the index rows of an owner, category and author."""
 Relink: TypeAlias = Callable[[Rows, bytes, Sequence[bytes], Iterable[bytes]], None]
-"""A callback that tells the index a pseudonym's merged pseudonyms and its aliases."""
+"""A callback that tells the search index which other pseudonyms belong to the same person."""
 Outdate: TypeAlias = Callable[[Rows, Sequence[bytes]], None]
 """A callback that removes the replaced versions of the given records from the index."""
 
@@ -178,8 +178,8 @@ class RowFilter:
 
 @dataclass(slots=True)
 class _Decisions:
-    """The access decisions for one patient's records. Each value is a bit mask of purposes of use.
-    `permitted` is keyed by (record group, reader, period start, period end). `undecided` has, for
+    """The access decisions for one patient's records, as bit masks of purposes of use. `permitted`
+    is keyed by ((owner, category, author), reader, period start, period end). `undecided` has, for
     each reader, the purposes that have not been evaluated yet."""
 
     undecided: dict[bytes, int]
@@ -543,8 +543,8 @@ def _single_records(state: DecodedState, actions: Sequence[Action]) -> Iterator[
 
 
 def _groups_of(rows: Rows, owner: bytes) -> dict[GroupKey, tuple[int, int]]:
-    """Maps each (owner, category, author) of a patient's records to two permission group IDs: the
-    one reserved for it, and the one that its index rows have now, which may be a shared group."""
+    """Maps each (owner, category, author) of a patient's records to two permission group IDs: its
+    reserved one, and the one that its index rows use now, which may be open to all staff."""
     found = rows.all("SELECT category, author, id, carried FROM grp WHERE owner = ?", (owner,))
     return {GroupKey(owner, each[0], each[1]): (each[2], each[3]) for each in found}
 

@@ -124,7 +124,7 @@ class Draft:
 
 class DemoWallets:
     """Stores demo patients' wallets on a test network. Real hospitals never generate a patient's
-    keys (ADR 0040). The passphrase is the folder's `passphrase` file, or else the node's."""
+    keys (ADR 0040). A `passphrase` file in `folder` overrides `keys_passphrase`."""
 
     def __init__(self, folder: Path, keys_passphrase: bytes, random: Random) -> None:
         self._folder = folder
@@ -198,8 +198,8 @@ class RecordWriter:
         self._renewed[destination] = members
 
     def _outdated_epoch(self, destination: Destination) -> "_PendingOpen | None":
-        """Returns the key rotation that `destination` needs because a member that should read the
-        category lacks its current key, or None if there is no such member."""
+        """Returns a pending key rotation if a member that should read `destination` lacks its
+        current category key. Otherwise returns None."""
         name = self._resolve(destination)
         sealed_to = self._keyring.recipients(name) if isinstance(name, CategoryName) else None
         if not isinstance(name, CategoryName) or sealed_to is None:
@@ -259,14 +259,14 @@ class RecordWriter:
         timeout_s: float = COMMIT_S,
         has_room: bool = False,
     ) -> Written[T]:
-        """Commits one transaction that registers `patients` and writes records in the name of
+        """Commits one transaction that registers `patients` and writes records on behalf of
         `actor`, who is by default the gateway's service.
 
         The callback `compose` adds the records to a `Draft` that has the keys for `destinations`.
-        It runs in a thread, and again if a key is rotated meanwhile. Set `has_room` if one more
-        action per destination fits: patients' missing categories are then created in the same
-        transaction instead of an earlier one. Raises `Rejected`, `InvalidMessage`, `Busy` or
-        `NoQuorum` (after which the write may still be committed).
+        It runs in a thread, and again if a key is rotated meanwhile. Set `has_room` if the
+        transaction can take one more action per destination, so that it can also create missing
+        categories. Otherwise, an earlier transaction creates them. Raises `Rejected`,
+        `InvalidMessage`, `Busy` or `NoQuorum` (after which the write may still be committed).
         """
 
         def attributed(draft: Draft) -> T:
@@ -322,9 +322,8 @@ class RecordWriter:
     def _unopened(
         self, destinations: Sequence[Destination]
     ) -> dict[Destination, tuple[Recipient, ...]]:
-        """Finds the `destinations` that are a patient's special categories, such as the emergency
-        summary, and for which this organization has no usable key yet. Maps each to who must
-        receive the new key."""
+        """Finds the `destinations` that are built-in categories, such as the emergency summary, for
+        which this organization has no usable key yet. Maps each to the new key's recipients."""
         found = {
             each: self._resolve(each)
             for each in dict.fromkeys(destinations)
@@ -436,9 +435,9 @@ class RecordWriter:
         return _PendingOpen(category, _recipients(state, destination, submitter))
 
     def general_category(self, state: DecodedState, owner: bytes) -> bytes | None:
-        """Returns the general category of `owner`, or None if it is ambiguous. Falls back to the
-        one that the patient's hospital uses, so that consents for it also cover this organization's
-        records."""
+        """Returns the general category of `owner`, or None if it is ambiguous. If this organization
+        has none, it uses that of the patient's hospital, so that the same consents cover the
+        records of both."""
         kept = self._vault.current_key(owner)
         if kept is not None:
             return kept.name.category

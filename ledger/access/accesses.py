@@ -67,7 +67,7 @@ DEFERRABLE: Final[tuple[BasisKind, ...]] = ("author", "emergency")
 """The grounds for access that let an organization read while the network has no quorum, and log the
 read later: it wrote the records, or it already has the keys for an emergency that it opened."""
 REPEAT_MS: Final = 5 * 60_000
-"""The time after an access in which the same reader's further reads may first be logged locally."""
+"""How long after an on-chain access the same reader's repeated reads may go to the local log."""
 
 
 def request_access(request: Request, action: AccessRequest) -> None:
@@ -366,8 +366,7 @@ def _was_open(
 
 
 def _follow_local_log(request: Request, action: AccessLog, deferred: Deferred) -> None:
-    """Checks that a read that is committed late, from a node's local log, continues the hash chain
-    of that log."""
+    """Checks that a read from a node's local log continues that log's hash chain."""
     key = LOCAL_LOG.key(request.author)
     known = request.state.read(key, LOCAL_LOG) or local_log.EMPTY
     if deferred.previous != known.head:

@@ -59,8 +59,8 @@ def may_know_of(
 
 
 def is_grantee(consent: bytes, reader: bytes, member: str) -> bool:
-    """Returns True if `consent` applies to `reader` or to their organization, `member`. They may
-    see such a consent even if it denies them access, because access decisions list it."""
+    """Returns True if `consent` applies to `reader` or to their organization, `member`. The reader
+    may see such a consent even if it is a denial, because access decisions list it."""
     return grantee_of(consent) in {reader, organization_owner(member)}
 
 
@@ -111,7 +111,7 @@ def _record_times(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[
 
 
 def _consents(state: EntryReader, actor: Actor, patient: bytes) -> Iterator[ConsentEntry]:
-    """Yields the patient's consents that name the reader or the reader's organization."""
+    """Yields the patient's consents that name `actor` or their organization."""
     for grantee in (actor.principal, _own(actor)):
         listed = ACTIVE_CONSENTS.get(state, patient, grantee)
         for consent in listed.consents if listed is not None else ():

@@ -31,9 +31,9 @@ from ledger.schema.succession import FORMER_MEMBER
 from ledger.state import DecodedState, EntryReader
 
 ENDED_MAX: Final = 64
-"""The most permissions that one denial revokes. By default, a grantee cannot have more."""
+"""The most permissions that one denial revokes. The default limit per grantee is no higher."""
 COPIED_CONSENTS_MAX: Final = 80
-"""The most active consents that a patient can have when records move to another patient."""
+"""The most active consents of a patient whose denials a separation or join must copy."""
 
 
 def grant(request: Request, action: ConsentGrant) -> None:
@@ -110,7 +110,7 @@ def copy_denials(request: Request, patient: bytes, other: bytes) -> None:
 
 
 def _organization_of(state: EntryReader, grantee: bytes) -> bytes:
-    """Returns the id of the organization that a consent names, or of its clinician or app."""
+    """Returns the owner id of `grantee` if it is an organization, or else of its organization."""
     principal = PRINCIPAL.get(state, grantee)
     if principal is not None and principal.kind in {"clinician", "app"}:
         return organization_owner(principal.organization)
@@ -120,7 +120,6 @@ def _organization_of(state: EntryReader, grantee: bytes) -> bytes:
 
 
 def _listed(state: EntryReader, patient: bytes, grantee: bytes) -> dict[bytes, ConsentEntry]:
-    """Returns the entries, by id, in a patient's list of active consents for one grantee."""
     listed, found = ACTIVE_CONSENTS.get(state, patient, grantee), {}
     for each in () if listed is None else listed.consents:
         entry = CONSENT.get(state, each)
@@ -130,8 +129,8 @@ def _listed(state: EntryReader, patient: bytes, grantee: bytes) -> dict[bytes, C
 
 
 def _periods(a: ConsentEntry, b: ConsentEntry, at_ms: int) -> tuple[tuple[Period, Period], ...]:
-    """Returns two pairs of periods for comparing the consents `a` and `b`: the times from `at_ms`
-    on at which each is valid, and their data periods."""
+    """Returns ((validity of `a`, validity of `b`), (data period of `a`, data period of `b`)). The
+    validity periods leave out the time before `at_ms`."""
     recorded = a.data_period or ALWAYS, b.data_period or ALWAYS
     return (a.remaining(at_ms), b.remaining(at_ms)), recorded
 

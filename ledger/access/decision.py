@@ -6,7 +6,7 @@ specific wins, compared by grantee, category, purpose and data period; a denial 
 also stops the author, unless the author has a duty to treat. Access is denied by default. Only this
 reader's consents are loaded, however many the patient has given to others.
 
-A patients' app has only one basis: a consent that names the app itself.
+An app has only one basis: a consent that names the app itself.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -362,8 +362,7 @@ def specificity(entry: ConsentEntry, *, clinician: bool) -> Specificity:
 
 
 def permits(considered: Sequence[Considered]) -> bool:
-    """Returns True if the first of a read's consents, sorted most specific first, permits
-    access."""
+    """Returns True if `considered`, sorted most specific first, starts with a permission."""
     return bool(considered) and considered[0].effect == "permit"
 
 
@@ -394,8 +393,8 @@ def author_right(
 
 
 def has_duty_to_treat(state: EntryReader, member: str) -> bool:
-    """Returns True if the consortium's policy lets `member` read its own records for treatment,
-    even if the patient denies it access."""
+    """Returns True if the consortium's policy lets `member` read the records that it wrote for
+    treatment, even if the patient denies it access."""
     return policies(state).duty_to_treat and treats_patients(state, member)
 
 
@@ -436,7 +435,7 @@ def _why_denied(considered: Sequence[Considered]) -> Why:
 def open_emergency(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> bytes | None:
-    """Returns the id of the organization's active emergency that covers the target, or None."""
+    """Returns the id of an open emergency that lets `actor` read `target`, or None."""
     assert actor.organization is not None, "only an organization's staff can use an emergency"
     if purpose != EMERGENCY_PURPOSE or is_app(state, actor.principal):
         return None
@@ -449,7 +448,8 @@ def open_emergency(
 def latest_emergencies(
     state: EntryReader, patient: bytes, member: str
 ) -> Iterator[tuple[bytes, EmergencyEntry]]:
-    """Yields the latest emergency that `member` opened for `patient` and for each merged id."""
+    """Yields (id, entry) of the latest emergency that `member` opened for `patient`, and likewise
+    for each id merged with `patient`."""
     for each in dict.fromkeys((patient, *same_person(state, patient))):
         if latest := EMERGENCY_LATEST.get(state, each, organization_owner(member)):
             entry = EMERGENCY.get(state, latest.case)

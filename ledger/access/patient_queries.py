@@ -189,7 +189,7 @@ def epoch(
 def releases_of(
     state: StateReader, patient: bytes, limit: int, after: bytes = b"", category: bytes = b""
 ) -> tuple[Release, ...]:
-    """Returns up to `limit` key grants of `patient`, by category and author.
+    """Returns up to `limit` key grants of `patient`, sorted by category and author.
 
     `category` limits them to one category. `after` is a value from `release_cursor`.
     """
@@ -247,9 +247,9 @@ def erasure(state: StateReader, erasure: bytes) -> ErasureEntry | None:
 def attestations(
     state: StateReader, erasure: bytes
 ) -> tuple[tuple[str, AttestationEntry | None], ...]:
-    """Returns (member id, confirmation that it deleted the data or None) pairs for an erasure.
+    """Returns (member id, attestation) pairs for an erasure, with None for a missing attestation.
 
-    Every member with a node must confirm, unless it was admitted after the content was erased.
+    Every member with a node must attest, unless it was admitted after the content was erased.
     """
     view = decoded(state)
     entry = ERASURE.get(view, erasure)
@@ -272,7 +272,7 @@ def is_erased(state: StateReader, digest: bytes) -> bool:
 
 
 def local_log(state: StateReader, member: str) -> LocalLogEntry:
-    """Returns the last hash and the count of the reads that `member` logged without a quorum."""
+    """Returns how many local log lines `member` has committed, and the last line's hash."""
     return LOCAL_LOG.get(decoded(state), organization_owner(member)) or EMPTY
 
 
@@ -324,7 +324,7 @@ def _moved_to(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes, _Mov
 def _covers(access: bytes, entry: AccessEntry, old: bytes, moved: _Moved) -> bool:
     """Returns True if a logged access included a record that has since moved to another patient.
 
-    `old` is the record's id before the move. The access may name it, or its whole category.
+    `old` is the record's id before the move. The access may name that id or a whole category.
     """
     if entry.records:
         return old in entry.records

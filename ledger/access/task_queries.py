@@ -213,8 +213,7 @@ def _homes(state: DecodedState, member: str) -> list[bytes]:
 
 
 def _reviewers(state: DecodedState, member: str) -> list[bytes]:
-    """Returns the ids under which the emergencies and disputes that `member` may review are
-    listed."""
+    """Returns the reviewer ids whose emergencies and disputes `member` may review."""
     if not _can_substitute(state, member):
         return [organization_owner(member)]
     reviewers = dict.fromkeys((member, *(each.organization for each in former_members(state))))
@@ -265,8 +264,8 @@ def staff_accesses(
 ) -> StaffAccesses:
     """Returns up to `limit` reads by the staff of `member` logged in [`from_ms`, `until_ms`).
 
-    `actor` selects one staff member, and `first` is the previous page's `following`. Each call
-    scans a limited number of entries, so a short page is not necessarily the last.
+    `actor` selects one staff member. To get the next page, pass the result's `following` as
+    `first`. Each call scans a limited number of entries, so a short page may not be the last.
     """
     view = decoded(state)
     owner = organization_owner(member)

@@ -56,8 +56,8 @@ def change(request: Request, subject: ParametersChange) -> None:
 
 
 def check_activation(request: Request, subject: RulesActivate, field: str) -> None:
-    """Rejects a proposal to activate a rules version if that version is not the next one or its
-    time is out of range. Each vote repeats this check, so it cannot pass after that time."""
+    """Rejects a proposal to activate a rules version that is not the next one, or at a time that is
+    past or too far ahead. Each vote repeats this check, so the proposal cannot pass too late."""
     active, now_ms = parameters_in(request.state).rules_version, request.block.timestamp_ms
     if subject.version <= active:
         raise Rejected("proposal.no_change", field)

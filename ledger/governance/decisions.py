@@ -1,7 +1,7 @@
 """Ends the proposals and votes that a later decision has made obsolete, or overtaken (invariant 15
 of docs/ledger.md).
 
-A decision only increments a counter, which each proposal compares with the value it was opened at.
+A decision only increments a counter. A proposal is overtaken if that has grown since it was opened.
 The deciding vote therefore costs the same no matter how many proposals a hostile member has opened.
 """
 
@@ -48,8 +48,8 @@ OVERTAKEN_BY: Final[Mapping[type[Record], tuple[type[Record], ...]]] = {
     RulesActivate: (RulesCancel,),
     RulesCancel: (RulesActivate,),
 }
-"""For each type of subject, the other types of decision that end a proposal on the same member or
-parameter. A decision of the proposal's own type always ends it."""
+"""Maps each type of proposal to the other types that overtake it when they pass for the same member
+or rules version. A passed proposal of the same type always does."""
 
 
 def record_decision(state: Overlay, subject: Subject, now_ms: int) -> None:

@@ -33,8 +33,8 @@ from ledger.state import EntryReader
 
 
 def check_departure(state: EntryReader, subject: OrganizationRelease, field: str) -> None:
-    """Rejects a proposal to remove a member if the member is a validator, or if the proposal names
-    an invalid successor or invalid lost keys.
+    """Rejects a proposal to remove a member if the member is a validator, if the successor is
+    invalid, or if the proposal declares keys lost that the member never had.
 
     Stock and shipments do not prevent a removal, because a member that can no longer sign could
     never get rid of them.
@@ -98,7 +98,7 @@ def offer(request: Request, action: HandoverOffer) -> None:
 
 
 def check_acceptance(request: Request, action: HandoverAccept) -> ProposalEntry:
-    """Returns the approved removal whose keys a successor is accepting, or raises `Rejected`.
+    """Checks that a successor may accept a key handover, and returns the removal proposal.
 
     The rules cannot read attachments, so they rely on the successor to have opened the handover.
     """
@@ -139,8 +139,8 @@ def _check_complete(
 def _approved_removal(
     request: Request, proposal: bytes
 ) -> tuple[ProposalEntry, OrganizationRelease]:
-    """Returns an approved proposal to remove a member that is waiting for the key handover. Rejects
-    the action if the named successor can no longer take over."""
+    """Returns the entry and subject of an approved removal proposal that awaits the key handover.
+    Rejects the action if the named successor can no longer take over."""
     entry = require_proposal(request, proposal)
     subject = entry.subject
     if entry.status != "approved":

@@ -39,8 +39,8 @@ def recover(
 
 
 def member_of(state: EntryReader, approval: Approval, at_ms: int) -> str | None:
-    """Returns the member that `approval` speaks for, or None unless its key is a valid key of an
-    administrator, and neither that administrator nor the member is suspended."""
+    """Returns the member whose administrator signed `approval`. Returns None if the key is not a
+    valid key of an administrator, or if that administrator or the member is suspended."""
     entry = PRINCIPAL.get(state, approval.principal)
     if entry is None or entry.kind != "administrator":
         return None

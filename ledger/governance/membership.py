@@ -40,8 +40,8 @@ READY_HEIGHTS_MAX: Final = 1_000
 READY_MS_MAX: Final = 600_000
 """The maximum difference between the timestamp of a readiness statement and block time."""
 CHANGES_RESERVED: Final = 1_000
-"""The part of the limit on validator set changes that only adding or removing validators can use,
-so that key rotations cannot use it all up."""
+"""The number of validator set changes is limited. This many are reserved for adding or removing
+validators, so that key rotations cannot use them up."""
 
 
 def announce(request: Request, action: NodeAnnounce) -> None:
@@ -92,7 +92,7 @@ def mark(_request: Request, _action: GatewayMark) -> None:
 
 
 def check_admissible(request: Request, member: str, field: str) -> None:
-    """Rejects a new validator if the set is full, or if it has no node or is suspended."""
+    """Rejects `member` as a validator if it has no node or is suspended, or if the set is full."""
     validators = _validators(request.state)
     if member in validators:
         raise Rejected("proposal.no_change", field)
@@ -116,9 +116,9 @@ def check_removable(request: Request, member: str, field: str) -> None:
 def count_ready(request: Request, subject: Subject, shown: Sequence[SignedReadiness]) -> int:
     """Counts the nodes that a vote's readiness statements (`shown`) prove to be ready.
 
-    Stale statements do not count, nor do nodes that lack the approved or proposed rules version,
-    nor a candidate for the validator set that lacks attachments.
-    Raises `Rejected` for a statement that the proposal's `subject` does not need.
+    A node does not count if its statement is stale, if it lacks the approved or proposed rules
+    version, or if it is a proposed validator and lacks attachments. Raises `Rejected` for a
+    statement that the proposal's `subject` does not need.
     """
     required, version = (
         _required_statements(request.state, subject),
@@ -154,8 +154,8 @@ def admit(request: Request, subject: ValidatorAdmit, ready: int) -> None:
 
 
 def remove(request: Request, subject: ValidatorRemove, ready: int) -> None:
-    """Applies a passed proposal to remove a validator. Unless the proposal is `forced`, a quorum of
-    the remaining validators must have proved that they are ready; `ready` is their number."""
+    """Applies a passed proposal to remove a validator. Unless `subject.forced` is set, rejects it
+    if `ready`, the number of remaining validators that proved ready, is less than their quorum."""
     remaining = _without(_validators(request.state), subject.organization)
     if not subject.forced and ready < quorum(len(remaining)):
         raise Rejected("validator.not_ready", "readiness")
@@ -177,7 +177,7 @@ def _version_needed(state: EntryReader, subject: Subject) -> int:
 
 
 def _required_statements(state: EntryReader, subject: Subject) -> Mapping[str, bytes]:
-    """Maps each member that must send a readiness statement for a proposal to its consensus key."""
+    """Returns the consensus keys, by member, of the nodes whose readiness `subject` requires."""
     match subject:
         case ValidatorAdmit():
             node = organization_of(state, subject.organization).node

@@ -262,8 +262,8 @@ def _apply(request: Request, proposal: bytes, subject: Subject, ready: int) -> N
 
 
 def set_suspension(state: Overlay, member: str, entry: SuspensionEntry | None) -> None:
-    """Suspends `member` or, if `entry` is None, lifts its suspension. A member that a recovery
-    statement declared gone then counts in votes again."""
+    """Suspends `member` or, if `entry` is None, reinstates it. Reinstating a member that a recovery
+    statement declared gone also makes it count in votes again."""
     owner = organization_owner(member)
     state.write_rare(SUSPENSION.prefix, SUSPENSION.key(owner), SUSPENSION, entry)
     if entry is None and GONE.get(state, owner) is not None:

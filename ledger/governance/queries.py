@@ -10,7 +10,6 @@ from ledger.state import Overlay, StateReader, decoded
 
 
 def proposal(state: StateReader, proposal: bytes) -> ProposalEntry | None:
-    """Returns a proposal, or None."""
     return current_proposal(decoded(state), proposal)
 
 
@@ -23,7 +22,7 @@ def proposals(
 
 
 def votes_on(state: StateReader, proposal: bytes) -> tuple[VoteEntry, ...]:
-    """Returns the votes on a proposal. While it is open, void votes are omitted."""
+    """Returns the votes on a proposal. If it is open, votes voided by a suspension are omitted."""
     view, votes = decoded(state), [vote for _, vote in VOTE.scan(state, proposal)]
     entry = current_proposal(view, proposal)
     is_open = entry is not None and entry.status == "open"

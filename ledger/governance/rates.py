@@ -13,7 +13,7 @@ WINDOW_MS: Final = 30 * 86_400_000
 
 
 class Rate(NamedTuple):
-    """A rate limit: each member can take the action at `most` this many times per `WINDOW_MS`.
+    """A rate limit: each member can take the action `name` up to `most` times per `WINDOW_MS`.
     Further attempts are rejected with `code`."""
 
     name: str

@@ -37,7 +37,7 @@ def count(
 
 
 def among_votes_cast(counted: Count, members: int, rules: VotingRules) -> Count:
-    """Recounts an expired proposal to suspend a member, applying the threshold to the votes cast.
+    """Recounts an expired proposal to suspend a member, ignoring members that did not vote.
 
     More than half of all `members` must still be in favor.
     """

@@ -226,7 +226,7 @@ def _withdraw_unconfirmed(request: Request, patient: bytes, other: bytes) -> Non
 
 
 def cancel(request: Request, action: IdentityCancel) -> None:
-    """Records a patient's objection to an identity change, or withdraws the change for staff.
+    """Records a patient's objection to an identity change, or its withdrawal by staff.
 
     If the change has already given the patient provisional keys, withdrawing it normally takes two
     people, and the first one's request is only recorded.
@@ -263,9 +263,9 @@ def may_object(state: EntryReader, patient: bytes, person: bytes, at_ms: int) ->
 def _may_withdraw(request: Request, entry: IdentityChangeEntry) -> bool:
     """Returns True if the sender can withdraw an identity change without a second person.
 
-    A privacy officer, the proposer or (once the change is due) the gateway can, unless the patient
-    would lose provisional keys. Officers and the hospital's staff can also withdraw a change that
-    is no longer permitted (`_check_grounds`).
+    Privacy officers and the proposer can, and so can the gateway once the change is due, unless the
+    patient would lose provisional keys. Privacy officers and the hospital's staff can also withdraw
+    a change that is no longer permitted.
     """
     sender = request.principal
     is_officer = _is_officer(request.state, sender, entry)
@@ -307,8 +307,8 @@ def _confirms_withdrawal(request: Request, entry: IdentityChangeEntry) -> bool:
 def overrule(request: Request, action: IdentityOverrule) -> None:
     """Overrules a patient's objection to an identity change.
 
-    Unless the change has ended, it resumes and accepts no further objections. Without this rule, a
-    thief with the old keys could object to every key recovery and lock the patient out.
+    If the change has not ended, it resumes, and no one can object again. Without this rule, a thief
+    with the old keys could object to every key recovery and lock the patient out.
     """
     entry = IDENTITY_CHANGE.get(request.state, action.change)
     if entry is None or entry.objected_by is None or entry.overruled_by is not None:
@@ -327,7 +327,7 @@ def overrule(request: Request, action: IdentityOverrule) -> None:
 
 
 def _check_grounds(request: Request, entry: IdentityChangeEntry) -> None:
-    """Rejects an identity change that the same people could not propose and approve now."""
+    """Rejects an identity change that its proposer and approver are no longer allowed to make."""
     state = request.state
     if was_suspended_since(state, entry.organization, entry.proposer.signed_ms):
         raise Rejected("identity.void", "change")

@@ -22,8 +22,8 @@ WEIGHT: Final = 3 + HELD_PATIENTS_MAX
 
 
 def record_change(request: Request, person: bytes, kind: PrincipalKind) -> None:
-    """Records that `person` has a new encryption key. This forces new category keys for their own
-    records and for the patients whose keys they received as a proxy."""
+    """Records that `person` has a new encryption key. This forces new category keys for the
+    person's own records, and for each patient whose keys the person received as a proxy."""
     change = KeyChangeEntry(request.block.timestamp_ms)
     KEY_CHANGE.put(request.state, person, entry=change)
     if kind == "patient":
@@ -36,8 +36,8 @@ def record_change(request: Request, person: bytes, kind: PrincipalKind) -> None:
 
 
 def record_holder(request: Request, proxy: bytes, patient: bytes) -> None:
-    """Records that `proxy` has a patient's category key, to replace it if the proxy's key
-    changes."""
+    """Records that `proxy` has category keys of `patient`, so that those keys are rotated if the
+    proxy's encryption key changes."""
     held = HELD_KEYS.get(request.state, proxy)
     others = [] if held is None else [each for each in held.patients if each != patient]
     if len(others) == HELD_PATIENTS_MAX:
@@ -47,7 +47,7 @@ def record_holder(request: Request, proxy: bytes, patient: bytes) -> None:
 
 
 def changed_ms(state: EntryReader, person: bytes) -> int:
-    """Returns the time of the person's latest encryption key change, or 0."""
+    """Returns the block time at which the person's encryption key last changed, or 0 if never."""
     change = KEY_CHANGE.get(state, person)
     return 0 if change is None else change.changed_ms
 

@@ -68,5 +68,5 @@ def check_delegated(state: EntryReader, service: bytes, kind: str) -> None:
 
 def may_lease(entry: PrincipalEntry, member: str, kind: str) -> bool:
     """Returns True if a service of `member` may lease a key to the existing principal `entry`, who
-    must be its staff, be of this `kind`, and already use leased keys."""
+    must belong to `member`, be of this `kind`, and already use leased keys."""
     return entry.leased and (entry.organization, entry.kind) == (member, kind)

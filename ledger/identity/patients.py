@@ -54,8 +54,8 @@ def check_hospital(state: EntryReader, sender: PrincipalEntry, patient: bytes) -
 
 
 def check_owner(request: Request, owner: bytes, field: str) -> None:
-    """Requires that the sender may write about `owner`. Staff may write about any patient and their
-    own organization; patients only about themselves."""
+    """Rejects the action unless the sender may write about `owner`. Staff may write about any
+    patient and their own organization, and patients only about themselves."""
     if owner == request.author:
         return
     if request.organization is None:

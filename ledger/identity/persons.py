@@ -99,8 +99,8 @@ def has_keys(state: EntryReader, patient: bytes) -> bool:
 
 
 def has_unconfirmed_merge(state: EntryReader, patient: bytes, at_ms: int) -> bool:
-    """Returns True if an admission feed merged another id into `patient`, and no privacy officer
-    has confirmed that or the waiting period after the confirmation has not ended."""
+    """Returns True if an admission feed merged another id into `patient` and that merge is not
+    final: it still needs a privacy officer's confirmation, or is in its waiting period."""
     links = (each for each in links_of(state, patient) if each.kind == "replaces")
     changes = (IDENTITY_CHANGE.get(state, each.change) for each in links)
     return any(each is not None and at_ms < each.due_ms for each in changes)
@@ -138,14 +138,14 @@ def join(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
 
 
 def join_of(state: EntryReader, patient: bytes) -> PatientLink | None:
-    """Returns the link from `patient` to the id on the same person's card, to which a join moves
-    their records, or None if there was no join. A merged id uses the join of the id in use."""
+    """Returns the link to the id to which a join moves the records of `patient`, or None if there
+    was no join. If `patient` was merged into another id, returns that id's link."""
     links = links_of(state, survivor(state, patient))
     return next((each for each in links if each.kind == "joined"), None)
 
 
 def joined_to(state: EntryReader, patient: bytes) -> bytes | None:
-    """Returns the id that `patient` was joined to, and to which their records move, or None."""
+    """Returns the id to which a join moves the records of `patient`, or None without a join."""
     link = join_of(state, patient)
     return None if link is None else link.other
 

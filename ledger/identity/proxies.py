@@ -70,7 +70,7 @@ def check_provisional_limit(request: Request, patient: bytes, field: str) -> Non
 
 
 def revoke_proxies(request: Request, patient: bytes) -> None:
-    """Ends all appointments of a patient whose provisional keys are being withdrawn."""
+    """Ends all proxy appointments of a patient whose provisional keys are being withdrawn."""
     for key, entry in list(request.state.scan(APPOINTMENT.prefix_for(patient), APPOINTMENT)):
         if entry.revoked_ms is None:
             ended = replace(entry, revoked_ms=request.block.timestamp_ms)
@@ -129,7 +129,7 @@ def require_patient(
 ) -> None:
     """Requires the sender to be `patient`, or a proxy with `permission` for `categories`.
 
-    Pass None if the action involves no category, and an empty tuple if it involves all of them.
+    `categories` is None if the action involves no category, and empty if it involves all of them.
     """
     if request.sender == patient:
         check_registered(request.state, patient, field)
@@ -149,8 +149,8 @@ def is_active(entry: AppointmentEntry, at_ms: int) -> bool:
 
 
 def covers(entry: AppointmentEntry, permission: Permission, categories: Categories | None) -> bool:
-    """Returns True if a proxy's appointment grants `permission` for all of `categories`. None means
-    that no category is involved, and an empty tuple means every category."""
+    """Returns True if a proxy's appointment grants `permission` for all of `categories`, which is
+    None if no category is involved, and empty if every category is."""
     if permission not in entry.powers:
         return False
     if categories is None or not entry.categories:

@@ -46,7 +46,7 @@ def set_keys(request: Request, change: IdentityChangeEntry, *, provisional: bool
 def confirm_keys(request: Request, change: IdentityChangeEntry) -> None:
     """Makes a patient's first keys final, so that they cover the records of all authors.
 
-    Provisional keys are not set again, because the patient may have replaced them while waiting.
+    Provisional keys are only marked as final, not rewritten, as the patient may have rotated them.
     """
     if change.status == "waiting":
         _update(request, change.patients[0], provisional=False)
@@ -55,7 +55,7 @@ def confirm_keys(request: Request, change: IdentityChangeEntry) -> None:
 
 
 def remove_keys(request: Request, patient: bytes) -> None:
-    """Takes back provisional keys, and revokes the permissions and proxies that they granted."""
+    """Removes provisional keys, and revokes the patient's permissions and proxy appointments."""
     revoke_permissions(request, patient)
     revoke_proxies(request, patient)
     _update(request, patient, signing_keys=(), encryption_key=None)

@@ -37,8 +37,8 @@ def rekeyings(state: EntryReader) -> RekeyingsEntry:
 
 
 def check_interval(state: EntryReader, member: str, administrator: bytes, at_ms: int) -> bool:
-    """Rejects a member's new encryption key if its current key is less than an hour old, unless
-    someone other than `administrator` set the current key. Returns True only in that case."""
+    """Rejects a member's new encryption key if its current key is less than an hour old, unless an
+    administrator other than `administrator` set it. Returns True if that exception was used."""
     last = rekeyings(state).of(member)
     if last is None or at_ms >= last.replaced_ms + INTERVAL_MS_MIN:
         return False

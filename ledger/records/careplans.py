@@ -1,7 +1,7 @@
 """Rules for care plans. A clinician proposes one, the patient responds, and both report progress.
 
-The chain stores only a keyed hash of the id of the record that contains the plan. Only that
-record's readers can tell which record it is, and therefore which category contains care plans.
+A plan's text is a record, which the chain cites only by a keyed hash of its id. Only that record's
+readers can tell which record it is, and therefore which category contains care plans.
 """
 
 from typing import Final
@@ -55,10 +55,8 @@ def revise(request: Request, action: CarePlanRevise) -> None:
 
 
 def _check_reader(request: Request, patient: bytes) -> None:
-    """Rejects a change to a care plan if the patient denies the clinician any category.
-
-    The ledger does not know which category contains the plan, so it must assume any of them.
-    """
+    """Rejects a change to a care plan if even one of the patient's categories is denied to the
+    clinician. The ledger does not know which category contains the plan."""
     check_permitted(request, request.sender, patient, ANY_CATEGORY, "plan")
     if not may_change_all(request, patient):
         raise Rejected("careplan.not_reader", "plan")

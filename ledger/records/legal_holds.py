@@ -80,7 +80,7 @@ def holds_on(state: EntryReader, patient: bytes) -> tuple[HeldScope, ...]:
 
 
 def is_held(state: EntryReader, patient: bytes, category: bytes | None) -> bool:
-    """Returns True if a legal hold blocks erasing `category`. None means all categories."""
+    """Returns True if a legal hold blocks erasing `category` or, if that is None, any category."""
     return any(
         category is None or each.category is None or each.category == category
         for each in holds_on(state, patient)

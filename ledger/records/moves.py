@@ -64,8 +64,8 @@ def check_join(state: EntryReader, actor: Actor, patient: bytes, into: bytes, at
 
 
 def _assigns(state: EntryReader, change: bytes, entry: IdentityChangeEntry, record: bytes) -> bool:
-    """Returns True if a completed separation or join is still in effect, and says that `record`
-    belongs to the patient to whom it moves records."""
+    """Returns True if the completed separation or join `change` is still in effect, and `record` is
+    one of the records that it moves."""
     if entry.kind == "join":
         link = persons.join_of(state, owner_of(record))
         return link is not None and link.change == change
@@ -131,7 +131,7 @@ def ciphertexts(state: EntryReader, record: bytes, current: RecordEntry) -> Iter
 
 
 def _own(request: Request, record: bytes, field: str) -> RecordEntry:
-    """Returns a record's entry. Rejects the action unless the sender's organization wrote it."""
+    """Returns the entry of `record`, which the sender's organization must have written."""
     entry = request.state.read(RECORD.key(record), RECORD)
     if entry is None:
         raise Rejected("record.unknown", field)

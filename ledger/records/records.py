@@ -99,8 +99,8 @@ def _actor(request: Request, action: RecordPut | RecordAmend | RecordRetract) ->
 
 
 def _current(request: Request, actor: bytes, action: RecordAmend | RecordRetract) -> RecordEntry:
-    """Returns the current version of the record that `action` amends or retracts. Rejects the
-    action unless the author sent it, `actor` may read the record, and the version is the next."""
+    """Returns the current version of the record that `action` amends or retracts. The sender must
+    be its author, `actor` must be permitted to read it, and `action` must add the next version."""
     entry = request.state.read(RECORD.key(action.record), RECORD)
     if entry is None:
         raise Rejected("record.unknown", "record")

@@ -27,7 +27,7 @@ _UNTOUCHED: Final = ScopeEntry(0, False, ())
 
 
 def scope_of(state: EntryReader, patient: bytes) -> ScopeEntry:
-    """Returns the patient's revocation times and erased categories. Empty if there are none."""
+    """Returns the entry that says when the patient's keys were retired and which data is erased."""
     return SCOPE.get(state, patient) or _UNTOUCHED
 
 
@@ -78,7 +78,7 @@ def check_fresh(
 
 
 def revoked_ms(scope: ScopeEntry, category: bytes) -> int:
-    """Returns the block time at which the keys of `category` were last invalidated, or 0."""
+    """Returns the block time at which the keys of `category` were last retired, or 0 if never."""
     own = [each.fresh_after_ms for each in scope.categories if each.category == category]
     return max([scope.fresh_after_ms, *own])
 
@@ -108,7 +108,7 @@ def end_epochs(request: Request, patient: bytes, categories: Categories) -> None
 
 
 def close(request: Request, patient: bytes, category: bytes | None, *, erased: bool) -> None:
-    """Sets or clears the `erased` flag of a patient's category, or of all their data if None."""
+    """Sets the `erased` flag of `category` or, if `category` is None, of all the patient's data."""
     scope = scope_of(request.state, patient)
     if category is None:
         changed = ScopeEntry(scope.fresh_after_ms, erased, scope.categories)

@@ -1,6 +1,6 @@
 """Decides which staff may write about a patient, and who may change what is already written.
 
-Both decisions are made for the purpose of treatment, so an emergency never permits a change.
+Both decisions use treatment as the purpose of use, so break-glass access never permits a change.
 """
 
 from typing import Final
@@ -19,7 +19,7 @@ from ledger.authority import treats_patients
 from ledger.request import Request
 
 ANY_CATEGORY: Final = bytes(16)
-"""Stands for a category that no consent names."""
+"""A placeholder category id, used to test access to the categories that no consent names."""
 
 
 def check_permitted(
