@@ -59,7 +59,6 @@ class Result(Record, frozen=True):
 
     @property
     def ok(self) -> bool:
-        """Whether the transaction took effect."""
         return self.code == "ok"
 
 
@@ -83,7 +82,7 @@ def transaction_root(leaves: tuple[bytes, ...]) -> bytes:
 
 
 def result_root(results: Sequence[Result]) -> bytes:
-    """Returns the Merkle root of a block's transaction results; faster if none was rejected."""
+    """Returns the Merkle root of a block's transaction results."""
     if results.count(OK) == len(results):
         return root_of_equal(_OK_LEAF, len(results))
     return result_tree(results).root

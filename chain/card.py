@@ -25,7 +25,7 @@ _NO_NETWORK: Final = bytes(32)
 
 
 class Card(Member, frozen=True):
-    """A `Member` with signatures over its encoding: one from each principal, in order, followed by
+    """A signed member card. `signatures` has one by each principal, in order, and then one each by
     the node's consensus key and transport key."""
 
     signatures: Annotated[tuple[Signature, ...], Meta(max_length=CARD_PRINCIPALS_MAX + 2)] = ()

@@ -41,7 +41,6 @@ class Certificate(Record, frozen=True):
 
     @property
     def signers(self) -> tuple[str, ...]:
-        """The IDs of the validators that signed."""
         return tuple(seal.validator for seal in self.seals)
 
     @property

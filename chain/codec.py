@@ -55,7 +55,7 @@ class Codec(Generic[T]):
         self.open_ended = open_ended
 
     def encode(self, value: T) -> bytes:
-        """Returns the canonical bytes. The caller must keep its values within `bytes_max`."""
+        """Returns the canonical encoding of `value`. Does not check the codec's size limit."""
         return _VERSION_BYTE + _ENCODE(value)
 
     def decode(self, raw: bytes) -> T:
@@ -165,7 +165,8 @@ def _items(packed: bytes) -> list[bytes]:
 
 
 def _resolve(kind: inspect.Type, items: list[bytes]) -> inspect.Type:
-    """Strips `Annotated` from a type and, for a union, picks the variant tagged `items[0]`."""
+    """Strips `Annotated` from `kind`. For a union, returns the variant whose tag is the first of
+    `items`, the elements of an encoded array."""
     while isinstance(kind, inspect.Metadata):
         kind = kind.type
     if isinstance(kind, inspect.UnionType) and items:

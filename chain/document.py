@@ -50,7 +50,7 @@ def schema(shape: Any, components: dict[str, Any] | None = None) -> dict[str, An
 
 
 _PLAIN: Final = (str, int, float, type(None))
-"""The most common types that need no conversion."""
+"""The most common types that can be written to JSON as they are."""
 _TYPES: Final[dict[Any, inspect.Type]] = {}
 
 
@@ -74,7 +74,6 @@ def _unwrap(kind: inspect.Type) -> inspect.Type:
 
 
 def _item_type(kind: inspect.Type) -> inspect.Type:
-    """Returns the item type of a list or optional list."""
     bare = _unwrap(kind)
     options = bare.types if isinstance(bare, inspect.UnionType) else (bare,)
     for each in map(_unwrap, options):

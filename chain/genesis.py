@@ -39,7 +39,7 @@ from chain.validators import Validator, ValidatorSet
 GENESIS_BYTES_MAX: Final = 4 << 20
 MEMBERS_MAX: Final = 1_000
 BUCKET_ENTRIES: Final = 128
-"""The bucket size, in state entries, up to which hashing it is a small part of a state change."""
+"""The target number of entries per bucket. Up to this size, rehashing a bucket is cheap."""
 _DAY_MS: Final = 86_400_000
 Positive = Annotated[int, Meta(ge=1, le=2**53)]
 
@@ -174,7 +174,6 @@ class Genesis(Record, frozen=True, dict=True, gc=True):
 
     @cached_property
     def validators(self) -> ValidatorSet:
-        """The validators that vote on the first block."""
         return ValidatorSet(
             tuple(
                 Validator(member.id, member.node.consensus_key)
@@ -189,8 +188,8 @@ MEMBER: Final = Codec[Member](Member, name="member", bytes_max=65_536)
 
 
 def buckets_for(entries: int) -> int:
-    """Returns the `state_buckets` parameter for a state with `entries` entries: the smallest choice
-    that leaves at most `BUCKET_ENTRIES` in an average bucket, or else the largest."""
+    """Returns the number of buckets for a state of `entries` entries: the smallest of 16⁴, 16⁵ and
+    16⁶ that puts at most `BUCKET_ENTRIES` entries in an average bucket, or 16⁶ if none does."""
     return next((16**power for power in (4, 5) if entries <= BUCKET_ENTRIES * 16**power), 16**6)
 
 

@@ -69,7 +69,7 @@ class EncryptionKey(Record, frozen=True):
 
     @property
     def hash(self) -> bytes:
-        """The SHA-256 hash of the public key, which can be over a kilobyte long."""
+        """The public key's SHA-256 hash, a short stand-in for a key that can exceed a kilobyte."""
         return sha256(self.public).digest()
 
 
@@ -109,8 +109,8 @@ class SigningKey:
 def verify(public_key: bytes, signature: bytes, message: bytes) -> bool:
     """Returns whether `signature` is a valid signature of `message` under `public_key`.
 
-    libsodium rejects non-canonical S and R, small-order points and mixed keys. It releases the GIL,
-    so threads can verify in parallel.
+    libsodium rejects non-canonical encodings and points of small order. It releases the GIL, so
+    threads can verify in parallel.
     """
     try:
         bindings.crypto_sign_open(signature + message, public_key)

@@ -30,7 +30,7 @@ LINEAGE_MAX: Final = 10_000
 """The most changes to the validator set in a network's lifetime. The ledger rejects any further
 change."""
 PROOF_BYTES_MAX: Final = 256 << 20
-"""A size that fits a receipt or state proof with the largest lineage, in binary or in JSON."""
+"""The size limit of a receipt or state proof. It fits the longest lineage, in binary or JSON."""
 _EMPTY_ROOT: Final = MerkleTree(()).root
 
 
@@ -55,7 +55,7 @@ class Recovery(Record, frozen=True):
     approvals: Annotated[tuple[Approval, ...], Meta(max_length=VALIDATORS_MAX)]
 
     def is_signed(self, genesis_hash: bytes) -> bool:
-        """Returns whether the statement has as many signatures as survivors, and all are valid.
+        """Returns whether the statement has one valid signature per survivor.
 
         The ledger checks separately that the keys belong to the survivors' administrators.
         """
@@ -97,9 +97,9 @@ class Checkpoint(Record, frozen=True):
         self.check_recoveries()
 
     def check_recoveries(self) -> None:
-        """Raises `InvalidMessage` unless each recovery statement is in this checkpoint's history. A
-        statement from another history would let half of the validators sign blocks that nobody
-        accepted."""
+        """Raises `InvalidMessage` unless each of this checkpoint's recovery statements belongs to
+        its lineage. Otherwise, a statement from a fork could make blocks valid that only half of
+        the validators signed and that the network never accepted."""
         steps: list[LineageStep | Checkpoint] = [*self.lineage, self]
         signed = [each.header for each in steps if each.certificate.is_recovery]
         # The lineage omits a statement whose adopted block has already removed the lost validators.
@@ -158,7 +158,7 @@ def recovered(checkpoint: Checkpoint | None) -> frozenset[bytes]:
     """Returns the hashes of the blocks whose certificates need only half of the validators.
 
     Each recovery statement in `checkpoint` contributes its own block and that block's parent. The
-    survivors may have adopted the parent because it was prepared but not yet committed.
+    parent may be a prepared block that had no certificate until the survivors signed it.
     """
     headers = () if checkpoint is None else [each.header for each in checkpoint.recoveries]
     return frozenset(named for each in headers for named in (each.hash, each.parent_hash))

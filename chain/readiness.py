@@ -14,7 +14,7 @@ from chain.types import MemberId, Milliseconds, PublicKey, RulesVersion, Signatu
 
 class Readiness(Record, frozen=True):
     """A node's claim that it has `consensus_key`, stores the chain up to `height` and supports
-    rules up to `rules_version`. `at_ms` is the later of its clock and the chain's time.
+    rules up to `rules_version`. `at_ms` is the later of its clock and the latest block time.
     `has_all_content` says that the node stores all attachments and keeps all new ones, which it
     must do to become a validator."""
 

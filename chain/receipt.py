@@ -22,8 +22,8 @@ Path = Annotated[tuple[Hash, ...], Meta(max_length=32)]
 
 
 class Receipt(Record, frozen=True):
-    """Proof that a transaction was committed with `result`. The bit mask `sides` says which
-    siblings are on the left, and applies to both Merkle paths (see `chain.merkle`)."""
+    """Proof that a transaction was committed with `result`. In the Merkle paths of both the
+    transaction and its result, the bit mask `sides` says which siblings are on the left."""
 
     transaction: Annotated[bytes, Meta(max_length=TRANSACTION_BYTES_MAX + 128)]
     result: Result

@@ -1,8 +1,9 @@
 """Verifies the signatures of transaction senders, alone or in batches (ADR 0051).
 
-A signature (R, S) under the key A is valid if S < L, R is a point on the curve, and
-8·(S·B − k·A − R) = 0 (ZIP 215). Because of the factor 8, a batch and a single check always agree.
-Keys must have passed `check_public_key`. All other signatures use `chain.keys.verify`.
+In the notation of RFC 8032, an Ed25519 signature (R, S) under the key A is valid if S < L, R is a
+point on the curve, and 8·(S·B − k·A − R) = 0 (ZIP 215). Because of the factor 8, a batch and a
+single check always agree. Keys must have passed `check_public_key`. All other signatures use
+`chain.keys.verify`.
 """
 
 from collections.abc import Callable, Sequence

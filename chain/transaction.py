@@ -20,7 +20,7 @@ TRANSACTION_BYTES_MAX: Final = 1 << 20
 ACTIONS_MAX: Final = 4_096
 ATTACHMENTS_MAX: Final = 4_096
 INLINE_ATTACHMENT_BYTES_MAX: Final = 256 << 10
-"""The total size of attachments sent with one transaction. Larger ones are uploaded first."""
+"""The maximum total size of a transaction's inline attachments. Others are uploaded first."""
 APPROVALS_MAX: Final = 16
 ACTION_BYTES_MAX: Final = 1 << 16
 
@@ -110,7 +110,7 @@ def check_shape(transaction: Transaction) -> None:
 
 
 def check_approvals(transaction: Transaction, genesis_hash: bytes) -> None:
-    """Verifies each co-signature against the key it names. The ledger checks who owns the key."""
+    """Verifies each co-signature with the public key in it. The ledger checks who owns that key."""
     if transaction.approvals:
         message = approval_payload(
             genesis_hash, transaction.sender, transaction.nonce, transaction.actions

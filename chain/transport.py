@@ -3,7 +3,7 @@
 TLS libraries and their versions disagree about which certificates are well-formed, but all nodes
 must always agree. So each key has exactly one valid certificate: a fixed template (X.509 v3, RFC
 5280; Ed25519, RFC 8410) that is compared byte for byte. It names the key, not the member, and never
-expires; it stops being trusted when the member's entry changes.
+expires; peers stop trusting it after the member announces another one.
 """
 
 import re
@@ -132,5 +132,5 @@ def _certificate(signed: bytes, signature: bytes) -> bytes:
 _KEY_AT: Final = _certificate(_signed_part(b"k" * _KEY_BYTES), bytes(_SIGNATURE_BYTES)).index(
     b"k" * _KEY_BYTES
 )
-"""The offset of the public key in the certificate template, found by a placeholder key of `k`
-bytes. The certificate's name is in hex, so it cannot match the placeholder."""
+"""The offset of the public key in every transport certificate. It is found by searching for a dummy
+key, `kkk…`, which cannot match the certificate's name because that is in hex."""

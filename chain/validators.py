@@ -70,7 +70,6 @@ class ValidatorSet:
 
     @property
     def quorum(self) -> int:
-        """The number of votes that a certificate requires."""
         return quorum(self.n)
 
     @property
@@ -119,7 +118,7 @@ class ValidatorSet:
 
     def successor(self, member: str, offset: int) -> str:
         """Returns the validator `offset` positions after `member`, wrapping around. If `member` is
-        no longer a validator, offset 0 is the next one in order."""
+        no longer a validator, counts from the validator whose ID sorts next after it."""
         members = self.members
         return members[(bisect_left(members, member) + offset) % len(members)]
 

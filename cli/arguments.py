@@ -36,7 +36,6 @@ passphrase_option = click.option(
 
 
 def path_option(*names: str, **settings: Any) -> Callable[[Command], Command]:
-    """Declares an option whose value is a file or directory path."""
     return click.option(*names, type=click.Path(path_type=Path), **settings)
 
 

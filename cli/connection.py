@@ -68,7 +68,7 @@ class Address:
     tls: ssl.SSLContext | None
     timeout_s: float
     public_url: str | None = None
-    """The node's public URL, which a sign-in must name, if it differs from `base`."""
+    """The node's public URL, if it differs from `base`. Sign-in assertions must name this URL."""
 
     def elsewhere(self, base: str) -> "Address":
         """Returns an `Address` for the API at the URL `base`, with the same timeout. It keeps this
@@ -357,7 +357,6 @@ def _address(options: ConnectionOptions, directory: Directory | None) -> Address
 
 
 def own_address(directory: Directory, config: NodeConfig, timeout_s: float) -> Address:
-    """Returns the API address of the node in `directory`."""
     running = directory.running()
     base = running.api if running else base_url(config)
     return Address(base, _trust(config, also_others=False), timeout_s, config.api_public_url)

@@ -130,7 +130,7 @@ def until_options(command: Callable[..., R]) -> Callable[..., R]:
 
 def entry_document(listed: Any, /, **fields: object) -> dict[str, Any]:
     """Converts `listed`, one result of an API list endpoint, to a JSON object that has its ID, the
-    fields of its ledger entry, and the extra `fields`."""
+    fields of its ledger entry, and any keyword arguments."""
     return {"id": listed.id.hex(), **to_document(listed.entry), **fields}
 
 

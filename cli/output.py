@@ -42,7 +42,6 @@ def json_option(command: Callable[P, R]) -> Callable[P, R]:
 
 
 def wants_json() -> bool:
-    """Returns whether the running command was given `--json`."""
     context = click.get_current_context(silent=True)
     return bool(context and context.meta.get("medlock.json"))
 
@@ -59,8 +58,8 @@ def print_document(document: object, text: str | None = None) -> None:
 
 
 def print_content(content: bytes) -> None:
-    """Prints a decrypted record. Files and pipes get the exact bytes, so that they match the
-    receipt; on a terminal, control characters are escaped."""
+    """Prints a decrypted record. Files and pipes get the exact bytes that were stored. On a
+    terminal, control characters are escaped."""
     sys.stdout.flush()
     if sys.stdout.isatty():
         content = f"{_escaped(content.decode(errors='replace'))}\n".encode()
@@ -95,9 +94,9 @@ def column_table(
 ) -> str:
     """Formats `items` as a table, or returns `empty`, if given, when there are none.
 
-    In `columns`, each keyword is a title, with `_` for spaces, and each value is a field name or a
-    function of the item. `*_ms` fields appear as times, lists are joined by commas, and None is
-    "-".
+    Each keyword argument is a column: its name is the title (`_` for a space), and its value is a
+    field name or a function of the item. `*_ms` fields appear as times, lists are joined by commas,
+    and None is "-".
     """
     rows = [[_cell(item, column) for column in columns.values()] for item in items]
     return table([title.replace("_", " ").strip() for title in columns], rows, empty=empty)

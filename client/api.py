@@ -47,11 +47,11 @@ from ledger.schema.identity import PARAMETERS, VALIDATOR_SET, OrganizationEntry,
 from ledger.supply.queries.evidence import UNANNOUNCED
 
 INLINE_BYTES_MAX: Final = 262_144
-"""The most attachment bytes sent along with a transaction. Larger ones are uploaded first."""
+"""The maximum total size of inline attachments. Above it, attachments are uploaded first."""
 PAGE_SIZE: Final = 200
 AHEAD_MS_MAX: Final = 7_200_000
-"""How far a node's chain time may be ahead of the local clock and still be used. It is two hours,
-because most wrong clocks are off by one hour."""
+"""How far a node's block time may be ahead of the local clock when it is used to date a new
+transaction. It is two hours, because most wrong clocks are off by one hour."""
 VALIDITY_MS: Final = 300_000
 """How long a transaction signed by `Client.commit` stays valid."""
 UPLOAD_CHUNK_BYTES: Final = 1 << 18
@@ -112,8 +112,8 @@ class Client:
         """Sends a GET request to `endpoint`, one of `client.endpoints`, and returns the decoded
         response.
 
-        `path` fills the endpoint's placeholders in order. Query arguments that are None are
-        omitted, and a trailing underscore is dropped from their names (`from_`).
+        Positional arguments fill the placeholders in its path, and keyword arguments form the
+        query. None values are omitted, and a name loses its trailing underscore (`from_`).
         """
         template = re.sub(r"\{\w+\}", "{}", endpoint.path)
         url = template.format(*(quote(_text(part), safe="") for part in path))
@@ -194,7 +194,7 @@ class Client:
         return outcome.receipt or await self.receipt(built.id)
 
     async def receipt(self, transaction_id: bytes) -> bytes:
-        """Returns the canonical receipt of a committed transaction, without verifying it."""
+        """Returns the encoded receipt of a committed transaction, without verifying it."""
         return (await self.get(endpoints.RECEIPT, transaction_id)).receipt
 
     async def transaction(self, transaction_id: bytes) -> Submitted:

@@ -158,7 +158,7 @@ class TransactionBuilder:
     sender: Wallet
     random: Random
     actor: bytes | None = None
-    """The colleague for whom a service writes records, or None if the sender writes for itself."""
+    """The staff member for whom a service writes records, or None if it writes for itself."""
     _actions: list[Action] = field(default_factory=list)
     _attachments: dict[bytes, bytes] = field(default_factory=dict, repr=False)
     _uploaded: dict[bytes, int] = field(default_factory=dict)
@@ -212,7 +212,7 @@ class TransactionBuilder:
         return secret
 
     def share_product(self, gtin: str, secret: bytes, member: str, reader: Recipient) -> None:
-        """Seals `secret`, the key of one of the sender's products, to the organization `member`."""
+        """Shares the product key `secret` with `member`, whose public key is in `reader`."""
         sealed = seal_product_key(secret, gtin, self.network.chain_id, (reader,))
         self._actions.append(ProductShare(gtin, member, self._attach_sealed(sealed)))
 
@@ -362,7 +362,7 @@ class TransactionBuilder:
 
     def log_access(self, claim: AccessClaim, deferred: Deferred | None = None) -> bytes:
         """Adds the read that `claim` describes to the patient's access log. The transaction must be
-        committed before the records are read.
+        committed before the records are read, unless it is `deferred` (from the local log).
 
         Returns a provisional access ID. After the commit, `ledger.ids.access_id` combines it with
         the block's timestamp to give the final ID.
@@ -408,8 +408,8 @@ class TransactionBuilder:
         return emergency
 
     def propose_plan(self, patient: bytes, document: bytes) -> bytes:
-        """Proposes a care plan and returns its ID. `document` is the keyed hash, from `reference`,
-        that cites the record with the plan's content."""
+        """Proposes a care plan and returns its ID. `document` is the keyed hash that identifies the
+        record with the plan's content (see `TransactionBuilder.reference`)."""
         plan = self.new_case(patient)
         self._actions.append(CarePlanPropose(plan, document))
         return plan
@@ -452,8 +452,8 @@ class TransactionBuilder:
         return record
 
     def seal_event(self, event: bytes, document: bytes, key: CategoryKey) -> EventContent:
-        """Encrypts and attaches the `document` of an EPCIS event. Returns the category, epoch, hash
-        and key commitment that its `supply.capture` action must include."""
+        """Encrypts and attaches the `document` of an EPCIS event. Returns the category, epoch,
+        attachment hash and key commitment for the event's `supply.capture` action."""
         name = key.name
         record = event_record(name.author, event)
         content_id = content_id_of(key, self.network.chain_id, record, 1)
@@ -472,10 +472,10 @@ class TransactionBuilder:
         )
 
     def reference(self, record: bytes, version: int = 1) -> bytes:
-        """Returns the keyed hash by which a care plan or goal report can refer to `record` without
-        revealing its ID. The record must have been added to this builder.
+        """Returns the keyed hash by which a ledger entry, such as a care plan, can refer to
+        `record` without revealing its ID. The record must have been added to this builder.
 
-        Use the hash in a later transaction. In the same one, it would reveal the record's type.
+        Use the hash in a later transaction, or everyone could tell what the new record is for.
         """
         return self._references[record, version]
 
@@ -500,9 +500,9 @@ class TransactionBuilder:
         )
 
     def reseal(self, record: bytes, entry: RecordEntry, content: bytes, key: CategoryKey) -> None:
-        """Moves an earlier version of `record` to the category of `key` by encrypting it again,
-        after the record has become restricted. `entry` is that version's ledger entry, and
-        `content` is its plaintext."""
+        """Encrypts an earlier version of `record` again under `key`. When a record becomes
+        restricted, this moves its earlier versions to the restricted category too. `entry` is the
+        version's ledger entry, and `content` is its plaintext."""
         assert entry.content is not None, "a retraction has nothing to reseal"
         content_id = content_id_of(key, self.network.chain_id, record, entry.version)
         sealed = seal_content(content, content_id, key, self.random, label_of(content))
@@ -552,7 +552,8 @@ class TransactionBuilder:
         self._nonce = nonce
 
     def sign(self, valid_until_ms: int, nonce: bytes | None = None) -> BuiltTransaction:
-        """Signs the transaction. `valid_until_ms` (UTC) may be at most an hour after chain time."""
+        """Signs the transaction. It expires at `valid_until_ms` (UTC), which by default may be at
+        most an hour after the block time."""
         assert self._actions, "a transaction needs at least one action"
         actions = tuple(ACTION.encode(action) for action in self._actions)
         nonce = nonce or self._nonce or self.random(NONCE_BYTES)

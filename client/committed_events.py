@@ -55,7 +55,7 @@ async def find_corrected(
 
 
 def comparable(*, binding: bool) -> tuple[bool, ...]:
-    """Returns the values of `binding` to look for when searching for an earlier copy of an event.
+    """Returns which earlier events a new one can duplicate: binding (True) or recordings (False).
 
     A binding event, which changes custody or status, counts as a duplicate only of another binding
     event. A recording counts as a duplicate of either kind.
@@ -82,8 +82,8 @@ async def difference(
 
 
 def compared(event: PlannedEvent, entry: EventEntry, identity: EventIdentity) -> str:
-    """Describes how the new `event` differs from the committed event `entry`, whose content hashes
-    are `identity`. Returns `""` if they are the same."""
+    """Describes how the new `event` differs from the committed event `entry`, for which
+    `event_identity` returned `identity`. Returns `""` if the events are the same."""
     if identity != event_identity(event.document):
         return "the event on the chain has different content"
     if entry.binding != event.binding:

@@ -160,7 +160,7 @@ async def reinstate(session: Session, name: str) -> None:
 async def prefixes(session: Session, name: str, gs1_prefixes: tuple[str, ...]) -> None:
     """Propose to replace all GS1 company prefixes of ORG.
 
-    Requires an administrator of any member. Voters should check with GS1 that ORG holds them.
+    Requires an administrator of any member. Voters should check with GS1 that they belong to ORG.
     """
     await propose(session, OrganizationPrefixes(name, gs1_prefixes))
 

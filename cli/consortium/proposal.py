@@ -190,8 +190,8 @@ async def recount(
 async def _readiness_for(
     session: Session, proposal: bytes, given: list[SignedReadiness], nodes: Sequence[str]
 ) -> tuple[SignedReadiness, ...]:
-    """Returns the readiness statements to include in a vote on `proposal`. They come from `given`,
-    which was read from files, and from running nodes if `nodes` names any or `given` is empty."""
+    """Returns the readiness statements to include in a vote on `proposal`. `given` has those read
+    from files. Running nodes are also asked for theirs if `nodes` is set or `given` is empty."""
     subject = (await session.api.get(endpoints.PROPOSAL, proposal)).entry.subject
     required_keys = (await session.api.get(endpoints.MEMBERS)).readiness_keys(subject)
     if required_keys and (nodes or not given):

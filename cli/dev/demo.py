@@ -22,7 +22,7 @@ from node.operator.errors import Exit
 from testnet.state import Testnet
 
 PATIENT_ID: Final = "5b1c7d52-3f0e-4c55-8a77-51f00d0000"
-"""The prefix of the resource IDs in the sample files, which each demo run replaces."""
+"""The prefix of the resource IDs in the sample files. Each demo run substitutes a new prefix."""
 RECORD_NUMBER: Final = "DEMO-000230"
 HOSPITAL: Final = "hospital-a"
 OTHER: Final = "hospital-b"

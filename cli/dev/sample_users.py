@@ -35,7 +35,7 @@ STAFF: Final[dict[str, dict[str, tuple[PrincipalKind, str]]]] = {
 """The kind and display name of each hospital's staff, by the name of their demo wallet."""
 _APP: Final = "demo-app"
 _DEVELOPER_URI: Final = "http://localhost:3000/"
-"""A second redirect URI of the sample app, at which developers can run their own."""
+"""A second redirect URI of the sample app, so that developers can test an app of their own."""
 
 
 @dataclass(frozen=True, slots=True)

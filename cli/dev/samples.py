@@ -1,6 +1,6 @@
 """Loads the sample data of a new test network, and describes it for the web app's start page.
 
-Every node works on every transaction and block, so each user sends as few as possible.
+To load quickly, each user sends as few transactions as possible: every node must process each one.
 """
 
 import asyncio
@@ -96,7 +96,6 @@ class SamplePack:
 
     @property
     def name(self) -> str:
-        """The pack's identifier on the ledger."""
         return names.pack(self.product, self.serial)
 
     @property
@@ -262,8 +261,8 @@ def _readings(start_ms: int) -> events.Event:
 async def _submit(
     users: Users, wallet: str, actions: Sequence[Action], *made: events.Event
 ) -> None:
-    """Commits `actions`, followed by the EPCIS events in `made`, in one transaction that is signed
-    by the demo wallet named `wallet`."""
+    """Commits `actions`, followed by any EPCIS events passed as further arguments, in one
+    transaction that is signed by the demo wallet named `wallet`."""
     session = await users.session(wallet)
     builder = session.builder()
     for action in actions:

@@ -309,7 +309,7 @@ def _highest_block(network: Testnet) -> int:
 def _run_in_foreground(
     network: Testnet, started: "dict[str, subprocess.Popen[bytes]]", statuses: list[NodeStatus]
 ) -> None:
-    """Prints the network's details, and keeps it running until Ctrl-C, SIGTERM or `down`."""
+    """Prints the network's details, and runs it until Ctrl-C, SIGTERM or `testnet down`."""
 
     def interrupt(_: int, __: FrameType | None) -> None:
         raise KeyboardInterrupt
@@ -433,8 +433,9 @@ def _check_same(
     )
     if not same:
         raise TestnetExists(
-            f"{network.path} has {len(network.nodes)} validators, seed {network.seed}, "
-            f"latency {network.latency_ms} ms, launcher {network.launcher or 'none'}"
+            f"{network.path} already exists with other settings: {len(network.nodes)} validators, "
+            f"seed {network.seed}, latency {network.latency_ms} ms, "
+            f"launcher {network.launcher or 'none'}"
         )
 
 

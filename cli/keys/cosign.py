@@ -67,7 +67,7 @@ def cosign(*, link: str, file: Path, yes: bool, passphrase_fd: int | None) -> No
 async def sign_draft(
     remote: CosigningApi, opened: Cosigning, wallet: Wallet, *, confirm: bool
 ) -> int:
-    """Takes the invited person's part in the co-signing session `opened`: sends the wallet's public
+    """Runs the invited device's side of the co-signing session `opened`: sends the wallet's public
     keys, then checks and signs the transaction that the inviting device drafts with them. Returns
     the time, in UTC milliseconds, at which the keys take effect."""
     own = card(wallet)
@@ -106,7 +106,9 @@ def _wallet(opened: Cosigning, file: Path, passphrase_fd: int | None) -> Wallet:
     if file.exists():
         wallet = load_wallet(file, passphrase)
         if wallet.kind not in PROXY_KINDS:
-            raise InvalidArgument(f"{file} is a staff wallet", fix="choose a new file")
+            raise InvalidArgument(
+                f"a proxy cannot use the staff wallet {file}", fix="choose a new file"
+            )
         return wallet
     wallet = new_wallet("proxy", None, os.urandom)
     if not is_proxy:

@@ -84,7 +84,7 @@ async def approve(session: Session, change: bytes) -> None:
 async def cancel(session: Session, change: bytes) -> None:
     """Object to a change (patient or guardian), or withdraw it (proposer or privacy officer).
 
-    To take back first keys that already work, a privacy officer and a clinician or administrator of
+    To revoke a patient's provisional keys, a privacy officer and a clinician or administrator of
     the hospital must each run this command.
     """
     made = await session.submit(IdentityCancel(change), change=change)
@@ -105,9 +105,9 @@ async def cancel(session: Session, change: bytes) -> None:
 async def complete(session: Session, change: bytes) -> None:
     """Agree to an identity change as the patient, instead of waiting for it to take effect.
 
-    The change applies once it is approved and all patients concerned have agreed, but first keys
-    always wait. At a hospital without a gateway, staff run this to apply a change after its waiting
-    period.
+    The change applies once it is approved and all patients concerned have agreed. The waiting
+    period for a patient's first keys cannot be skipped. At a hospital without a gateway, staff run
+    this to apply a change after its waiting period.
     """
     await _decide(session, change, IdentityComplete(change))
 
@@ -149,7 +149,7 @@ async def propose_keys(
 
 
 def print_proposal(made: dict[str, Any], details: str = "") -> None:
-    """Prints the ID of a newly proposed identity change, `made["change"]`, in the command that a
-    privacy officer must run to approve it."""
+    """Prints the command that a privacy officer must run to approve a newly proposed identity
+    change, whose ID is `made["change"]`."""
     step = "a privacy officer must now run: medlock identity approve"
     print_document(made, f"{details}{step} {made['change']}")

@@ -181,8 +181,8 @@ async def required_gateway_service(session: Session) -> bytes:
 
 
 async def _with_accepted_keys(endpoint: Endpoint) -> Endpoint:
-    """Finishes an interrupted key rotation. If the ledger has registered keys that are still
-    pending in the wallet, makes them current in its file. Returns `endpoint` with that wallet."""
+    """Finishes an interrupted key rotation. If the wallet's pending keys are already on the ledger,
+    saves them as its current keys. Returns `endpoint` with the updated wallet."""
     wallet = endpoint.unlocked.wallet
     for seed in reversed(wallet.pending_signing_seeds):
         trial = _with_wallet(endpoint, msgspec.structs.replace(wallet, signing_seed=seed))

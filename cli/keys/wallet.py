@@ -48,7 +48,7 @@ R = TypeVar("R")
 
 
 def _wallet(command: Callable[..., R]) -> Callable[..., R]:
-    """Returns the wallet that a command was given, either as an argument or with `--as`."""
+    """Lets `command` take its wallet, `named`, either as an argument or with `--as`."""
 
     @click.argument("named", metavar="[WALLET]", required=False)
     @click.option("--as", "named_as", help="The wallet (default: the administrator's in --dir).")
@@ -179,7 +179,7 @@ def export_command(
     directory: Path | None,
     passphrase_fd: int | None,
 ) -> None:
-    """Copy a wallet under a new passphrase, for a backup or a handover."""
+    """Copy a wallet under a new passphrase, as a backup or to give to someone else."""
     if output.exists():
         raise InvalidArgument(f"{output} already exists", fix="choose another --output")
     unlocked = _unlock(named, directory, passphrase_fd)

@@ -78,8 +78,9 @@ def _location(_context: click.Context, _argument: click.Parameter, value: str) -
 async def declare_storage(session: Session, location: bytes | None) -> None:
     """Declare that no object store other than LOCATION has this node's documents.
 
-    LOCATION is the value of storage.objects, or "local" if it is not set. Delete the node's objects
-    from every other store first, because its attestations of erasures rely on this declaration.
+    LOCATION is the value of storage.objects, or "local" if it is not set. First delete the node's
+    objects from every other store, because the node relies on this declaration to attest to
+    erasures.
     """
     made = await session.submit(StorageDeclare(location))
     print_document(made, f"declared at height {made['height']}")
@@ -89,7 +90,7 @@ async def declare_storage(session: Session, location: bytes | None) -> None:
 @connection_options
 @json_option
 def find_peers(options: ConnectionOptions) -> None:
-    """Save the members and a checkpoint from the node at --api for the stopped node in --dir.
+    """Give the stopped node in --dir the member list and a checkpoint from the node at --api.
 
     A node that is new or far behind knows only the peers and validators in its genesis file or last
     block. It connects to the saved members until it reaches the checkpoint, and rejects blocks that
@@ -128,8 +129,8 @@ def find_peers(options: ConnectionOptions) -> None:
 def rotate_key(path: Path) -> None:
     """Generate a new consensus key for a stopped node.
 
-    Then start the node and announce it, after which it signs with the new key. The old key stays on
-    disk until the next rotation.
+    Then start the node and run `medlock node announce`, after which the node signs with the new
+    key. The old key stays on disk until the next rotation.
     """
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config
@@ -157,8 +158,8 @@ def rotate_key(path: Path) -> None:
 def rotate_certificate(path: Path) -> None:
     """Generate a new transport key and certificate for a node.
 
-    Keep the node running, announce it, and only then restart it. Peers reject the new certificate
-    until it is on the chain, and accept the old one for up to ten more minutes.
+    Run `medlock node announce` while the node is still running, then restart it. Peers reject the
+    new certificate until it is on the chain, and accept the old one for up to ten more minutes.
     """
     directory = Directory(path)
     config = directory.load_config({}, os.environ).config
@@ -178,8 +179,8 @@ def rotate_certificate(path: Path) -> None:
 def change_passphrase_command(file: Path, path: Path) -> None:
     """Encrypt the keys of a stopped node with the passphrase in FILE.
 
-    Copies of the key files still open with the old passphrase. If the command is interrupted, run
-    it again.
+    The old passphrase still decrypts any copies of the key files. If the command is interrupted,
+    run it again.
     """
     directory = Directory(path)
     config, keys_path = directory.load_config({}, os.environ).config, directory.keys_path
@@ -245,7 +246,7 @@ def announce(
     """Publish the node's newest consensus key, certificate and addresses on the chain.
 
     A validator signs with that key from the next block, so its node must already be running with
-    it. Any other node joins the network as an observer.
+    it. A node that is not a validator joins the network as an observer.
     """
     for address in addresses:
         check_peer_address(address)
@@ -262,8 +263,8 @@ def announce(
 
 @dataclass(frozen=True, slots=True)
 class _Announcer:
-    """Publishes a node's keys and addresses on the chain. `own` is the address of that node's
-    API."""
+    """Publishes on the chain the keys and addresses of a node, whose API is at the address
+    `own`."""
 
     directory: Directory
     config: NodeConfig

@@ -90,9 +90,9 @@ def stop(path: Path) -> None:
 def reload(path: Path) -> None:
     """Reload a running node's configuration.
 
-    Changes to logging, the API certificate, clients/ and peer addresses apply immediately. `medlock
-    config show` lists the settings that need a restart. If the configuration is invalid, nothing
-    changes.
+    Changes to logging, the API certificate, peer addresses and the registered keys in DIR/clients/
+    apply immediately. `medlock config show` lists the settings that need a restart. If the
+    configuration is invalid, nothing changes.
     """
     from node.reload import read_outcome  # noqa: PLC0415 - all of the API, for this command only
 

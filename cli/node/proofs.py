@@ -126,8 +126,8 @@ def import_chain(
 def save_checkpoint(options: ConnectionOptions, output: Path) -> None:
     """Save a node's latest block, validator changes and members as a checkpoint.
 
-    With a checkpoint, verifiers and new nodes reject histories in which former validators were
-    never replaced. Use a node that you trust, or compare the block hash with other members.
+    With a checkpoint, verifiers and new nodes can detect a chain that former validators have
+    forged. Use a node that you trust, or compare the block hash with other members.
     """
     saved = None if options.directory is None else Directory(options.directory).members()
 
@@ -148,7 +148,7 @@ def save_checkpoint(options: ConnectionOptions, output: Path) -> None:
 def verify(
     file: Path, genesis: Genesis, trusted: tuple[int, bytes] | None, checkpoint: Checkpoint | None
 ) -> None:
-    """Verify an export offline against the genesis file.
+    """Verify a file from `medlock chain export` offline against the genesis file.
 
     Exits with code 7 if the export is invalid.
     """
@@ -175,8 +175,8 @@ def verify(
 
 
 def _download(endpoint: Endpoint, first: int) -> Generator[bytes]:
-    """Yields a node's export from block `first`. Raises `DownloadInterrupted` if the connection
-    fails or stalls after the response has begun."""
+    """Downloads the chain from height `first`, in pieces. Raises `DownloadInterrupted` if the
+    connection fails or stalls after the response has begun."""
     has_begun = False
 
     async def pieces() -> AsyncGenerator[bytes]:

@@ -51,7 +51,7 @@ def sign(options: ConnectionOptions, file: Path, gone: tuple[str, ...], *, yes: 
     """
     directory = _directory(options)
     if bool(gone) == file.exists():
-        raise InvalidArgument(f"pass --gone if, and only if, {file} does not exist yet")
+        raise InvalidArgument(f"pass --gone to create {file}, and omit it if the file exists")
     draft = None if gone else _read_draft(file)
     endpoint, genesis = resolve(options), directory.genesis()
     seen = endpoint.call(lambda api: api.get_json("/v1/consensus"))
@@ -79,7 +79,7 @@ def install(options: ConnectionOptions, file: Path, *, yes: bool) -> None:
     """Install the recovery statement in FILE, and stop the node in --dir if it is running.
 
     Every node needs the statement, including observers and nodes that join later. Get it from its
-    signers, and compare its hash with them by another channel.
+    signers, and confirm its hash with them separately, such as by phone.
     """
     directory = _directory(options)
     genesis, saved = directory.genesis(), directory.members()
@@ -105,7 +105,7 @@ def install(options: ConnectionOptions, file: Path, *, yes: bool) -> None:
 
 def _directory(options: ConnectionOptions) -> Directory:
     if options.directory is None or options.api is not None:
-        raise InvalidArgument("this command works on your own node", fix="pass --dir, not --api")
+        raise InvalidArgument("this command needs a node directory", fix="pass --dir, not --api")
     return Directory(options.directory)
 
 
@@ -135,7 +135,7 @@ def _read_draft(file: Path) -> MemberList:
 
 @contextlib.contextmanager
 def _stopped(directory: Directory) -> Iterator[None]:
-    """Stops the node and locks its directory, so that it casts no vote after the checks."""
+    """Stops the node and locks its directory, so that it cannot vote during a quorum recovery."""
     if stop_process(directory):
         print_progress("Stopped the node.")
     with directory.lock(base_url(directory.load_config({}, os.environ).config)):
@@ -154,8 +154,8 @@ def _opened(directory: Directory, genesis: Genesis) -> Iterator[Survivor]:
 def _confirm(
     statement: MemberList, genesis: Genesis, question: str, *, confirmed: bool
 ) -> dict[str, Any]:
-    """Describes the latest recovery statement in `statement`, and asks the operator to confirm
-    unless `confirmed` is true. Returns the statement's details for the JSON output."""
+    """Describes the newest recovery in the checkpoint of `statement`, and asks the operator to
+    confirm unless `confirmed` is true. Returns the statement's details for the JSON output."""
     checkpoint, adopted = statement.checkpoint, adopted_by(statement)
     header, survivors = checkpoint.recoveries[-1].header, checkpoint.recoveries[-1].survivors
     steps = [each for each in checkpoint.lineage if each.header.height < header.height]

@@ -172,8 +172,8 @@ async def log(
 ) -> None:
     """List every logged access to a patient's records, oldest first.
 
-    For an auditor who omits --patient, lists the reads by their own organization's staff, by
-    default for the last seven days. `medlock identity list` shows new keys, merges and separations.
+    Auditors can omit --patient to list the reads by their own organization's staff, by default for
+    the last seven days. For new keys, merges and separations, see `medlock identity list`.
     """
     organization = session.wallet.organization
     if patient is None and session.wallet.kind == "auditor" and organization is not None:

@@ -1,8 +1,8 @@
 """Submits files: FHIR records through the gateway, and EPCIS events as a signed transaction.
 
 A transaction is saved to disk before it is sent (`client.intent`), so a crash cannot lose keys or
-duplicate events. Each submission first finishes the wallet's unfinished ones: it looks up their
-transactions and resends them, with a later expiry if they have expired.
+duplicate events. Before sending a new transaction, a command resends any that interrupted commands
+saved for the same wallet, with a later expiry if they have expired.
 """
 
 import hmac
@@ -213,7 +213,7 @@ class BundleSubmitter:
 
     async def finish_earlier(self, digest: bytes) -> dict[str, Any] | None:
         """Commits the transactions that interrupted commands left in the wallet's intent files. If
-        one of those commands had the input whose hash is `digest`, returns its JSON output."""
+        one of those commands submitted the file whose hash is `digest`, returns its JSON output."""
         done: dict[str, Any] | None = None
         for file in IntentFile.all_of(self.path, self.endpoint.unlocked.passphrase):
             intent = file.load()
@@ -233,10 +233,10 @@ class BundleSubmitter:
     async def finish(
         self, file: IntentFile, intent: Intent, *, sent_before: bool
     ) -> dict[str, Any]:
-        """Commits a saved transaction, updates the wallet, and returns the command's output.
+        """Commits the transaction in `intent`, updates the wallet and returns the command's output.
 
-        After an error, `file` is kept if the transaction may still be committed, and deleted
-        otherwise.
+        `sent_before` says whether an earlier command may have sent the transaction. After an error,
+        the intent's `file` is kept only if the transaction may still be committed.
         """
         taken = (await self._outcomes(intent)).taken if sent_before else None
         if taken is None:
@@ -295,8 +295,8 @@ class BundleSubmitter:
         """Handles a timeout of the `newest` signed copy of a transaction. Returns the result of an
         earlier copy if one was committed, and otherwise raises `CommitTimeout`.
 
-        A committed copy explains the timeout, because the newest one cannot commit the same
-        attachments again.
+        Once one copy is committed, the others time out, because the same attachments cannot be
+        committed twice.
         """
         taken = (await self._outcomes(intent)).taken if sent_before else None
         if taken is None:

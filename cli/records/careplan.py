@@ -1,7 +1,7 @@
 """`medlock careplan`: clinicians propose care plans, and patients respond to them.
 
 A plan is an ordinary record that the gateway writes. A second transaction references it by a keyed
-hash, so only those who can decrypt the record know which one it is.
+hash, so only those who can decrypt the record can tell which record contains the plan.
 """
 
 import json
@@ -41,9 +41,9 @@ from ledger.schema.fields import Answer
 from node.operator.errors import RecordDenied
 
 CANDIDATES_MAX: Final = 1_024
-"""The most records that are searched for the one that contains a care plan's content."""
+"""The maximum number of records to check when looking for a care plan's content."""
 LOGGED_CANDIDATES_MAX: Final = 4
-"""The most records that are searched if each one is logged as a read, as it is for a clinician."""
+"""The maximum number of records to check for a care plan if each check is logged as a read."""
 _ANSWERS: Final[dict[Answer, str]] = {
     "accept": "accepted",
     "decline": "declined",
@@ -216,8 +216,8 @@ async def _content(
 async def _matches_reference(
     session: Session, reader: RecordReader, listed: ListedRecord, reference: bytes
 ) -> bool:
-    """Returns whether `listed` is a care plan's record. The ledger identifies that record only by
-    `reference`, a hash that takes the record's key to compute."""
+    """Returns whether the record `listed` contains a given care plan. The ledger identifies the
+    plan's record only by the hash `reference`, which only the record's key can reproduce."""
     content = listed.entry.content
     assert content is not None, "a retracted version has no content to open"
     try:

@@ -283,8 +283,8 @@ def _grantee(consent_id: bytes, names: dict[bytes, str]) -> str:
 
 
 def _named_parts(considered: Considered) -> list[str]:
-    """Names the ways in which the consent `considered` is limited, for `consent explain`: to a
-    clinician, a category, a purpose or a data period."""
+    """Lists which of the clinician, category, purpose and data period the consent `considered`
+    specifies, for the output of `consent explain`."""
     specific = considered.specificity
     parts = {
         "the clinician": specific.clinician,

@@ -38,8 +38,8 @@ async def open_command(
     """Open emergency (break-glass) access, as a clinician.
 
     Requires a reason, from --note-file or the prompt, which is stored encrypted. Covers only the
-    emergency summary unless the policy allows more. The access is visible to the patient, expires
-    automatically, and must be reviewed by the patient's hospital or a regulator.
+    emergency summary unless the consortium's policy allows more. The access is visible to the
+    patient, expires automatically, and must be reviewed by the patient's hospital or a regulator.
     """
     covered, builder = await session.categories(patient, categories), session.builder()
     home = (await session.api.principal(patient)).organization

@@ -105,7 +105,7 @@ def _attested(document: dict[str, Any]) -> str:
 
 
 def _forget_command(document: dict[str, Any], wallet: str | Path) -> str:
-    """Returns the command that deletes the erased records' keys from `wallet`."""
+    """Returns the command that deletes from `wallet` the keys for the erasure `document`."""
     category = f" --category {document['category']}" if document["category"] else ""
     return f"medlock wallet forget {document['patient']}{category} --as {wallet}"
 

@@ -86,8 +86,9 @@ async def merge(session: Session, patient: bytes, into: bytes) -> None:
 async def join(session: Session, patient: bytes, into: bytes) -> None:
     """Propose to join your hospital's patient to their record at another hospital.
 
-    The patient must have no keys at your hospital, and must permit you to read the other record.
-    Your hospital's records and patient number then move to that record.
+    The patient must have no keys at your hospital, and must permit you to read their records at the
+    other. Your hospital's records and patient number then move to the pseudonym that they have
+    there.
     """
     pair = {"patient": patient.hex(), "into": into.hex()}
     print_proposal(await session.api.post_json(f"{_ROUTES}/join", pair))
@@ -112,8 +113,8 @@ async def separate(
 ) -> None:
     """Propose to separate two people who were recorded as one patient.
 
-    The other person's records move when the change takes effect. The person who has the patient's
-    wallet keeps the pseudonym.
+    The person who has the patient's wallet keeps the pseudonym. The other person's records move to
+    another pseudonym when the change takes effect.
     """
     request = {
         "patient": patient.hex(),

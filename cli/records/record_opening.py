@@ -90,7 +90,7 @@ async def _read_by_gateway(
 
 
 async def _is_logged(session: Session, listed: ListedRecord) -> bool:
-    """Returns whether this read must be logged: it is of a patient's record, by someone else.
+    """Returns whether to log reading `listed`. Reads of a patient's records by others are logged.
 
     Even the author's reads are logged, because the patient may have denied the author access.
     """
@@ -132,7 +132,7 @@ async def _log(session: Session, record: bytes, claim: Claim, found: ExplainedDe
 
 
 async def _await_key(reader: RecordReader, listed: ListedRecord, wait_s: float) -> None:
-    """Waits until the author's node has granted the record's key."""
+    """Waits until the author of the record `listed` has granted its key to `reader`."""
     content = listed.entry.content
     assert content is not None, "a retracted version has no content to open"
     name = category_name(listed.id, listed.entry, content)

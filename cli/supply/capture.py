@@ -1,7 +1,7 @@
 """`medlock supply capture`: encrypts EPCIS events and commits them.
 
-As with bundles (`cli.records.bundle_submission`), the transaction is saved to disk before it is
-sent, so capturing the same file again resumes an unfinished capture instead of duplicating it.
+The transaction is saved to disk before it is sent (`cli.records.bundle_submission`), so capturing
+the same file again resumes an unfinished capture instead of duplicating it.
 """
 
 import asyncio
@@ -73,7 +73,7 @@ _ERRORS_SHOWN: Final = 8
 _ACTION: Final = re.compile(r"actions\[(\d+)\]")
 _REJECTIONS: Final = (TransactionRejected, MalformedFile, NotARecipient)
 _CODE: Final = re.compile(r"(?:^| )([a-z]+\.[a-z_]+)(?=[: ]|$)")
-"""Matches the error code in the cause of a rejection."""
+"""Matches a ledger rejection code, such as `party.unknown`, in an error message."""
 _UNREGISTERED: Final = frozenset({"party.unknown", "product.unknown"})
 
 
@@ -224,8 +224,8 @@ async def _commit(submitter: BundleSubmitter, events: Sequence[PlannedEvent]) ->
 
 
 async def _record(submitter: BundleSubmitter, events: Sequence[PlannedEvent], code: str) -> bool:
-    """After the ledger has rejected `events` with `code`, captures substitutes for those that must
-    not be lost, such as dispensings that a recall has to find. Returns whether there were any."""
+    """Captures substitutes (see `planning.recordings`) for the `events` that the ledger rejected
+    with `code` but that must not be lost, such as dispensings. Returns whether there were any."""
     recorded = False
     context = await load_context(submitter.api, [each.parsed() for each in events])
     for event in events:
@@ -504,8 +504,8 @@ class EventKeys:
         return self._keys[category]
 
     async def known_for(self, event: Event) -> tuple[CategoryKey, ...]:
-        """Returns the category keys, of all epochs, that this organization would have used if it
-        had already captured `event` with the visibility `parties` (only the members involved)."""
+        """Returns the category keys, of all epochs, that this organization shares with exactly the
+        members involved in `event`. An earlier capture of the event may have used one of them."""
         readers = self._readers(event, "parties")
         category = readers_category("parties", [each.id for each in readers])
         if category not in self._looked:

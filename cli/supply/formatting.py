@@ -88,9 +88,9 @@ async def registered(session: Session, gtin: str) -> ProductEntry | None:
 
 
 async def print_goods(session: Session, document: dict[str, Any], text: str) -> None:
-    """Prints `document` as JSON or `text` as text, adding the product name for each GTIN in it.
+    """Prints `text`, or `document` with `--json`, and adds the product name of each GTIN in it.
 
-    Manufacturers choose the names, so each gets its own line and cannot pass for a result.
+    Manufacturers choose the names, so each gets its own line, where it cannot fake other output.
     """
     names = dict(document.get("product_names", {}))
     # A transaction may already be committed, so a failed lookup must not fail the command.
@@ -102,7 +102,7 @@ async def print_goods(session: Session, document: dict[str, Any], text: str) -> 
 
 
 def print_named(document: dict[str, Any], text: str, names: dict[str, str]) -> None:
-    """Prints `document` as JSON or `text` as text, adding the product `names`, keyed by GTIN."""
+    """Prints `text`, or `document` with `--json`, and adds `names`, the product names by GTIN."""
     shown = [each for each in dict.fromkeys(_GTIN.findall(text)) if each in names]
     lines = [text, *(f"product {each}: {one_line(names[each])}" for each in shown)]
     print_document(document | {"product_names": names}, "\n".join(lines))

@@ -126,7 +126,7 @@ class _Search:
     names: Sequence[str]
     products: ProductKeys
     shown: dict[str, str] = field(default_factory=dict)
-    """Maps the hashed ledger identifiers of items with hidden serial numbers to their labels."""
+    """Maps the ledger's hashed identifier of each pack to the identifier printed on the pack."""
     known: dict[int, tuple[str | None, str | None]] = field(default_factory=dict)
 
     async def result(self, given: dict[str, Any]) -> dict[str, Any]:

@@ -62,8 +62,8 @@ _PROGRESS: Final = (
     *("organization", "in stock", "dispensed", "dispensings"),
     *("acknowledged", "held", "dispensed", "notified"),
 )
-"""The table columns for a recall's progress: the ledger's counts, then those the member
-reported."""
+"""The table columns for a recall's progress: figures from the ledger, then figures that each member
+reported when it acknowledged the recall."""
 
 
 @click.group()
@@ -159,7 +159,7 @@ async def _confirm_reach(
 
 def _ask(question: str, cause: str, fix: str, *, default: bool) -> bool:
     if wants_json():
-        raise InvalidArgument(f"{cause}, and --json cannot prompt about that", fix=fix)
+        raise InvalidArgument(f"{cause}, and confirmation is not possible with --json", fix=fix)
     return click.confirm(question, default=default, err=True)
 
 
@@ -378,7 +378,7 @@ async def report(session: Session, item: Scanned, reason: SuspectReason, note: s
 
 @click.group()
 def verification() -> None:
-    """Ask a manufacturer whether a pack is genuine, or respond."""
+    """Ask a manufacturer whether a pack is genuine, or answer such a request."""
 
 
 @verification.command()

@@ -44,7 +44,6 @@ ALERTS: Final = {
     "notice.offer": "a member offers a medicine that you need",
     "notice.need": "a member needs a medicine that you will not use before it expires",
 }
-"""The description of each kind of alert."""
 MILLI: Final = 1_000
 ITEMS_SHOWN_MAX: Final = 3
 """The number of items printed for each rejected transaction. The JSON output has all of them."""
@@ -95,8 +94,8 @@ async def locate(session: Session, subject: Scanned | None, group: str | None) -
 async def trace(session: Session, *, subject: Scanned, documents: bool, after: int) -> None:
     """Show the history of an item or a lot.
 
-    Includes handovers, packing, transformations and temperatures. Each step has a transaction ID;
-    pass it to `medlock receipt get` for a proof.
+    Includes changes of custody, packing, transformations and temperatures. Each step has a
+    transaction ID; pass it to `medlock receipt get` for a proof.
     """
     name = await ledger_name(session, subject)
     found = await known(session.api.get(endpoints.TRACE, name, after=after), subject.name)
@@ -276,8 +275,8 @@ def _format_content(each: dict[str, Any]) -> str:
 
 
 def _trace_lines(found: dict[str, Any], number: int, indent: str) -> Iterator[str]:
-    """Yields text lines for item or lot `number` in the trace `found`: first what it was made of,
-    then its own history, and then the goods that were made from it."""
+    """Yields text lines for the item or lot at index `number` of the trace `found`: first what it
+    was made of, then its own history, and then the goods that were made from it."""
     leg = found["legs"][number]
     yield f"{indent}{leg['subject']}"
     yield from _branch_lines(found, number, "origin", f"{indent}├ made of", indent)

@@ -29,13 +29,13 @@ DAY_MS: Final = 24 * HOUR_MS
 MILLI: Final = 1_000
 GLN_DIGITS: Final = 13
 _UNITS_MS: Final = {"excursion_ms_max": HOUR_MS, "gap_ms_max": HOUR_MS, "shelf_life_ms": DAY_MS}
-"""The unit of the option that sets each duration."""
+"""The milliseconds in one command-line unit (hour or day), for each of a product's durations."""
 _CORRECTABLE: Final = frozenset(ProductRegister.__struct_fields__) - {"seals"}
 
 
 def _text(shape: Any, expected: str) -> Callable[[str], str]:
-    """Returns a click type for text that fits `shape`, the type of a ledger field. `expected`
-    describes valid text in the error message."""
+    """Returns a click type that validates text against the msgspec type `shape`. Its error message
+    says that `expected` was expected."""
 
     def text(given: str) -> str:
         try:
@@ -176,7 +176,7 @@ async def register(session: Session, *, gtin: str, hidden: bool, reset: bool, **
 
 
 def _changes(*, no_expiry: bool, intake: bool, **given: Any) -> dict[str, Any]:
-    """Converts the options given to `supply product register` to `ProductRegister` fields."""
+    """Converts the options of `supply product register` to the fields of its ledger action."""
     given |= {"packs_expire": False if no_expiry else None, "intake": intake or None}
     return {
         name: round(value * _UNITS_MS[name]) if name in _UNITS_MS else value
@@ -248,7 +248,7 @@ async def _assign(session: Session, key: str, member: str) -> None:
 @click.argument("gtin", type=_gtin)
 @member_command
 async def show_product(session: Session, gtin: str) -> None:
-    """Show a product's name, manufacturer, limits, recalls and serial number key holders."""
+    """Show a product's name, manufacturer, limits and recalls, and who has its product key."""
     print_document(to_document(await session.api.get(endpoints.PRODUCT, gtin)))
 
 

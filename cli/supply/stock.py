@@ -33,7 +33,7 @@ _FIGURES: Final = (
 )
 _LOTS: Final = ("lot", "name", "unit", "expires", "in hand", "usable", "will expire unused")
 _FOUND_AGAIN: Final = ("decommissioned", "dispensed", "exported")
-"""The statuses from which the surplus of a count can be taken back into stock."""
+"""The statuses from which goods return to stock if a member counts more than the ledger shows."""
 
 
 def _number(value: float | None) -> str:
@@ -92,7 +92,7 @@ async def stock(session: Session, *, expiring: int | None, as_csv: bool) -> None
 
 
 def group_text(found: GroupStock) -> str:
-    """Formats each member's stock of a group of interchangeable products, and their notices."""
+    """Formats each member's stock of a group of interchangeable products, and related notices."""
     rows = [(row.organization, row.id, *_figures(row)) for row in found.rows if row.id != row.group]
     holders = table(("who", "product", *_FIGURES), rows, empty="no member has any stock")
     return f"{holders}\n{_notices_text(found.notices)}"
@@ -155,7 +155,7 @@ def _correction(
     if difference > sum(amounts.get(each, 0) for each in _FOUND_AGAIN):
         raise InvalidArgument(
             f"you counted more of {lot} than the ledger can account for",
-            why="a count can only take back what you wrote off, dispensed or exported",
+            why="a count can restore only goods that you wrote off, dispensed or exported",
             fix="receive open deliveries first, and bring in the rest with supply capture --intake",
         )
     packed = sum(millionths(it.packed) for it in own if it.fate == "in hand" and it.packed)

@@ -70,7 +70,7 @@ class _SealContext(Record, frozen=True):
 
 
 class SealedAttachment(NamedTuple):
-    """An attachment with sealed keys, and the recipients `left_out` for an unusable public key."""
+    """An attachment with sealed keys. `left_out` lists recipients whose public key is unusable."""
 
     raw: bytes
     left_out: tuple[bytes, ...]
@@ -152,8 +152,8 @@ def open_category_key(
             return CategoryKey(name, secret)
     raise Tampered(
         "sealing.does_not_open",
-        "the sealed key was modified, was made for other data, or was sealed to a key that this "
-        "wallet lacks",
+        "the sealed key was modified, is not the requested category key, or was sealed to a key "
+        "that this wallet lacks",
         "download the sealed key again from another node",
     )
 

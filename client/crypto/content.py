@@ -75,7 +75,7 @@ class SealedContent(Record, frozen=True):
 
 
 class DataKey(Redacted, frozen=True):
-    """The key that encrypts one record version, and the record's label (`client.crypto.label`)."""
+    """A record version's data key, together with its content ID and record label."""
 
     content_id: ContentId
     secret: Annotated[bytes, Meta(min_length=DEK_BYTES, max_length=DEK_BYTES)]
@@ -102,7 +102,6 @@ HEADER_BYTES: Final = len(_HEADER.encode(ContentHeader(1, bytes(_WRAPPED_BYTES))
 
 
 def content_id_of(key: CategoryKey, chain_id: str, record: bytes, version: int) -> ContentId:
-    """Returns the content ID of a record version that is encrypted under `key`."""
     name = key.name
     return ContentId(chain_id, name.owner, record, version, name.category, name.epoch, name.author)
 

@@ -1,7 +1,7 @@
 """Record labels: short summaries for lists, encrypted in the header of a record's attachment so
 that listing thousands of records does not require their content.
 
-    label = kind, date, code and title on separate lines, in UTF-8, cut or zero-padded to one length
+A label has the resource type, date, code and title as UTF-8 lines, cut or padded to a fixed size.
 """
 
 from typing import Any, Final
@@ -66,7 +66,7 @@ def label_of(content: bytes) -> bytes:
 
 
 def _text(value: Any, *path: str) -> str:
-    """Returns the string at `path`, following the first item of each array, or an empty string."""
+    """Returns a nested string in the JSON `value`, or "". Arrays stand for their first item."""
     for name in path:
         first = value[0] if isinstance(value, list) and value else value
         value = first.get(name) if isinstance(first, dict) else None

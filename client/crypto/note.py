@@ -115,8 +115,8 @@ def open_note(
             continue
     raise Tampered(
         "note.does_not_open",
-        "the note was modified, was written for something else, or was sealed to a key that this "
-        "wallet lacks",
+        "the note was modified, is about another patient or network, or was sealed to a key that "
+        "this wallet lacks",
         "download the note again from another node",
     )
 

@@ -1,8 +1,8 @@
 """Product keys, which hide serial numbers from organizations that need not identify the packs.
 
 The manufacturer creates the key once and seals it to its partners, who all derive the same keyed
-hashes from the printed serial numbers (`client.epcis.facts.hidden_serial`). Only the hash of each
-attachment is on the chain.
+hashes from the printed serial numbers (`client.epcis.facts.hidden_serial`). The sealed keys are
+attachments, so only their hashes are on the chain.
 """
 
 from collections.abc import Sequence
@@ -78,8 +78,8 @@ def open_product_key(
             return secret
     raise Tampered(
         "sealing.does_not_open",
-        "the sealed key was modified, was made for other data, or was sealed to a key that this "
-        "wallet lacks",
+        "the sealed key was modified, is for another product or network, or was sealed to a key "
+        "that this wallet lacks",
         "download the product key from another node, or ask the manufacturer to share it again",
     )
 

@@ -127,6 +127,6 @@ def _hybrid_parts(seed: bytes) -> tuple[MLKEM768PrivateKey, X25519PrivateKey]:
 
 
 def seeded(secret: bytes) -> Random:
-    """Returns a source of random bytes that is the same for the same `secret`."""
+    """Returns a deterministic source of pseudorandom bytes, seeded with `secret`."""
     calls = count()
     return lambda size: shake_256(next(calls).to_bytes(8) + secret).digest(size)

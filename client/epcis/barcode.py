@@ -1,6 +1,6 @@
 """Parses GS1 element strings from scanners and printed labels.
 
-Accepts the raw form (`]d2010952114101234521 2017␝10LOT`, with the field separator FNC1 as ASCII 29
+Accepts the raw form (`]d20109521141012345212017␝10LOT`, with the field separator FNC1 as ASCII 29
 and an optional prefix that names the barcode type) and the human-readable form
 (`(01)09521141012345(21)2017`). See GS1 General Specifications 3 (application identifiers), 5
 (symbology identifiers), 7.8 (element strings) and 7.12 (the century of a date).
@@ -123,8 +123,8 @@ def _check(ai: str, value: str, first: str, where: str) -> None:
 
 
 def possible_splits(value: str, this_year: int) -> Iterator[ValueSplit]:
-    """Yields each way to split `value` into a lot or serial number and the lot or expiry date that
-    followed it. Barcode fields run together like this if a scanner omits their separator."""
+    """Yields each way to split `value`, a lot or serial number that ran into the lot or expiry
+    field after it. Barcode fields run together like this if a scanner omits their separator."""
     for end in range(1, len(value)):
         try:
             found = _raw(value[end:])

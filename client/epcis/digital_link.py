@@ -5,8 +5,8 @@ ignored query strings. Compressed links are not supported.
 
 Every URI on id.gs1.org is treated as a link. On other domains, the path must have a GS1 key whose
 value starts with six digits (the shortest company prefix), followed only by qualifier/value pairs.
-If such a link is invalid, that is an error for the keys that the ledger uses (trade items, logistic
-units, locations and parties). For other keys, the link is treated as a private URI.
+An invalid link on another domain raises an error if the ledger uses its kind of key (trade items,
+logistic units, locations and parties). Otherwise, it is treated as a non-GS1 URI.
 """
 
 import re
@@ -67,7 +67,6 @@ def parse_path(path: str, where: str = "") -> Identifier:
 
 
 def _split(text: str, where: str) -> tuple[str, str]:
-    """Returns the host and path of an HTTP(S) URI."""
     try:
         parts = urlsplit(text)
         if parts.hostname and "@" not in parts.netloc:

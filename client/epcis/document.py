@@ -195,7 +195,7 @@ def _check_version(faults: Faults, found: dict[str, Value]) -> None:
 
 
 def _listed(reader: FieldReader, found: dict[str, Value]) -> list[tuple[Value, str]]:
-    """Returns the events in the body of an EPCISDocument, each with its JSON pointer."""
+    """Returns the events in the EPCISDocument `found`, each with its JSON pointer."""
     if "epcisBody" not in found:
         return []
     body = reader.object(found["epcisBody"], "/epcisBody")
@@ -209,8 +209,8 @@ def _listed(reader: FieldReader, found: dict[str, Value]) -> list[tuple[Value, s
 
 
 def _found(reader: FieldReader, found: dict[str, Value]) -> list[tuple[Value, str]]:
-    """Returns the events in an EPCISQueryDocument with their JSON pointers (EPCIS 2.0 section
-    10)."""
+    """Returns the events in the EPCISQueryDocument `found`, each with its JSON pointer (EPCIS 2.0
+    section 10)."""
     part, at = found, ""
     for name, fields in _RESULTS:
         if name not in part:

@@ -32,7 +32,7 @@ class Action(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Quantity:
-    """A quantity of a lot or product, or None if unknown. The unit `uom` is empty for a count."""
+    """An amount of a lot or product. `quantity` is None if unknown. `uom` is the unit, if any."""
 
     epc_class: Identifier
     quantity: Decimal | None

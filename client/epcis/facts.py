@@ -1,7 +1,7 @@
 """Converts an EPCIS event to a `supply.capture` action, the plaintext facts that the ledger checks.
 
 The conversion is pure, so anyone who can decrypt the event can recompute the facts and compare them
-with the chain. The caller looks up the parties that `parties_named` returns.
+with the chain. The caller must look up which members own the event's GLNs (`parties_named`).
 
 Items appear in canonical form. If a product has a secret key, each of its serial numbers is
 replaced by an HMAC that reveals nothing without the key (`hidden_serial`).
@@ -77,8 +77,8 @@ _KINDS: Final[Mapping[EventType, EventKind]] = MappingProxyType(
     }
 )
 _RECEIVERS: Final = ("possessing_party", "location", "owning_party")
-"""The destination types that identify the receiver of a shipment, in order of preference. In a
-drop shipment, the owner never has the goods."""
+"""The destination types that identify the receiver of a shipment, in order of preference. The owner
+comes last, because goods can be shipped straight to the owner's customer."""
 
 
 def capture_of(
@@ -246,8 +246,8 @@ def _device(identifier: Identifier, field: str) -> bytes:
 
 def declaration_key(event: Event, named: bytes) -> bytes | None:
     """Returns the ledger key of an error declaration, or None for a normal event. A declaration has
-    the same eventID as the event that it corrects, whose ledger key is `named`. To get a different
-    key, it hashes `named` together with its `errorDeclaration` field."""
+    the same eventID as the event that it corrects, whose ledger key is `named`. So that the two
+    keys differ, the declaration's is a hash of `named` and its `errorDeclaration` field."""
     if event.error_declaration is None:
         return None
     return sha256(named + canonical(event.raw["errorDeclaration"])).digest()
@@ -406,8 +406,8 @@ def receiver_of(event: Event, parties: Mapping[str, str]) -> str | None:
 
 
 def _readings(event: Event) -> tuple[Reading, ...]:
-    """Returns an event's temperature readings in time order. Readings that name no device are
-    merged."""
+    """Returns an event's temperature readings in time order. Those that name no device are merged
+    into one, which spans their times and temperatures."""
     found: list[Reading] = []
     manual: list[Reading] = []
     for report in event.sensor_reports:

@@ -13,8 +13,8 @@ from client.fhir_json import canonical
 
 
 class EventIdentity(NamedTuple):
-    """The values compared to tell whether two events are the same: the CBV hash ID (`event`), the
-    error `declaration` (empty if there is none) and `certificationInfo` (`rest`)."""
+    """The values that tell whether two events are the same. `event` is the CBV hash ID. The hash
+    omits `errorDeclaration` and `certificationInfo`, which are in `declaration` and `rest`."""
 
     event: str
     declaration: bytes
@@ -37,5 +37,4 @@ def event_identity(document: bytes) -> EventIdentity:
 
 
 def is_same(one: bytes, other: bytes) -> bool:
-    """Returns whether two documents describe the same event."""
     return one == other or event_identity(one) == event_identity(other)

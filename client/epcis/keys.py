@@ -140,8 +140,8 @@ _QUALIFIERS: Final = MappingProxyType(
 """The maximum length and character set of each key qualifier, by application identifier."""
 
 _FINEST: Final = ("235", "21", "254", "8011", "10")
-"""The GS1 qualifiers (such as serial number or lot) that an identifier keeps, most specific
-first."""
+"""The GS1 qualifiers (such as serial number or lot), most specific first. An identifier's canonical
+text includes only the first one that is present."""
 
 
 def check_digit(digits: str) -> str:
@@ -218,7 +218,7 @@ def _split(ai: str, rule: _Rule, value: str, where: str) -> tuple[str, str]:
         raise InvalidMessage(
             "identifier.shape",
             where,
-            "the piece number of an ITIP must be from 1 to its total number of pieces",
+            "in application identifier 8006, the piece number must be from 1 to the total pieces",
         )
     return key, tail
 
