@@ -119,12 +119,12 @@ class Backend(Protocol):
         """Offers a client's completed upload to peers for replication."""
 
     async def obtain(self, hashes: Sequence[bytes], *, required: bool = True) -> None:
-        """Fetches, verifies and stores those of the committed attachments `hashes` that this node
-        lacks. Call it before reading a record's ciphertext. Unknown hashes are ignored.
+        """Fetches, verifies and stores the committed attachments in `hashes` that this node lacks.
+        Call it before reading a record's ciphertext. Unknown hashes are ignored.
 
-        Raises `Busy` within five seconds if they do not arrive. If `required` is False, only
-        attachments that this node fetches on demand cause `Busy`. Awaited ones do not, because they
-        may be lost at every node, and the other records must stay readable.
+        Raises `Busy` within five seconds if they do not arrive. If `required` is False, a missing
+        attachment causes `Busy` only if this node is configured to fetch it on demand. An awaited
+        one may be lost at every node, and must not make the other records unreadable.
         """
 
     async def in_thread(self, work: Callable[[], T]) -> T:

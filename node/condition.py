@@ -188,7 +188,6 @@ def common_offset(offsets_ms: Collection[int], faulty_max: int) -> int:
 
 
 def _participation_problems(facts: Facts, behind_s: float) -> Iterator[Reason]:
-    """Yields the reasons that the node cannot take part in consensus."""
     if facts.vote_record != "ok":
         until = "the other validators are connected and have committed two more blocks"
         if facts.abstains_until is not None:
@@ -284,7 +283,7 @@ def _disagreements(facts: Facts) -> Iterator[Reason]:
 
 
 def _missing_data(facts: Facts) -> Iterator[Reason]:
-    """Yields a reason if the node lacks attachments that it should be able to serve."""
+    """Yields a reason for not being ready if the node lacks attachments that it should serve."""
     if missing := facts.attachments_missing:
         what = "committed attachment has" if missing == 1 else "committed attachments have"
         yield Reason(
@@ -299,7 +298,6 @@ def _missing_data(facts: Facts) -> Iterator[Reason]:
 
 
 def _gateway_problems(facts: Facts) -> Iterator[Reason]:
-    """Yields the reasons for not being ready that concern the gateway."""
     if facts.database is not None:
         yield Reason("gateway.database", *facts.database)
     if not facts.has_organization_key:

@@ -52,7 +52,7 @@ async def failing(
 
 def message_failed(error: Exception, metrics: Metrics) -> None:
     """Reports an unexpected error from handling a peer's message, so that only that message fails.
-    Assertion failures and local faults are re-raised, because the node must not continue."""
+    Re-raises failed assertions and machine faults such as a full disk, which must stop the node."""
     if isinstance(error, AssertionError) or is_local(error):
         raise error
     metrics.failed_messages.inc()
@@ -64,7 +64,7 @@ def message_failed(error: Exception, metrics: Metrics) -> None:
 
 def transaction_failed(error: Exception, metrics: Metrics) -> InvalidMessage:
     """Logs and counts an unexpected error from checking or executing transactions, and returns the
-    error for their senders. A fault of this machine is re-raised instead."""
+    error for their senders. A machine fault, such as a full disk, is re-raised instead."""
     for cause in error.errors.values() if isinstance(error, ExecutionFailed) else (error,):
         if is_local(cause):
             raise cause

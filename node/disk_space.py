@@ -2,7 +2,7 @@
 
 All members store the same data on similar disks, which tend to fill up in the same week. So a node
 first warns, then accepts only the actions needed to govern, erase and read, and finally shuts down
-cleanly. Deleting the reserve file lets it start once more in order to free space.
+cleanly. It sets space aside in a reserve file, which the operator can delete to start it once more.
 """
 
 import asyncio
@@ -175,8 +175,8 @@ class DiskAwareBackend(NodeBackend):
     async def submit_many(
         self, submissions: Sequence[tuple[bytes, Sequence[bytes]]]
     ) -> list[bytes | Exception]:
-        """Submits transactions. If the disk is nearly full, returns `Busy` for those that can
-        wait."""
+        """Submits transactions. If the disk is nearly full, returns `Busy` for each one that is not
+        for governance, erasure or reads."""
         try:
             self._space.check_writable()
         except Busy as busy:

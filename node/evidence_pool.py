@@ -31,7 +31,7 @@ EARLY_S_MAX: Final = 86_400.0
 
 
 class EvidencePool:
-    """The evidence of equivocation that this node has. It is rare, so it is saved synchronously."""
+    """This node's evidence of equivocation. Evidence is rare, so it is saved synchronously."""
 
     def __init__(
         self,
@@ -63,7 +63,6 @@ class EvidencePool:
 
     @property
     def authors(self) -> tuple[str, ...]:
-        """The members against which there is evidence."""
         return tuple(sorted(self._known))
 
     def warnings(self) -> Iterator[NodeWarning]:
@@ -118,7 +117,7 @@ class EvidencePool:
         for raw in share.items:
             evidence = EVIDENCE.decode(raw)
             if not evidence.is_contradiction:
-                raise InvalidMessage("evidence.none", "items", "the messages do not conflict")
+                raise InvalidMessage("evidence.none", "items", "the two votes do not conflict")
             self._add(member, evidence)
 
     def decided(self) -> None:

@@ -51,7 +51,7 @@ class GatewayReport(Protocol):
 
     @property
     def database(self) -> _Database:
-        """The gateway's SQL database, which can explain why it is not working."""
+        """The gateway's SQL database. The node asks it for the cause of any database failure."""
 
     def document(self) -> dict[str, Any]:
         """Returns the `gateway` section of the node's status."""
@@ -134,7 +134,7 @@ class Health:
         )
 
     def check_voting(self) -> None:
-        """Raises `NotReady` if this node cannot vote on the next block, even due to a brief lag."""
+        """Raises `NotReady` if this node cannot vote on the next block. Even a brief lag counts."""
         for reason in reasons(self._facts(), behind_s=0.0):
             if reason.code in SILENT:
                 raise NotReady(reason.cause)

@@ -70,8 +70,8 @@ def last_committed(statement: MemberList) -> tuple[int, bytes]:
 
 
 class Survivor:
-    """The chain and vote record of the node `me`, which is not running. The methods change neither,
-    and raise `RecoveryRefused` or `InvalidStatement`."""
+    """Drafts, signs and checks recovery statements for the stopped node `me`, without changing its
+    chain or vote record. The methods raise `RecoveryRefused` or `InvalidStatement`."""
 
     def __init__(self, me: str, genesis: Genesis, store: Store, votes: StoredVotes) -> None:
         tip = store.tip()
@@ -212,7 +212,7 @@ class Survivor:
             )
         parent = self._parent(adopted)
         if not self._execute(parent, recovery) == recovery.header == statement.checkpoint.header:
-            raise InvalidStatement("the statement's block does not match what it declares")
+            raise InvalidStatement("the statement's block differs from the one computed here")
         return parent
 
     def _check_record(self) -> None:
@@ -298,7 +298,7 @@ def check_peers(
     *,
     installing: bool = False,
 ) -> None:
-    """Raises `RecoveryRefused` if a running node's view of its peers rules out a recovery
+    """Raises `RecoveryRefused` if what a running node knows about its peers rules out a recovery
     statement, for example because a quorum is reachable or a peer has a later block.
 
     `seen` is the response of `GET /v1/consensus`. If `statement` is None, checks the statement that

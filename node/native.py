@@ -16,7 +16,8 @@ _LOG: Final = logging.getLogger(__name__)
 
 
 def load_batch_verifier(path: Path = LIBRARY) -> BatchVerifier | None:
-    """Returns the library's verifier, or None if it is missing, corrupt or gives wrong answers."""
+    """Loads the batch signature verifier from the native library at `path`. Returns None if the
+    library is missing or corrupt, or fails its self-test."""
     if not path.exists():
         _LOG.info("verifying signatures one at a time; scripts/native builds a faster library")
         return None
@@ -46,7 +47,7 @@ def _load(path: Path) -> BatchVerifier:
         [*[valid] * at, each, *[valid] * (2 - at)] for each in _forgeries(valid) for at in range(3)
     )
     if not all_valid([valid] * 3) or any(map(all_valid, batches)):
-        raise ValueError("the library gives wrong answers")
+        raise ValueError("the native library failed its self-test")
     return all_valid
 
 

@@ -1,5 +1,3 @@
-"""Implements `node.backend.Backend`, where the methods are documented, on a running node."""
-
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
@@ -220,7 +218,7 @@ class NodeBackend:
             await objects.finish_erasures(erased, erased_ms)
         if erasure and any(self._node.unreached()):
             if self.health.is_behind():
-                raise Busy("chain.behind", "this node has content of blocks that it has not seen")
+                raise Busy("chain.behind", "this node must catch up before it can attest")
             raise CopiesRemainError
 
     # Status.

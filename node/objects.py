@@ -41,26 +41,29 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 READERS: Final = 8
-"""The number of threads that read from the object store."""
 ROUND_S: Final = 0.5
 LISTED_PER_S: Final = 2_000
-"""The backlog that adds one second to the pause between rounds, because each round lists it."""
+"""`ObjectMover` lists all attachments that wait to be moved in each round. Their number divided by
+this value is added to the pause between rounds, in seconds."""
 CHECK_ROUNDS: Final = 60
-"""An idle node checks the object store once in this many rounds."""
+"""How often an idle node checks the object store, in rounds of `ROUND_S` seconds."""
 RETRIED_MAX: Final = 128
-"""The most awaited attachments that each of those checks looks for in the object store."""
+"""The most awaited attachments that one periodic check looks for in the object store."""
 ERASURE_ROUNDS: Final = 40
-"""The number of rounds that an attestation waits before it fails and is retried."""
+"""How many rounds of `ROUND_S` seconds to wait for the object store to confirm an erasure."""
 RECONCILE_ROUNDS: Final = 172_800
-"""An idle node compares all objects with its index once a day, in case the bucket was restored."""
+"""The half-second rounds (one day) between comparisons of all objects with the attachment store,
+which detect that either was restored from a backup."""
 FRESH_ROUNDS: Final = 600
-"""The number of rounds, about five minutes, in which attestations may rely on a comparison."""
+"""For how many half-second rounds (five minutes) a comparison of all objects with the attachment
+store is recent enough to attest an erasure."""
 RETRY_ROUNDS: Final = 14_400
-"""Replaces `FRESH_ROUNDS` after an attestation times out, as its retry can be an hour later."""
+"""For how many half-second rounds (two hours) a comparison of all objects with the attachment store
+stays valid after attesting an erasure has timed out. The retry can be an hour later."""
 GUEST_S: Final = 0.2
-"""How long a thread of another pool waits for its turn to read from the object store."""
+"""How long an ordinary worker thread waits for its turn to read from the object store."""
 LOCAL: Final = "local"
-"""The argument of `medlock node declare-storage` for a node without an object store."""
+"""The value to pass to `medlock node declare-storage` if a node has no object store."""
 _THREADS: Final = "medlock-objects"
 
 
@@ -68,8 +71,8 @@ class ObjectMover:
     """Keeps a node's object store in step with its attachment store."""
 
     def __init__(self, attachments: AttachmentStore, objects: "ObjectStore", claimed: Path) -> None:
-        """The file `claimed` records that this node has begun to use the object store, so that the
-        node still knows this if its attachment store is lost."""
+        """`claimed` is the path of a marker file that shows that this node has begun to use the
+        object store. The marker survives the loss of the attachment store."""
         self._attachments = attachments
         self._objects = objects
         self._claimed = claimed
@@ -94,9 +97,9 @@ class ObjectMover:
         return self._readers if any(map(self._attachments.is_moved, hashes)) else None
 
     def _read(self, digest: bytes, start: int, size: int) -> bytes:
-        """Reads a byte range of an attachment from the object store. Apart from this class's own
-        threads, only one thread at a time may wait for it, so that a slow object store cannot tie
-        up the node's other workers."""
+        """Reads a byte range of an attachment from the object store. Threads that do not belong to
+        this class read one at a time, so that a slow object store cannot tie up all of the node's
+        workers."""
         if threading.current_thread().name.startswith(_THREADS):
             return self._objects.read(digest, start, size)
         if not self._guest.acquire(timeout=GUEST_S):
@@ -172,7 +175,7 @@ class ObjectMover:
         cannot be confirmed now.
 
         The hashes in `erased` are looked up again, in case the object store was restored from a
-        backup. `erased_ms` selects the comparison to wait for (see `request_comparison`).
+        backup. Also waits for a check of all objects that began after the block time `erased_ms`.
         """
         try:
             for _ in range(ERASURE_ROUNDS):
@@ -223,9 +226,9 @@ class ObjectMover:
             self._attachments.mark_objects_deleted(hashes)
 
     def _check_unnamed(self) -> None:
-        """Rechecks `self.unnamed`, the hash of an object that no block referred to. If a block has
-        since committed it, or it was deleted, schedules a new comparison of the object store with
-        the attachment index, to look for other such objects."""
+        """Rechecks `self.unnamed`, the hash of an object that no block referred to. If that object
+        has since been committed or deleted, schedules a new scan of the object store to look for
+        other unreferenced objects."""
         if (digest := self.unnamed) is not None and (
             self._attachments.committed([digest]) or not any(self._objects.listing(digest))
         ):
@@ -242,9 +245,9 @@ class ObjectMover:
         attachments.mark_moved(digest, size)
 
     def _reconcile(self) -> None:
-        """Compares the object store with the attachment index, because either may have been
-        restored from a backup. Deletes erased objects, corrects the index, and notes an object that
-        no block refers to."""
+        """Compares the object store with the attachment store's index, because either may have been
+        restored from a backup. Deletes the objects of erased attachments, corrects the index, and
+        sets `self.unnamed` to an object that no block refers to, if any."""
         attachments, unnamed, requested_ms = self._attachments, None, self._requested_ms
         indexed = ((digest, -1) for digest in attachments.moved())
         merged = self._until_closed(heapq.merge(indexed, self._objects.listing()))

@@ -12,8 +12,8 @@ from node.condition import Refused, StuckConsumer, Unaccepted
 ATTACHMENT_GRACE_S: Final = 10.0
 """How long a committed attachment may be missing before it is reported; it may be in transit."""
 RECENT_ATTACHMENTS_MAX: Final = 16_384
-"""The most newly committed attachments whose absence is not reported right away. An observer lacks
-all attachments of a block at first."""
+"""The maximum number of newly committed attachments that can be missing without being reported yet.
+It is high because an observer initially lacks all attachments of a new block."""
 
 
 class Observations:
@@ -58,7 +58,7 @@ class Observations:
         self._recent.extend((now_s, each) for each in missing)
 
     def behind_s(self, now_s: float, *, is_behind: bool) -> float | None:
-        """Records whether the node is behind now. Returns for how many seconds, or None if not."""
+        """Records whether the node is behind. Returns the seconds since it fell behind, or None."""
         if not is_behind:
             self._behind_since = None
             return None
@@ -67,7 +67,7 @@ class Observations:
         return now_s - self._behind_since
 
     def stuck(self, heights: Mapping[str, int], tip: int, now_s: float) -> StuckConsumer | None:
-        """Records the block consumers' `heights`. Returns the one that has been behind `tip`
+        """Records the block consumers' `heights`. Returns the consumer that has been behind `tip`
         without progress for the longest time, or None if none is behind."""
         self._lagging = {
             place: self._lagging.get(place, now_s) for place in heights.items() if place[1] < tip

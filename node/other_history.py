@@ -14,8 +14,8 @@ from storage.protocols import Store
 
 
 class HistoryWatch:
-    """Compares peers' certificates with the stored blocks. A warning lasts until the node stops,
-    because the peer that gave rise to it usually stops at once."""
+    """Warns if a peer's certificate contradicts a stored block. The warning lasts until this node
+    stops, because the peer usually shuts down at once and does not resend the certificate."""
 
     def __init__(self, store: Store, genesis: Genesis, workers: Workers) -> None:
         self._store = store

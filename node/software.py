@@ -29,8 +29,9 @@ def installed_software() -> SoftwareVersion:
 def check_software(
     software: SoftwareVersion, version: int, activation: ActivationEntry | None
 ) -> None:
-    """Raises `OperatorError` (E037) if `software` does not implement rules `version`, which the
-    next block requires. `activation` is the rules upgrade that the members last approved."""
+    """Raises `OperatorError` (E037) if `software` does not support `version`, the rules version
+    that the next block requires. `activation` is the rules upgrade that the members last
+    approved."""
     if version > software.rules_version:
         needs = f"this chain needs version {version} of the rules"
         if activation is not None:

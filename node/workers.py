@@ -19,7 +19,7 @@ class Workers(Protocol):
 
 
 CHOSEN: Final = ContextVar[Workers]("workers")
-"""A context variable that selects another worker pool for the current task's blocking work."""
+"""A context variable with the worker pool that the current task uses instead of the default one."""
 
 
 @contextmanager

@@ -39,7 +39,8 @@ EXPIRED: Final = "transaction.expired"
 SMALL_BYTES: Final = 4_096
 SMALL_COUNT: Final = 4
 SMALL_WEIGHT: Final = 16
-"""Up to these sizes, transactions take about a millisecond to admit, execute or prove."""
+"""Transactions within these `SMALL_*` limits take about a millisecond in total to admit, execute or
+build receipts for."""
 QUOTA_EXCEEDED: Final = "the quota for attachments that are not yet committed is used up"
 
 
@@ -155,14 +156,14 @@ class Admission:
         strict: bool,
         block_ms: int | None = None,
     ) -> list[Outcome]:
-        """Returns one outcome for each of `offered`, in order.
+        """Checks the `offered` transactions and returns an outcome for each, in order.
 
         For transactions from a block, `block_ms` is the block's timestamp and replaces the local
         clock.
 
         `strict` is for API clients: every attachment must be present, and a transaction that the
-        ledger would reject now is turned away unless it must be recorded as evidence
-        (`ledger.supply.queries.evidence`). Gossip is lenient because it can reorder transactions.
+        ledger would reject now is turned away, unless it suggests counterfeit or misused goods and
+        so must be recorded. Gossip is not checked strictly, because it can reorder transactions.
         """
         prepared = [self._attempt(prepare, each.raw, parameters) for each in offered]
         return self._admit(offered, prepared, parameters, strict, block_ms)
@@ -284,7 +285,8 @@ class Admission:
 
     def _authenticate(self, found: _Decoded, *, has_first_key: bool) -> bytes:
         """Verifies a transaction's signature and co-signatures, and returns the key with which the
-        sender signed. The sender's first key was already tried, with the result `has_first_key`."""
+        sender signed. A sender can have several keys. `has_first_key` says whether the first one,
+        which was already tried, matches."""
         valid = [True] if has_first_key else [False, *verdicts(found.claims[1:])]
         if any(valid):
             check_embedded_signatures(found.prepared, self._genesis.hash)
@@ -338,8 +340,8 @@ class Admission:
 
 
 def _check(state: DecodedState, context: BlockContext, prepared: Prepared) -> None:
-    """Raises `Rejected` if the transaction violates a ledger rule, unless the attempt must be
-    recorded on the chain as evidence."""
+    """Raises `Rejected` if the transaction violates a ledger rule, unless the violation suggests
+    counterfeit or misused goods and so must be recorded on the chain."""
     try:
         check(state, context, prepared)
     except Rejected as error:

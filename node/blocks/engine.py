@@ -75,17 +75,18 @@ CHECKS_COUNTED_MAX = 1_024
 """The most signatures and transactions that count toward a packet's size in a peer's queue. The cap
 ensures that the largest block or NewView message still fits."""
 OWN_INPUTS_MAX = 1_000
-"""The reported limit of the engine's queue of local events. It is not enforced, because these
-events must never be dropped."""
+"""The nominal limit of the engine's queue of local events, used only in usage reports. It is not
+enforced, because these events must never be dropped."""
 INLINE_CHECKS_MAX = 8
 """The most signatures and transactions in a packet that are verified on the event loop instead of
 in a thread. They take under half a millisecond, about as long as a handoff to a thread."""
 VALIDATED_BLOCKS_MAX = 8
 """How many executed proposals are cached for one height. Each view can add one."""
 STATEMENT_PAUSE_S = 5.0
-"""The pause before fetching blocks again that need a recovery statement."""
+"""The pause before fetching blocks again, after some could not be verified because this node has
+not installed their recovery statement."""
 FLUSH_S = 1.0
-"""How long the high-water marks of the vote store and the store may stay unsynced."""
+"""How long the high-water marks for votes and blocks may stay unsynced."""
 
 
 class PacketReceived(Value, frozen=True):
@@ -204,11 +205,11 @@ class EngineHost(Protocol):
         """Returns a primary that is suspected of censoring transactions, if any."""
 
     async def fetch_block(self, block_hash: bytes) -> Block | None:
-        """Fetches a possibly undecided block from any peer. Returns None if none has it."""
+        """Fetches a block, decided or not, from any peer. Returns None if no peer has it."""
 
     def catch_up(self, certificate: Certificate, source: str) -> None:
-        """Starts fetching the decided blocks that this node lacks. They are queued for the
-        engine."""
+        """Starts fetching the blocks up to the height of `certificate`, which came from the peer
+        `source`. They are queued for the engine."""
 
     def poll_peers(self) -> None:
         """Asks peers whether they have newer decided blocks. Any that arrive are queued for the
@@ -347,7 +348,6 @@ class Engine:
         return await self._step(item, tasks)
 
     async def _wait(self, deadline: float, now: float) -> None:
-        """Sleeps until an input arrives or the timer fires."""
         if self._timer is None or self._timer[0] > deadline:
             self._set_timer(deadline, now)
         self._sleep = asyncio.get_running_loop().create_future()
@@ -498,7 +498,6 @@ class Engine:
         return self.replica.propose(item.executed.block, now)
 
     async def _on_certified(self, item: Certified, tasks: asyncio.TaskGroup) -> None:
-        """Verifies, executes and commits decided blocks received from a peer."""
         for block, certificate in item.blocks:
             # Voting may have decided this height while the block was in transit.
             if block.header.height != self.replica.height:

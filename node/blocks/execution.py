@@ -87,8 +87,8 @@ class Executor:
         timestamp_ms: int,
         proposer: str,
     ) -> tuple[Executed, list[Entry]]:
-        """Builds a block from mempool entries. Also returns the entries that are no longer valid.
-        Entries that hit a defect are left out, but are not returned (see `failures`)."""
+        """Builds a block from mempool entries. Returns it with the entries that are no longer
+        valid. Entries that hit a defect appear in neither; the method `failures` finds those."""
         context = BlockContext(tip.height + 1, timestamp_ms)
         state = decoded(self._store.state)
         carried: list[Entry] = []

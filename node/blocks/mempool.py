@@ -305,8 +305,8 @@ class Mempool:
         return self._fair_order(lambda _: True, received_s)
 
     def oldest_per_sender(self, received_s: float, count_max: int) -> Iterator[Entry]:
-        """Yields each sender's next entry if it has been eligible since `received_s` or earlier, up
-        to `count_max` for each member."""
+        """Yields the first queued transaction of each sender, if it became eligible for a block by
+        the time `received_s`. Yields at most `count_max` for each member."""
         if self._oldest_s <= received_s:
             for member in self._members.values():
                 yield from islice(member.oldest_per_sender(received_s), count_max)
@@ -321,9 +321,9 @@ class Mempool:
         return next((entry.received_s for entry in self._by_id.values()), math.inf)
 
     def _fair_order(self, is_taken: Callable[[Entry], bool], received_s: float) -> Iterator[Entry]:
-        """Yields the transactions received by the time `received_s` as candidates for a block,
-        always from the member with the least weight selected so far. `is_taken` returns whether the
-        caller selects a transaction."""
+        """Yields the transactions received by the time `received_s` as candidates for a block. Each
+        comes from the member whose selected transactions weigh the least so far. `is_taken` returns
+        whether the caller selects a transaction."""
         if self._oldest_s > received_s:
             return
         members = [each.round_robin(received_s) for each in self._members.values()]
@@ -373,7 +373,7 @@ class Mempool:
         """Adds `entry` unless its ID is already present.
 
         Raises `Busy` if the mempool is full. Raises `InvalidMessage` if a recent block committed
-        one of its attachments, if it is invalid under new parameters, or if it is banned.
+        one of its attachments, if it is invalid under new parameters, or if it once hit a defect.
         """
         if entry.id in self._by_id:
             return
@@ -489,8 +489,8 @@ class Mempool:
         self._unexamined.clear()
 
     def settle(self, attachments: Sequence[bytes]) -> list[Entry]:
-        """Removes and returns the transactions that refer to an attachment that another just
-        committed. The block's own transactions must already have been removed."""
+        """Removes and returns the transactions that refer to any of `attachments`, which a block
+        has just committed. The block's own transactions must already have been removed."""
         self._settled.add(attachments)
         named = self._attachment_index.first
         return self.remove(
@@ -548,8 +548,8 @@ class Mempool:
         return max(entry.bytes, self.limits.bytes_max // self.limits.transactions_max)
 
     def _evict_for(self, entry: Entry) -> None:
-        """Evicts the member's newest lower-priority entries until `entry` fits, or raises
-        `Busy`."""
+        """Makes room for `entry` by evicting the newest lower-priority transactions of the same
+        member. Raises `Busy` if that is not enough."""
         path, size = _path(entry), self._size(entry)
         if self.budget.available(path) >= size:
             return

@@ -16,14 +16,16 @@ from chain.types import Height
 from storage.votes import VoteStore
 
 NOTE_CHARACTERS_MAX: Final = 200
-"""The maximum length of the operator's name and of the reason, so that each fits a log line."""
+"""The maximum length of the name and the reason that an operator gives when letting a node vote
+despite a lost vote record. Each must fit in a log line."""
 
 NoteText = Annotated[str, Meta(min_length=1, max_length=NOTE_CHARACTERS_MAX)]
 
 
 class VoteOverride(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A recorded override. `condition` is what was wrong with the vote record, `tip_height` is the
-    store's height (None without a store), and `time_ms` is in UTC milliseconds."""
+    """An operator's decision to let a node vote despite a lost vote record. `condition` is what was
+    wrong with that record, `tip_height` is the store's height (None without a store), and `time_ms`
+    is in UTC milliseconds."""
 
     time_ms: int
     operator: NoteText
@@ -56,8 +58,8 @@ def accept_loss(votes: VoteStore, override: VoteOverride) -> None:
 
 
 def latest(notes: Sequence[bytes]) -> VoteOverride | None:
-    """Returns the latest operator's decision to vote despite a lost vote record, if there is one. A
-    damaged entry yields a placeholder."""
+    """Decodes the last of `notes`, each an operator's decision to vote despite a lost vote record.
+    Returns None if there are none, and a placeholder if the last one is damaged."""
     if not notes:
         return None
     try:

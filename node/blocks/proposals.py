@@ -1,8 +1,8 @@
 """Builds this node's block proposals and validates those of other nodes.
 
 A backup votes for a block only after it has admitted every transaction, stored every attachment,
-and executed the block to the same roots (rule 3 of docs/consensus.md). The engine syncs the
-attachments together with the vote.
+and reproduced the header's Merkle roots by executing the block (rule 3 of docs/consensus.md). The
+engine syncs the attachments together with the vote.
 """
 
 import contextlib
@@ -30,15 +30,17 @@ from storage.errors import AttachmentErased, QuotaExceeded
 
 T = TypeVar("T")
 TIMEOUTS_MAX: Final = 4
-"""The cap on a block's measured time to decide, in view timeouts, when sizing later blocks. A
-longer time means that the quorum was lost, not that the block was too large."""
+"""Blocks are sized from how long earlier ones took to decide, and each such time is capped at this
+many view timeouts. A longer one means that the quorum was lost, not that the block was too
+large."""
 
 
 DECAY: Final = 0.7
-"""The factor by which each new block discounts older measurements of the time to decide a block."""
+"""The factor by which each new block reduces the influence of older blocks on the estimated time to
+decide a block."""
 VARIANCE_MIN: Final = 0.01
-"""How much the weights of recent blocks must vary before the time to decide a block can be split
-into a fixed part and a part per unit of weight."""
+"""The smallest variance of recent blocks' weights, relative to their squared mean, at which the
+time to decide a block can be split into a fixed part and a part per unit of weight."""
 
 
 class Pace:
@@ -62,8 +64,9 @@ class Pace:
         self._weight_took_s = DECAY * self._weight_took_s + weight * took_s
 
     def weight_in(self, seconds: float) -> float:
-        """Returns the largest block weight that can be decided in `seconds`, or infinity if that is
-        unknown. The fixed cost per block is counted as at most half of that time."""
+        """Returns the largest block weight that can be decided in `seconds`, or infinity if
+        unknown. The overhead that every block has, whatever its weight, is capped at half of
+        `seconds`."""
         if not self._weight:
             return math.inf
         per_weight_s, fixed_s = self._took_s / self._weight, 0.0
@@ -139,8 +142,8 @@ class Proposals:
         return executed
 
     def is_in_progress(self, tip: Tip, parameters: Parameters) -> bool:
-        """Returns whether this node has recently begun to build or validate a block on `tip`. An
-        older proposal may have been abandoned."""
+        """Returns whether this node has begun to build or validate a block on `tip` within the last
+        few view timeouts. Work that began earlier may have been abandoned."""
         if self._started is None or self._started[0] != tip.header.height + 1:
             return False
         took_s = self._clock.monotonic_s() - self._started[1]
@@ -180,8 +183,8 @@ class Proposals:
         return executed, stale + reusing
 
     def decided(self, executed: Executed, parameters: Parameters) -> float:
-        """Returns, and records for sizing blocks, the seconds that this node spent on the block
-        just decided. Returns 0 if it never worked on a proposal for this height."""
+        """Returns the seconds that this node spent on the block just decided, and records them for
+        sizing later blocks. Returns 0 if it never worked on a proposal for this height."""
         height = executed.block.header.height
         if self._started is None or self._started[0] != height:
             return 0.0
@@ -204,7 +207,8 @@ class Proposals:
     async def validate(
         self, tip: Tip, block: Block, parameters: Parameters, *, fresh: bool
     ) -> Executed:
-        """Fully validates a proposal, waiting for any attachments that this node lacks."""
+        """Fully validates a proposal, waiting for any attachments that this node lacks. A `fresh`
+        (newly proposed) block must also have a current timestamp."""
         self._started = (block.header.height, self._clock.monotonic_s())
         if fresh:
             self._check_time(tip.header, block.header, parameters)
@@ -326,8 +330,8 @@ class Proposals:
     def _reusing_attachments(self, entries: Sequence[Entry]) -> list[Entry]:
         """Returns the mempool `entries` that refer to an attachment that is already committed.
 
-        An attachment belongs to one transaction; otherwise, referring to someone else's ciphertext
-        would be a way to get it erased. Certified blocks skip this check, because the quorum has
+        An attachment must belong to one transaction, or an attacker could refer to someone else's
+        ciphertext and then have it erased. Certified blocks skip this check, because the quorum has
         already made it, and this node's attachment store may be ahead of its chain.
         """
         committed = self._attachments.committed(_named_by(entries))
@@ -335,6 +339,4 @@ class Proposals:
 
 
 def _named_by(entries: Sequence[Entry]) -> list[bytes]:
-    """Returns the hashes of all attachments that the transactions in `entries` refer to, in
-    order."""
     return [each for entry in entries for each in entry.attachments]

@@ -1,9 +1,8 @@
 """Keeps the attachment store in step with the chain.
 
-The attachment store records the last block that it has processed, its position, which may be behind
-or ahead of the tip. Up to that block, each attachment is stored, awaited or left to other nodes,
-and each one with a tombstone is marked as erased. Readers therefore never have to look for a
-tombstone themselves.
+The attachment store records the last block that it has processed, which may be behind or ahead of
+the tip. Up to that block, each attachment is stored, awaited or to be fetched on demand, and each
+one with a tombstone is marked as erased. Readers therefore never have to look for a tombstone.
 """
 
 import logging
@@ -27,7 +26,7 @@ from storage.protocols import Position, Store
 
 _LOG: Final = logging.getLogger("medlock.node")
 Skipped = Callable[[Transaction], Collection[bytes]]
-"""A function that returns the attachments of a transaction that this node leaves to others."""
+"""A function that returns those of a transaction's attachments that are fetched only on demand."""
 
 
 def foreign_content(store: Store, me: str, transaction: Transaction) -> set[bytes]:
@@ -60,9 +59,9 @@ def tombstones(keys: Iterable[bytes]) -> list[bytes]:
 
 
 def erased_by(store: Store, erasure: bytes) -> list[bytes]:
-    """Returns the hashes of the erased attachments that the erasure with the ID `erasure` may
-    cover. Unless it is for a single record, these include all of the patient's erased attachments.
-    Reads every tombstone."""
+    """Returns the hashes of the erased attachments that may belong to the erasure with the ID
+    `erasure`. Unless that erasure is for a single record, the result includes all of the patient's
+    erased attachments. Reads every tombstone."""
     entry = ERASURE.get(decoded(store.state), erasure)
     # A tombstone names only its first erasure, so a wide erasure matches all of the patient's.
     start = erasure if entry and entry.record else owner_of(erasure)
@@ -80,7 +79,7 @@ def follow_block(
     """Marks the attachments of a durable block as committed, and drops those that only rejected
     transactions use. Returns the block's attachments, and those that must still be fetched.
 
-    `skipped` returns the attachments of a transaction that this node leaves to other nodes. Raises
+    `skipped` returns those of a transaction's attachments that are fetched only on demand. Raises
     `OperatorError` (E072) if the attachment store has processed another block at this height.
     """
     kept: list[AttachmentRef] = []
@@ -102,7 +101,8 @@ def catch_up_attachments(
     store: Store, attachments: AttachmentStore, tip: Header, skipped: Skipped | None
 ) -> None:
     """Updates the attachment store with the blocks up to `tip` that it has not processed yet, and
-    with all erasures. Call it before the node serves anything. Raises `OperatorError`."""
+    with all erasures. `skipped` selects the attachments that are fetched only on demand. Call this
+    before the node serves anything. Raises `OperatorError`."""
     position = attachments.position
     if (reached := store.header(position.height)) is not None:
         _check_history(position, reached)

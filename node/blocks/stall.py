@@ -145,7 +145,7 @@ def _statement(code: str, **values: object) -> Statement:
 
 
 def _is_out_of_reach(link: PeerView | None) -> bool:
-    """Returns whether a peer has no consensus connection. `link` is None for this node."""
+    """Returns whether a peer has no consensus connection. None stands for this node itself."""
     return link is not None and (link.cut or Channel.CONSENSUS not in link.channels)
 
 

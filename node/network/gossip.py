@@ -31,7 +31,7 @@ LIMITS: Final = GossipLimits()
 FLUSH_RETRY_S: Final = 0.1
 """The delay before gossip is sent again to a peer whose send queue was full."""
 REMIND_S: Final = 1.0
-"""How often to check for transactions that should be offered again."""
+"""How often to check for pending transactions that are due to be announced to peers again."""
 OWN_REOFFER_S: Final = 5.0
 """How often a node repeats its announcement of a pending transaction that came from a client."""
 OTHERS_REOFFER_S: Final = 30.0
@@ -159,8 +159,8 @@ class Gossip:
         self._to_send.set()
 
     def offer_late(self) -> None:
-        """Offers peers up to one block of transactions that have waited longer than a view timeout
-        (rule 6 of docs/consensus.md)."""
+        """Offers peers the transactions that have waited longer than a view timeout, at most one
+        block's worth (rule 6 of docs/consensus.md)."""
         parameters = self._parameters()
         since_s = self._clock.monotonic_s() - parameters.timeout_base_ms / 1_000
         late = islice(self._mempool.late(since_s), parameters.block_transactions_max)
@@ -248,10 +248,10 @@ class Gossip:
             self._arrived.set()
 
     async def take_from_inbox(self, raws: Sequence[bytes]) -> list[Offered]:
-        """Removes a proposed block's transactions from the inbox and returns them for validation.
+        """Returns a proposed block's encoded transactions, `raws`, ready for admission.
 
-        A block often arrives while its transactions are still queued. Waits for the batch that is
-        being admitted. Transactions not in the inbox are returned without attachments.
+        Some may still be in the queue of transactions gossiped by peers. Those are removed from it
+        and returned with their inline attachments. Waits for any batch that is being admitted.
         """
         items = [self._inbox.pop(raw, None) for raw in raws]
         for arrival in items:
@@ -352,7 +352,7 @@ class Gossip:
         return True
 
     def _forward(self, transaction_id: bytes, source: str) -> None:
-        """Tells the validators that may lack it about a transaction from the peer `source`."""
+        """Passes on a transaction from the peer `source` to the validators that may lack it."""
         protocol = self._protocol
         informed = protocol.validators if protocol.pushes else ()
         protocol.add(transaction_id, source=source, direct=informed)

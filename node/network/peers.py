@@ -12,7 +12,7 @@ from storage.protocols import Store
 def known_members(store: Store, later: MemberList | None) -> tuple[OrganizationEntry, ...]:
     """Returns the consortium's members according to the state. `later` is the member list saved in
     the node directory, if any. If it is from a block above the tip, its members are returned
-    instead, since nodes may have moved or left."""
+    instead, because members may since have left or changed their addresses."""
     if later is not None and store.header(later.checkpoint.header.height) is None:
         return later.members
     return members(store.state)

@@ -15,9 +15,9 @@ from p2p.mesh import Channel, Mesh
 from p2p.wire import ReadIndexRequest, ReadIndexResponse, encode
 
 CONFIRM_S: Final = 1.0
-"""The longest time that a read waits for the validators' reports and the blocks that they name."""
+"""How long a read waits for validators to report their heights and for this node to catch up."""
 ASK_ALL_S: Final = 0.02
-"""How long to wait for the quorum that confirmed the last round before asking the others too."""
+"""How long to wait for heights from the validators that last formed a quorum, before asking all."""
 
 
 @dataclass(slots=True)
@@ -67,9 +67,9 @@ class ReadIndex:
             self.advance()
 
     def advance(self) -> None:
-        """Asks the validators for their heights if reads are waiting and a quorum has responded to
-        the previous round of requests. Also confirms each round in which a quorum reported no
-        height above this node's tip."""
+        """Starts a round of asking the validators for their heights, if reads are waiting and a
+        quorum has answered the previous round. Also lets the reads of a round proceed once a quorum
+        has reported no height above this node's tip."""
         replica = self._replica()
         validators, tip = replica.tip.validators, replica.tip.header.height
         latest = self._rounds.get(self._begun)

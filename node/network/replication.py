@@ -57,15 +57,15 @@ WANTED_OWNER_MAX: Final = 16_384
 """The most attachments queued for download for one member's transactions. The same limit applies to
 the attachments of committed blocks."""
 OFFERS_MEMBER_MAX: Final = 1_024
-"""The most uploads that one peer may have queued for this node to copy in advance."""
+"""The most queued offers from one peer to copy an attachment that a client uploaded to it."""
 INITIAL_HASHES_MAX: Final = 1 << 14
 OFFER_HINTS: Final = 16
 """An offer to copy an attachment counts as this many announcements toward a peer's rate limit."""
 FLOOD_POINTS: Final = 10
 FAULT_POINTS: Final = 20
 DOWNLOADS_OWNER_MAX: Final = 4
-"""The most concurrent multi-chunk downloads for one member from one peer, so that neither can
-block others."""
+"""The most concurrent multi-chunk downloads from one peer for one member's transactions, so that no
+peer or member can block the others."""
 OBJECT_SERVERS: Final = 4
 OBJECT_READS_MEMBER_MAX: Final = 8
 """The most requests from one peer that wait for the object store. Excess ones are dropped."""
@@ -413,7 +413,7 @@ class Replication:
         return any(peer.offers for peer in self._peers.values())
 
     def _ask_peers(self, tasks: asyncio.TaskGroup) -> None:
-        """Sends attachment requests to the available peers, at most one of each kind at a time."""
+        """Sends attachment requests to the available peers, one at a time per peer and purpose."""
         now_s = self._now_s()
         connected = self._mesh.connected(Channel.BULK)
         for member in self._peers.keys() - set(connected):
@@ -448,8 +448,6 @@ class Replication:
         asked: Mapping[bytes, _Reason],
         tasks: asyncio.TaskGroup,
     ) -> None:
-        """Requests the attachments in `asked` from a peer in one message, and stores what
-        arrives."""
         peer = self._peers[member]
         workers = self._serving if subject is Subject.OFFERS else self._workers
         for_vote = subject is Subject.VOTES
@@ -622,7 +620,7 @@ class Replication:
 
     def _keep(self, kept: Sequence[bytes], asked: Mapping[bytes, _Reason]) -> None:
         """Stops fetching the attachments in `kept`, which were just stored. If this node is a
-        validator, it also tells the others that it has those that are not committed yet."""
+        validator, it also announces the uncommitted ones to the other validators."""
         if not kept:
             return
         self._round_s, self._next_round_s = ROUND_S_MIN, 0.0

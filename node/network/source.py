@@ -17,7 +17,7 @@ from p2p.wire import ASKED_ATTACHMENTS_MAX, CHUNK_BYTES_MAX
 HOLDINGS_MEMBER_MAX: Final = 16_384
 """How many hashes are remembered of the attachments that one peer says it stores."""
 HOLDING_S: Final = 86_400.0
-"""How long a peer is assumed to store an attachment that it announced, at a minimum."""
+"""The minimum time for which this node remembers that a peer has announced an attachment."""
 HINTS_PER_S: Final = 1 << 15
 """The most attachment hashes that a peer may announce per second."""
 PAUSE_S_MIN: Final = 0.25
@@ -30,8 +30,8 @@ ASKED_MIN: Final = 16
 RESPONSE_BYTES_MIN: Final = 64 << 10
 """The fewest bytes requested from a slow peer. Less would waste a high-latency link."""
 PROBE_BYTES: Final = 8 << 10
-"""The bytes requested from a peer after a timeout. It is small, so that a slow link can deliver all
-concurrent responses in time."""
+"""The bytes requested from a peer after a timeout. It is small, so that even a slow link can
+deliver the responses to several concurrent requests in time."""
 
 
 class Subject(Enum):

@@ -59,8 +59,9 @@ class Sync:
         candidate: Callable[[bytes], Block | None],
         validators: Callable[[], Collection[str]],
     ) -> None:
-        """`workers` decode fetched blocks, and `serving` reads blocks for peers. `height` returns
-        the height being decided, and `candidate` looks up an undecided block by hash."""
+        """`workers` decode fetched blocks, `deliver` passes them to the engine, and `serving` reads
+        blocks for peers. `height` returns the height being decided, and `candidate` looks up an
+        undecided block by hash."""
         self._mesh = mesh
         self._store = store
         self._requests = requests
@@ -88,8 +89,9 @@ class Sync:
         return self._target
 
     def wake(self, certificate: Certificate, source: str) -> None:
-        """Starts fetching blocks up to the certificate's height. The peer `source` is asked first
-        only if its certificate is for the current height, and so was verified."""
+        """Starts fetching blocks up to the height of `certificate`, which the peer `source` sent.
+        That peer is asked first if the certificate is for the current height, the only one at which
+        it could be verified."""
         self._target = max(self._target, certificate.height)
         if certificate.height == self._height():
             self._source = source
@@ -110,7 +112,6 @@ class Sync:
                 self.active = False
 
     async def _catch_up(self) -> None:
-        """Fetches batches of blocks and passes them to the engine until no peer has more."""
         ahead: Range | None = await self._fetch(self._height(), self._not_polled())
         while ahead is not None:
             self.active = True
@@ -132,9 +133,9 @@ class Sync:
                 ahead = await self._fetch(self._height())
 
     def _not_polled(self) -> list[str]:
-        """Returns the observers that this node does not ask for blocks when it has no proof that a
-        new block exists. Idle observers would otherwise all poll each other. One observer is still
-        asked each time, in case it has become a validator."""
+        """Returns the observers to skip when polling peers for a block that may not exist yet, so
+        that idle observers do not all poll each other. One observer is still polled each time, in
+        case it has become a validator."""
         connected = self._mesh.connected(Channel.BULK)
         observers = [each for each in connected if each not in self._validators()]
         if self._target >= self._height() or len(observers) in {0, len(connected)}:
@@ -144,7 +145,7 @@ class Sync:
         return observers
 
     async def _fetch(self, height: int, skipped: Collection[str] = ()) -> Range | None:
-        """Fetches a range of blocks starting at `height` from the first peer that has any."""
+        """Fetches blocks from `height` on, from the first peer not in `skipped` that has any."""
 
         async def ask(member: str) -> Range | None:
             response = await self._requests.ask(
@@ -178,8 +179,8 @@ class Sync:
         count: Callable[[Found], int],
         skipped: Collection[str] = (),
     ) -> Found | None:
-        """Calls `ask` for peers, fastest first, and returns the first result. `count` returns the
-        number of blocks in a result, to measure the peer's speed."""
+        """Calls `ask` for the peers not in `skipped`, fastest first, and returns the first result.
+        `count` returns the number of blocks in a result, to measure the peer's speed."""
         loop = asyncio.get_running_loop()
         tried = set(skipped)
         asked: dict[asyncio.Task[Found | None], tuple[str, float]] = {}
@@ -222,7 +223,7 @@ class Sync:
     async def _ask_one(
         self, member: str, ask: Callable[[str], Awaitable[Found | None]]
     ) -> Found | None:
-        """Calls `ask` for one peer. If the response is invalid, penalizes it and returns None."""
+        """Calls `ask` for one peer. On an invalid response, penalizes the peer and returns None."""
         try:
             return await ask(member)
         except InvalidMessage as error:
@@ -289,7 +290,6 @@ class Sync:
 
 
 def _decode(response: BlockRange, height: int) -> list[tuple[Block, Certificate]]:
-    """Decodes the blocks in `response`, which must be consecutive and start at `height`."""
     blocks: list[tuple[Block, Certificate]] = []
     for index, each in enumerate(response.blocks):
         block = BLOCK.decode(each.block)

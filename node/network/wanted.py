@@ -27,7 +27,8 @@ OVERDUE_S: Final = 1.0
 VOTE_OVERDUE_S: Final = 0.25
 """How long a request for attachments that a vote needs may stall before another peer is asked."""
 UNVERIFIED_S_MAX: Final = 30.0
-"""How long a background download relies on peers that may all be lying."""
+"""How long a low-priority download may continue from peers that are not known to be honest, before
+another peer is asked."""
 BACKOFF_S_MIN: Final = 0.5
 BACKOFF_S_MAX: Final = 8.0
 
@@ -142,11 +143,11 @@ class Wanted:
     # Scheduling.
 
     def choose_urgent(self, member: str, now_s: float, count_max: int) -> list[bytes]:
-        """Selects hashes that a vote needs, to request from `member`.
+        """Selects attachments that a vote needs, and returns their hashes to request from `member`.
 
         The newest go first, so that the latest proposal does not wait for nonexistent attachments
-        that an earlier one named. Each is requested from `in_flight_max` peers in parallel, so that
-        one of them is honest.
+        that an earlier one named. Each is requested from enough peers in parallel that one is
+        honest.
         """
         chosen: list[bytes] = []
         for digest in islice(reversed(self._urgent), EXAMINED_MAX):
@@ -192,13 +193,12 @@ class Wanted:
         return chosen
 
     def progressed(self, digest: bytes, now_s: float, unverified_s: float | None = None) -> None:
-        """Records that part of an attachment has arrived, which postpones asking another peer for
-        it.
+        """Records that part of an attachment has arrived, which postpones asking another peer.
 
         The hash can be checked only after the last part, so a lying peer could drag a download out.
-        If no current sender is known to be honest, `unverified_s` is the download's age in seconds.
-        Asking another peer is then not postponed if a client is waiting to read the attachment, or
-        if no vote needs it and the download is older than `UNVERIFIED_S_MAX`.
+        Pass the download's age as `unverified_s` if none of the peers sending it is known to be
+        honest. Nothing is then postponed if a client is waiting to read the attachment, or if no
+        vote needs it and the download is older than `UNVERIFIED_S_MAX`.
         """
         want = self._wants.get(digest)
         is_read = want is not None and want.owner == READ

@@ -46,7 +46,7 @@ T = TypeVar("T")
 ENTRY_BYTES_MAX: Final = BLOCK_BYTES_MAX + RESULTS.bytes_max
 READ_BYTES: Final = 1 << 20
 PAGE_BYTES: Final = 1 << 16
-"""A page of the state ends with the entry that reaches this size."""
+"""The target size of a page of state entries in a chain export. The last entry may exceed it."""
 CHECKED: Final = (
     "hash chain from genesis",
     "certificates: a quorum of valid commit signatures for every block",

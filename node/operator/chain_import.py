@@ -26,7 +26,7 @@ from storage.unfinished import UnfinishedStore
 
 
 class ChainImport:
-    """An import into `directory`, which continues an interrupted one. Call `add_blocks`,
+    """Imports a chain into `directory`, resuming any interrupted import. Call `add_blocks`,
     `add_state` and `finish` in this order. Each raises `VerificationFailed` for a bad source."""
 
     def __init__(
@@ -76,7 +76,7 @@ class ChainImport:
             _, free = disk_capacity(self._path, self._config.storage_quota_bytes)
             if free < self._config.storage_reserve_bytes:
                 raise DiskFull(
-                    f"{reader.place}: only {free >> 20} MiB of the disk are free",
+                    f"{reader.place}: the disk has only {free >> 20} MiB free",
                     why="the disk is too small for the state, or the source sends invalid data",
                     fix=f"enlarge the disk or use another source, and delete {self._store.path}",
                 )
@@ -84,9 +84,9 @@ class ChainImport:
             advance(len(page))
 
     def finish(self, progress: Callable[[int], None]) -> bool:
-        """Checks the imported state against the last block's state root. If they match, makes the
-        imported store the node's `data/` directory and returns True. `progress` is called with the
-        number of steps done, out of `storage.unfinished.PARTS`."""
+        """Returns whether the imported state matches the last block's state root. If it does, makes
+        the imported store the node's `data/` directory. `progress` is called with the number of
+        steps done, out of a total of `storage.unfinished.PARTS`."""
         return self._store.finish(progress)
 
     def reject_state(self, progress: Callable[[int], None]) -> NoReturn:

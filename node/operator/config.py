@@ -36,7 +36,7 @@ OTHER_VARIABLES: Final = frozenset(
     f"{ENVIRONMENT_PREFIX}{name}"
     for name in ("API", "AS", "DEBUG", "DIR", "NODE", "PASSPHRASE_FILE", "PASSPHRASE_FD", "TESTNET")
 )
-"""The `MEDLOCK_*` environment variables that are not node settings, and so are not rejected."""
+"""The `MEDLOCK_*` environment variables that are allowed although they are not node settings."""
 
 Check = Callable[[Any], Any]
 """A function that returns a setting's normalized value, or raises `ValueError` with the expected
@@ -604,7 +604,6 @@ SETTINGS: Final[dict[str, Setting]] = {
     name: hint.__metadata__[0]
     for name, hint in get_type_hints(NodeConfig, include_extras=True).items()
 }
-"""Every setting, by its attribute name in `NodeConfig`."""
 _BY_TOML: Final = {setting.toml: name for name, setting in SETTINGS.items()}
 _TABLES: Final = frozenset(
     setting.toml.partition(".")[0] for setting in SETTINGS.values() if "." in setting.toml

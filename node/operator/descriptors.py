@@ -15,8 +15,8 @@ OWN_MAX: Final = 40
 """The file descriptors reserved for the interpreter, logs and storage. An idle node with a gateway
 needs about 38, not counting its connections to peers."""
 PEAKS_MAX: Final = 64
-"""The further descriptors reserved, if the limit allows, for peaks such as LevelDB compactions and
-connections to a database or an object store."""
+"""The extra file descriptors reserved, if the process's limit allows, for temporary needs such as
+LevelDB compactions and connections to a database or an object store."""
 NEW_PEERS_MAX: Final = 16
 """The number of peers that can join before the next restart; descriptors are reserved for them."""
 PEER_MAX: Final = 4
@@ -49,7 +49,7 @@ def raise_limit() -> int:
 
 def mllp_connections(limit: int) -> int:
     """Returns the HL7 v2 port's connection limit for a process with `limit` file descriptors. The
-    result applies separately to configured senders and to all other clients."""
+    configured senders together get this many connections, and so do all other clients together."""
     return min(64, limit // 128)
 
 

@@ -182,7 +182,7 @@ class Directory:
         return None
 
     def has_passphrase(self, config: NodeConfig) -> bool:
-        """Returns whether the keys' passphrase file exists. It may be an unmounted secret."""
+        """Returns whether the keys' passphrase file exists. Its volume may not be mounted."""
         return (config.keys_passphrase_file or self.keys_path / PASSPHRASE).exists()
 
     def passphrase(self, config: NodeConfig) -> bytes:

@@ -590,7 +590,6 @@ class InvalidStatement(OperatorError):
 
 
 ERRORS: Final = {error.code: error for error in OperatorError.__subclasses__()}
-"""Every error class by its code."""
 assert len(ERRORS) == len(OperatorError.__subclasses__()), "two errors have the same code"
 
 OBJECT_ERRORS: Final[dict[str, type[OperatorError]]] = {
@@ -599,7 +598,7 @@ OBJECT_ERRORS: Final[dict[str, type[OperatorError]]] = {
     "objects.taken": PrefixTaken,
     "objects.left": ObjectsLeftBehind,
 }
-"""The error for each `ObjectStoreProblem` that does not end by itself."""
+"""The operator error for each code of an `ObjectStoreProblem` that retrying cannot solve."""
 _RESYNC: Final = "the node then resyncs from its peers"
 _REPAIRS: Final = {
     "store": f"rm -r {{dir}}/data ({_RESYNC})",

@@ -13,7 +13,6 @@ from node.operator.directory import describe_invalid
 from node.operator.errors import InvalidMemberCard
 
 PARAMETERS: Final = Parameters.__struct_fields__
-"""The names of the network parameters that a genesis file sets."""
 NEW_NETWORK: Final = Parameters(
     actions_max=2_048,
     attachments_max=2_048,

@@ -20,7 +20,8 @@ CHARSETS: Final = {
 NEVER_IGNORED: Final = frozenset(
     f"ADT^A{each}" for each in (18, 23, 24, 29, 30, *range(34, 38), *range(39, 52))
 )
-"""The events that merge, move, unlink or delete data. Ignoring one would leave wrong records."""
+"""The HL7 v2 message types that merge, move, unlink or delete data. They cannot be ignored, because
+that would leave wrong records."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
 """Checks a stopped node's directory for damage, without changing it.
 
-Everything is read in place. Opening a store makes repairs: LevelDB's go to a scratch directory, and
-all others are discarded.
+Everything is read in place. Opening a store normally repairs it, so LevelDB's writes are redirected
+to a temporary directory, and all other writes are discarded.
 """
 
 import os
@@ -28,9 +28,9 @@ from storage.leveldb import LevelKeyValues
 from storage.votes import VoteStore
 
 STEPS: Final = 256
-"""The progress at which an inspection is complete."""
+"""The total number of steps in which an inspection reports its progress."""
 SCRATCH_BYTES_MIN: Final = 256 << 20
-"""The free space that the node's directory needs to hold the scratch directory."""
+"""The free space that an inspection needs to keep its temporary files in the node's directory."""
 LISTED_MAX: Final = 10
 """The most damaged attachments that a report lists."""
 
@@ -49,8 +49,8 @@ class Part:
 def inspect_directory(
     directory: Directory, progress: Callable[[int], None], *, deep: bool = False
 ) -> list[Part]:
-    """Checks the chain, vote record and attachments. Only with `deep` does it read the contents of
-    the attachments, while `progress` rises to `STEPS`."""
+    """Checks the chain, vote record and attachments. With `deep`, also reads the contents of the
+    attachments, and calls `progress` with the number of steps done, out of `STEPS`."""
     chain = _chain(directory, directory.genesis())
     attachments = _attachments(directory, progress, deep=deep)
     found, warnings = attachments.found, []
@@ -184,7 +184,7 @@ def _open_objects(directory: Directory, attachments: AttachmentStore) -> list[st
 
 
 def _damaged_contents(attachments: AttachmentStore, progress: Callable[[int], None]) -> list[str]:
-    """Reads every attachment, and returns the hashes that their contents do not match."""
+    """Reads every attachment, and returns the hashes of those whose content is damaged."""
     damaged = []
     for digest in attachments.stored():
         progress(digest[0])

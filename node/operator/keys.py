@@ -126,10 +126,10 @@ def for_restore(
     organization: Organization, genesis_hash: bytes, previous: Wallet | None, random: Random
 ) -> Organization:
     """Adapts the newly generated wallets in `organization` for a restore, the vote that gives a
-    suspended member new keys. Their principal IDs are derived from their signing keys.
+    suspended member new keys. Each wallet's principal ID is derived from its signing key.
 
-    The service wallet takes over the organization keys of the `previous` one, which decrypt earlier
-    records, and gets a new key. Raises `WalletError` if it would then have too many.
+    The new service wallet gets a new organization key, plus those in the `previous` service wallet,
+    which decrypt earlier records. Raises `WalletError` if that is too many keys.
     """
     service, administrator = (
         structs.replace(it, principal=restored_principal(genesis_hash, it.signing_key.public))
@@ -160,7 +160,7 @@ def save_organization(
     random: Random,
     limits: KdfLimits = MODERATE,
 ) -> None:
-    """Saves all keys in `keys_path`. If `passphrase` is None, stores a random one with them."""
+    """Saves all keys in `keys_path`. Without a `passphrase`, generates one and saves it there."""
     if passphrase is None:
         limits = RANDOM_PASSPHRASE
         passphrase = new_passphrase(random)

@@ -1,6 +1,6 @@
 """Short-lived opaque access tokens.
 
-Only their digests are stored, so a memory dump or a log of this table grants no access.
+Only their digests are stored, so a memory dump or a log of what is stored grants no access.
 """
 
 import hmac
@@ -31,8 +31,8 @@ class Grant:
 
 
 class Tokens:
-    """The access tokens that this node has issued. When the table is full, the principal or member
-    with the most tokens loses its oldest."""
+    """The access tokens that this node has issued. When their number reaches the limit, the oldest
+    token of the principal or member with the most tokens is revoked."""
 
     def __init__(self) -> None:
         self._grants: OrderedDict[bytes, Grant] = OrderedDict()
@@ -49,8 +49,8 @@ class Tokens:
         scopes: frozenset[AnyScope],
         now_s: float,
     ) -> str:
-        """Issues an access token that is valid for `TOKEN_LIFE_S` seconds. `party` is the principal
-        or member whose share of the token table it uses."""
+        """Issues an access token that is valid for `TOKEN_LIFE_S` seconds. It counts toward the
+        token limit of `party`, a principal or member."""
         self._drop_expired(now_s)
         token = secrets.token_urlsafe(_TOKEN_BYTES)
         digest = _digest(token)

@@ -36,7 +36,8 @@ _COMMON: Final = (
 )
 """The state keys that all staff may read directly, because the command line needs them."""
 _BY_PATIENT: Final = (EPOCH.prefix, SCOPE.prefix)
-"""Key prefixes followed by a patient's ID, readable by callers who may see that patient."""
+"""The prefixes of state keys that contain a patient's ID. A caller who may see that patient's
+entries may read these keys directly."""
 
 
 async def may_see(
@@ -120,7 +121,8 @@ async def confirm_appointment(call: Call, patient: bytes) -> None:
 async def check_owner(
     call: Call, owner: bytes, power: Permission = "read", category: bytes | None = None
 ) -> None:
-    """Raises a 404 `Problem` if the caller may not see the entries of `owner`."""
+    """Raises a 404 `Problem` if the caller may not see the ledger entries of `owner` in `category`.
+    A proxy needs the permission `power` or permission to read."""
     if not await may_see(call, owner, power, category):
         raise not_found("owner", "path.owner")
 
@@ -130,7 +132,7 @@ async def only_author(
 ) -> bytes | None:
     """Returns None if the caller may list all ledger entries about `owner`, or the owner ID of the
     caller's organization if they may list only those that it wrote. Raises a 404 `Problem` if they
-    may list none."""
+    may list none. A proxy needs the permission `power` or permission to read."""
     if await may_see(call, owner, power, category):
         return None
     own = organization_owner(call.authenticated.member)

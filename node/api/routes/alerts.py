@@ -140,9 +140,9 @@ def alerts_of(
 ) -> Iterator[Alert]:
     """Yields the alerts for an encoded `SignedTransaction` in a block with this timestamp.
 
-    `state` may be from any later height. A rejected transaction causes an alert only if it counts
-    as evidence. An action that raises an unexpected error is skipped: every listener reads the same
-    block, so it would otherwise break all streams permanently.
+    `state` may be from any later height. A rejected transaction causes an alert only if it suggests
+    counterfeit or misused goods. An action that raises an unexpected error is skipped, because it
+    would otherwise break every client's event stream permanently.
     """
     body = BODY.decode(SIGNED.decode(transaction).body)
     found = {index: kind_of(raw) for index, raw in enumerate(body.actions)}
@@ -199,9 +199,9 @@ def _attempted(actions: Mapping[int, Action], result: Result) -> Iterator[_Detai
 
 
 def subjects_of(action: Action, timestamp_ms: int, state: StateReader) -> tuple[bytes, ...]:
-    """Returns the IDs that patients' alerts about `action` refer to: that of the affected consent,
-    access or other entry or, for an identity change, those of the patients concerned. Each ID
-    begins with the pseudonym of the patient to alert."""
+    """Returns an ID for each alert that patients get about `action`. It identifies the affected
+    ledger entry, such as a consent or an access. For an identity change, it identifies a patient.
+    Each ID begins with the pseudonym of the patient to alert."""
     if isinstance(action, AccessLog) and action.deferred and action.deferred.repeats:
         return ()  # The patient was told about the first access.
     if not isinstance(action, ChangeStep | RecordMove):

@@ -1,7 +1,7 @@
 """Routes that upload and download attachments by hash, streaming in bounded memory.
 
-Attachments are encrypted, and callers must know the unguessable hash. A patient can therefore
-download the attachments of their own records without learning of any others.
+Attachments are encrypted, and a caller must know an attachment's hash, which cannot be guessed.
+Patients can thus download their own attachments, but cannot discover anyone else's.
 """
 
 import asyncio

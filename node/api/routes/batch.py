@@ -63,7 +63,6 @@ class Frames:
 
     @property
     def unfinished(self) -> bool:
-        """Whether an incomplete frame is buffered."""
         return len(self._buffer) > self._start
 
     def _next(self) -> bytes | None:
@@ -122,7 +121,7 @@ class _ResponseLines:
 async def submit_batch(call: Call) -> web.StreamResponse:
     """Submits a stream of transactions, each prefixed with its length (4 bytes, big-endian).
 
-    Each line of the response has either a status, or the code and field of an error.
+    The response has one line per transaction, with its status or with an error's code and field.
     """
     check_stream(call.request, (MSGPACK,))
     output = _ResponseLines(call.request)
@@ -208,7 +207,6 @@ def _decode(frame: bytes) -> Submission | InvalidMessage:
 
 
 def _id_of(raw: bytes) -> str | None:
-    """Returns a submission's transaction ID, or None if the submission is malformed."""
     try:
         return sha256(SIGNED.decode(raw).body).hexdigest()
     except InvalidMessage:

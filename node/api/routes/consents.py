@@ -148,7 +148,7 @@ def _consent(state: StateSnapshot, consent: bytes, entry: ConsentEntry) -> Liste
 
 
 async def _may_ask(call: Call, target: Target) -> bool:
-    """Returns whether the caller may learn whether a reader has access to the records in `target`.
+    """Returns whether the caller may ask about a reader's access to the records in `target`.
 
     Staff whose only tie to the patient is that their organization wrote the records may ask only
     about their own access, because the response lists the patient's consents for the reader.

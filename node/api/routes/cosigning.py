@@ -1,7 +1,7 @@
 """Routes that relay a co-signature from another device (`client.wallets.cosigning`).
 
-The co-signing device has no keys on the ledger yet and cannot sign in, so the random code is its
-credential. Each step can be taken once, and repeated only with the same content.
+The co-signing device has no keys on the ledger yet and cannot sign in, so its credential is the
+session's random code. Each step can be taken once, and repeated only with the same content.
 """
 
 import secrets
@@ -174,7 +174,7 @@ async def post_cosigning_signature(call: Call) -> web.Response:
         raise Problem(
             422,
             "cosigning.wrong_signature",
-            "the signature was not made with the card's key over the draft transaction",
+            "the signature does not match the draft transaction and the co-signer's card",
             field="body.signature",
             fix="wait for the draft, and sign it with the card's signing key",
         )

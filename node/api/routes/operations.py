@@ -97,10 +97,11 @@ async def get_consensus(call: Call) -> web.Response:
     """Returns the consensus state, including which votes are missing and why.
 
     `height` is the latest block and `next_height` the one being decided. Each of the `validators`
-    has its latest `height`, its last `vote`, and the validators that it reports it `hears` directly
-    (null while it is unreachable). `prepared_view` is the highest view in which it is known to have
-    prepared the next block. `explanation` has sentences in English, and `statements` has the same
-    as `code` and `values` for translation. `reasons` lists why this node is not ready.
+    has its latest `height` and its last `vote`. `hears` lists the validators to which it reports a
+    direct connection, and is null while it is unreachable. `prepared_view` is the highest view in
+    which it is known to have prepared the next block. `explanation` has sentences in English, and
+    `statements` has each one's `code` and `values` for translation. `reasons` lists why this node
+    is not ready.
     """
     return call.reply(call.backend.consensus())
 
@@ -222,7 +223,7 @@ async def get_token(call: Call) -> web.Response:
     problems=(401, 503),
 )
 async def get_token_of_member(call: Call) -> web.Response:
-    """Issues an access token, at a path that includes the chain and the member.
+    """Issues an access token, at a path that identifies the network and this node's member.
 
     A node without a public URL advertises this path, so that an assertion meant for it cannot be
     replayed at another node with the same local address.

@@ -171,8 +171,8 @@ async def get_identity(call: Call) -> IdentityStatus:
 async def list_identity_changes(call: Call) -> Page[ListedChange]:
     """Lists the first keys, key recoveries, merges and separations of a patient, oldest first.
 
-    Besides those who may see the patient's consents, the patient's guardians may call this. So may
-    the privacy officers of organizations that treat patients, if someone has objected to a change.
+    The caller must be allowed to see the patient's consents, or be a proxy appointed as guardian.
+    If a change has an objection, privacy officers of organizations that treat patients qualify too.
     """
     owner = call.arguments["owner"]
     if not await _may_see_changes(call, owner):

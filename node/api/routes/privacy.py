@@ -72,7 +72,7 @@ async def list_staff_accesses(call: Call) -> Page[ListedAccess]:
 
 @ROUTES.get(endpoints.ACCESS_COUNTS, _AUDIT, MEMBER, *ACCESS_FILTERS)
 async def count_staff_accesses(call: Call) -> AccessCountPage:
-    """Counts the reads of patient records by an organization's staff, by purpose and grounds."""
+    """Counts an organization's reads of patient records, by purpose of use and legal basis."""
     member = await _own_organization(call)
 
     def read(state: StateReader) -> AccessCountPage:
@@ -105,7 +105,7 @@ async def list_pending_erasures(call: Call) -> Page[PendingErasure]:
 
 @ROUTES.get(endpoints.OPEN_CHANGES, _DATA_CONTROLLER, MEMBER, *paginated(CHANGE_CURSOR_BYTES))
 async def list_open_identity_changes(call: Call) -> Page[ListedChange]:
-    """Lists a hospital's identity changes that have not ended, in the order they are due."""
+    """Lists a hospital's unfinished identity changes, earliest due date first."""
     return await _task_page(call, task_queries.identity_changes_open, ListedChange)
 
 

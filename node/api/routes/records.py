@@ -171,8 +171,6 @@ async def _may_see_versions(call: Call, record: bytes, *versions: RecordEntry) -
 
 
 def _category_of(*versions: RecordEntry) -> bytes | None:
-    """Returns the category of a record, given some of its versions, or None if none of them has
-    content."""
     return next((each.content.category for each in versions if each.content is not None), None)
 
 

@@ -51,7 +51,7 @@ async def list_stock(call: Call) -> StockList:
     ),
 )
 async def get_group_stock(call: Call) -> GroupStock:
-    """Returns every member's stock of a group of interchangeable products, and its notices."""
+    """Returns all members' stock and notices for a group of interchangeable products."""
     name = call.arguments["group"]
 
     def read(state: StateSnapshot) -> GroupStock:

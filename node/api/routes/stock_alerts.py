@@ -12,8 +12,6 @@ from node.api.routes.stock_list import group_of, notices, stock_list
 
 
 def _totals(view: View, gtins: tuple[str, ...]) -> list[StockRow]:
-    """Returns the member's total stock of the interchangeable products `gtins`, with a row for each
-    unit of measure."""
     return [row for row in stock_list(view.state, view.member, view.at_ms, gtins) if row.is_total]
 
 
@@ -57,4 +55,5 @@ def _notices(view: View, after: bytes) -> Found:
 
 
 STOCK_ALERTS: Final = (_low_stock, _notices)
-"""The sources of these alerts, for `ledger.supply.queries.alerts.alerts`."""
+"""The functions that produce stock alerts, to be passed to
+`ledger.supply.queries.alerts.alerts`."""

@@ -1,6 +1,6 @@
 """A member's stock list: what it can use, how long that lasts, and what will expire unused.
 
-The list reads two entries for each of the member's lots and products, plus those of their holds.
+Building the list reads two state entries per lot or product, plus those of any quality holds.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -25,7 +25,8 @@ _KINDS: Final[dict[str, NoticeKind]] = {kind: kind for kind in get_args(NoticeKi
 
 
 _Lot: TypeAlias = tuple[float, str, tuple[Hold, ...], int, int]
-"""A lot's expiry time, name and holds, and the millionths that are in hand and usable."""
+"""A lot's expiry time, name, quality holds, quantity in hand and usable quantity. The quantities
+are in millionths of a unit."""
 
 
 class _Product(NamedTuple):
@@ -166,8 +167,7 @@ def _exact(value: float) -> float:
 
 
 def expiring(rows: Iterable[StockRow], before_ms: int) -> Iterator[StockRow]:
-    """Yields the stock `rows` that have lots that expire by `before_ms`, each reduced to those
-    lots."""
+    """Yields the stock `rows` with lots expiring by `before_ms`, leaving out their other lots."""
     for row in rows:
         lots = [it for it in row.lots if it.expires_ms is not None and it.expires_ms <= before_ms]
         if lots:

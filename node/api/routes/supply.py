@@ -82,8 +82,8 @@ ALERT_PAGES_MAX: Final = 16
 BLOCKS_MAX: Final = 1_000
 """The most blocks that one API response scans for rejected supply chain transactions."""
 ATTEMPTS_MAX: Final = 200
-"""A page of rejected supply chain transactions ends with the block that brings it to this
-length."""
+"""The target page size when listing rejected supply chain transactions. A page can exceed it,
+because a block is never split across pages."""
 _BLOCKS_CACHED: Final = 64
 _FOREVER_MS: Final = (1 << 63) - 1
 
@@ -483,7 +483,8 @@ async def list_supply_alerts(call: Call) -> SupplyAlerts:
 
 
 async def requested_organization(call: Call) -> str:
-    """Returns the requested organization, by default the caller's. Raises 404 if it is unknown."""
+    """Returns the ID of the organization in the query string, by default the caller's. Raises a 404
+    `Problem` if it is unknown."""
     member: str = call.arguments["organization"] or call.authenticated.member
     entry = await read_state(call, lambda state: queries.organization(state, member))
     return or_404(entry, "organization", "query.organization").id

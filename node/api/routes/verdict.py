@@ -283,7 +283,6 @@ def _hold_finding(hold: Hold, reasons: Sequence[Reason]) -> Finding:
 
 
 def _lot_of(found: ItemSummary) -> str:
-    """Returns the lot number of the pack `found`, as printed on its label."""
     return unquote(found.custody.entry.lot.partition("/10/")[2])
 
 

@@ -21,7 +21,7 @@ ROUTES: Final = Router()
 _FILE: Final = replace(named("file", str, "the file's path", "path"), has_slashes=True)
 _LOOPBACK: Final = re.compile(r"::1|(localhost|127\.0\.0\.1|\[::1\])(:[0-9]+)?")
 _FROM_ELSEWHERE: Final = ("Forwarded", "Origin", "Via", "X-Forwarded-For", "X-Real-IP")
-"""The headers that a proxy adds, or that a browser adds for a script from another origin."""
+"""The headers that show that a request came through a proxy or from another website's script."""
 
 
 @ROUTES.get(endpoints.NETWORK, PUBLIC)

@@ -27,8 +27,8 @@ _FOR: Final = re.compile(r'(?:^|;)\s*for="?([^";]*)')
 _PROXY_V1: Final = re.compile(rb"PROXY (?:TCP[46] ([0-9A-Fa-f.:]{2,45}) |UNKNOWN)[ -~]{0,92}\r\n")
 _PROXY_V2: Final = re.compile(rb"\r\n\r\n\x00\r\nQUIT\n([\x20\x21].)(..)", re.DOTALL)
 _ADDRESS_BYTES: Final = {b"\x21\x11": 4, b"\x21\x21": 16}
-"""The IP address length in bytes, by the two bytes of a PROXY protocol version 2 header that say
-whether the connection uses IPv4 or IPv6."""
+"""Maps the two bytes of a PROXY protocol version 2 header that specify IPv4 or IPv6 to the length
+of an address in bytes."""
 
 
 def party_of(text: str) -> str:
@@ -122,8 +122,8 @@ class ProxyHeader(NamedTuple):
 
 
 def read_proxy_header(received: bytes) -> ProxyHeader:
-    """Parses the PROXY header at the start of `received`; its size is 0 if there is no complete
-    one. The protocol requires the header to be sent in one piece."""
+    """Parses the PROXY protocol header at the start of `received`. The result has size 0 if the
+    header is absent or incomplete. The protocol requires it to be sent in one piece."""
     if text := _PROXY_V1.match(received):
         return ProxyHeader(text.end(), text[1].decode() if text[1] else None)
     if binary := _PROXY_V2.match(received):

@@ -25,7 +25,6 @@ from node.api.server.problems import Problem
 
 FORM: Final = "application/x-www-form-urlencoded"
 FIELDS_MAX: Final = 64
-"""The maximum number of fields in a form."""
 
 
 async def read_submission(request: web.Request) -> Submission:

@@ -54,4 +54,3 @@ class HeldMemory:
 
 
 HELD: Final = web.RequestKey("held_memory", HeldMemory)
-"""The key under which an aiohttp request stores its memory reservation."""

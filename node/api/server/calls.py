@@ -59,9 +59,9 @@ class Slots:
 
     @contextmanager
     def taken(self, client: Party, client_max: int, group: Hashable = None) -> Iterator[None]:
-        """Counts one concurrent request. Raises a 429 `Problem` if `client` already has
-        `client_max` requests or its fair share of the total. The clients in a `group` split one
-        share."""
+        """Counts one request as in progress. Raises a 429 `Problem` if `client` already has
+        `client_max` requests, or its fair share of the limit for all clients. All clients with the
+        same `group` split one share."""
         path = (client,) if group is None else (group, client)
         if self.budget.used_by(path) >= client_max or self.budget.available(path) < 1:
             raise Problem(
@@ -79,8 +79,8 @@ class Slots:
 
 
 class Cosignings:
-    """The open co-signing sessions, kept in memory for a few minutes. When the table is full, the
-    principal or member with the most sessions loses its oldest."""
+    """The open co-signing sessions, kept in memory for a few minutes. When their number reaches the
+    limit, the oldest session of the principal or member with the most sessions is dropped."""
 
     def __init__(self) -> None:
         self._parties: OrderedDict[bytes, Party] = OrderedDict()
@@ -139,7 +139,7 @@ class ApiState:
     trusted_proxies: Sequence[Network] = ()
     cors_origins: frozenset[str] = frozenset()
     web_app_url: str | None = None
-    """The URL of the web app that invitations open, if it is not this node's."""
+    """The URL of the web app that invitation links open, or None for this node's own web app."""
     demo_path: Path | None = None
     """The file with a test network's demo keys, which only a development node serves."""
     started_s: float = field(init=False)
@@ -156,7 +156,7 @@ class ApiState:
     registered: RegisteredKeys | None = None
     """The staff keys that the operator has registered in addition to those on the ledger."""
     apps: AppConnections | None = None
-    """The connections of patients' apps. None if the node has no gateway."""
+    """Manages the apps that patients connect to their records. None if the node has no gateway."""
 
     def __post_init__(self) -> None:
         self.started_s = self.clock()
@@ -235,7 +235,6 @@ class Call:
 
     @property
     def authenticated(self) -> Caller:
-        """The caller, on a route that requires a token."""
         assert self.caller is not None, "this route requires no token, so it has no caller"
         return self.caller
 
@@ -247,8 +246,8 @@ class Call:
         return self.caller is not None and self.caller.may(scope)
 
     async def is_current(self) -> bool:
-        """Returns whether a quorum confirms that this node has every committed block, and so every
-        revocation. Waits for up to `CONFIRM_TRIES_MAX` seconds."""
+        """Returns whether a quorum confirms that this node has every committed block, and so knows
+        of every revoked permission. Makes up to `CONFIRM_TRIES_MAX` attempts of one second each."""
         for _ in range(CONFIRM_TRIES_MAX):
             if await self.backend.confirm_current():
                 return True
@@ -256,7 +255,6 @@ class Call:
 
     @property
     def wants_msgpack(self) -> bool:
-        """Whether the request's Accept header explicitly lists MessagePack."""
         accepted = self.request.headers.getall("Accept", [])
         return any(
             each.partition(";")[0].strip().lower() == MSGPACK

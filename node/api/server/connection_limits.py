@@ -43,7 +43,7 @@ _LOG: Final = logging.getLogger("medlock.api")
 _OUT_OF_DESCRIPTORS_PAUSE_S: Final = 0.2
 _COMPARED: Final = 8
 """How many of the oldest anonymous connections are compared to choose one to evict. A few are
-enough to protect one-time clients, and the cost stays constant."""
+enough to protect clients that rarely connect, and the cost stays constant."""
 _ACCEPTED_AT_ONCE: Final = 4_096
 """How many connections are accepted before yielding to other tasks. It is high because most of a
 flood is dropped within microseconds, and slower accepting would leave honest callers waiting in the
@@ -53,7 +53,8 @@ _HANDSHAKES_AT_ONCE: Final = 2
 """How many TLS handshakes are done before other tasks get a turn. It is small because each takes
 milliseconds, during which all requests wait."""
 _PEEKED_BYTES: Final = 8_192
-"""How much of a new connection's data is inspected. It covers an ordinary request's headers."""
+"""How much of a new connection's data is searched for a proxy's headers that name the real client.
+It is enough for an ordinary request's headers."""
 _party_of: Final = lru_cache(4_096)(party_of)
 
 
@@ -151,7 +152,7 @@ class ConnectionLimiter:
         self._accepting: asyncio.Task[None] | None = None
 
     def usage(self) -> Iterator[Usage]:
-        """Yields the number and limit of open connections, both with and without a token."""
+        """Yields the number and limit of anonymous connections, and then of authenticated ones."""
         most, callers_max = self._anonymous_max, self._callers.entries_max
         yield Usage(
             "connections without a token", Producer.CALLERS, len(self._anonymous), most, most
@@ -177,8 +178,8 @@ class ConnectionLimiter:
         self._socket.close()
 
     def identify(self, slot: Slot, caller: Party) -> None:
-        """Counts a connection as authenticated. If there are too many, the caller with the most
-        connections loses one."""
+        """Counts a connection as authenticated by `caller`. If there are then too many, closes a
+        connection of the caller that has the most."""
         if slot.caller is not None:
             self._callers.pop(slot.caller, slot)
         elif slot in self._anonymous:
@@ -207,9 +208,9 @@ class ConnectionLimiter:
             slot.paced_s = self._now_s()
 
     def _schedule_turn(self) -> None:
-        """Sets a timer that sends the next of the responses that are being delayed for anonymous
-        clients. Each response has its own timer, so that a lagging event loop does not send many at
-        once and lag even more."""
+        """Sets a timer that releases the next rate-limited response to an anonymous client. Each
+        timer releases only one, so that an overloaded event loop does not send many at once and
+        fall further behind."""
         self._has_timer = True
         asyncio.get_running_loop().call_later(1 / ANONYMOUS_REQUESTS_S, self._next_turn)
 
@@ -240,7 +241,7 @@ class ConnectionLimiter:
                 self._queued.pop()[1].close()
 
     def _admit(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
-        """Starts serving a few of the queued connections, those of infrequent clients first.
+        """Starts serving a few queued connections, first those of clients that rarely connect.
         Returns the tasks of the anonymous connections that were evicted to make room."""
         self._queued.sort(key=lambda each: self._rank(each[0]))
         count = min(_ADMITTED_AT_ONCE, max(1, self._anonymous_max // 16))
@@ -330,8 +331,8 @@ class ConnectionLimiter:
 
     def _is_busier(self, party: str, slot: Slot) -> bool:
         """Returns whether the address range `party` has recently connected more often than the
-        client of `slot`. It is always False for a range with only a few connections, so that idle
-        clients cannot lock out others."""
+        client of `slot`. A range with only a few connections never counts as busier, so that it can
+        still get in when idle clients occupy every slot."""
         return self._recent.of(party) > max(ANONYMOUS_CONNECTIONS_FEW, self._recent.of(slot.party))
 
     def _evict(self, slot: Slot) -> asyncio.Task[None]:
@@ -419,7 +420,6 @@ class ConnectionLimiter:
 
 
 def _peek(accepted: sockets.socket) -> bytes:
-    """Returns the bytes received so far without consuming them."""
     try:
         return accepted.recv(_PEEKED_BYTES, sockets.MSG_PEEK | sockets.MSG_DONTWAIT)
     except OSError:

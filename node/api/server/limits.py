@@ -7,15 +7,17 @@ CONNECTIONS_MAX: Final = 1_024
 ANONYMOUS_WINDOW_S: Final = 10.0
 """The window over which connections without a token are counted for each address range."""
 ANONYMOUS_HISTORY_S: Final = 60.0
-"""How long anonymous connections are remembered for ranking clients. It is longer than the normal
-window, because in a large flood each address connects only rarely."""
+"""How long anonymous connections are remembered for ranking clients by how often they connect. It
+exceeds `ANONYMOUS_WINDOW_S`, because in a large flood each address connects only rarely."""
 ANONYMOUS_PARTIES_MAX: Final = 65_536
 ANONYMOUS_CONNECTIONS_FEW: Final = 5
-"""A client with at most this many anonymous connections per window counts as infrequent."""
+"""The most anonymous connections that a client can open within `ANONYMOUS_WINDOW_S` and still get
+priority over clients that flood the port."""
 ANONYMOUS_REQUESTS_FREE: Final = 3
-"""How many requests without a token an infrequent client can send before it is delayed."""
+"""How many anonymous requests a client that rarely connects can send before responses are
+delayed."""
 ANONYMOUS_REQUESTS_S: Final = 500
-"""How many rate-limited responses are sent per second, to all anonymous clients together."""
+"""The rate limit for all anonymous clients together, in responses per second."""
 HANDSHAKE_S_MAX: Final = 10.0
 """The time allowed from accepting a socket until its TLS handshake is complete."""
 IDLE_S_MAX: Final = 30.0
@@ -83,7 +85,6 @@ KEY_SETS_MAX: Final = 1_024
 """The maximum number of public key files, one per principal, in the node's `clients` directory."""
 KEY_SET_BYTES_MAX: Final = 1 << 16
 REGISTERED_KEYS_MAX: Final = 8
-"""The maximum number of registered keys per principal."""
 KEY_ID_TEXT_MAX: Final = 128
 RSA_BITS_MIN: Final = 2_048
 RSA_BITS_MAX: Final = 8_192

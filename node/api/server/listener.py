@@ -272,7 +272,7 @@ def _check_dates(certificate: x509.Certificate) -> None:
 
 
 def _names(certificate: x509.Certificate) -> list[str]:
-    """Returns the host names in the API certificate, the only ones that this node may claim."""
+    """Returns the host names for which the API's TLS certificate is valid."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:

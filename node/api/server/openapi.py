@@ -53,7 +53,7 @@ PAGE_POLICY: Final = (
     f"default-src 'none'; style-src 'sha256-{_STYLE_HASH}'; base-uri 'none'; form-action 'none'; "
     "frame-ancestors 'none'"
 )
-"""The content security policy of the reference page, which allows only its own style sheet."""
+"""The content security policy of the HTML API reference. It allows only the page's style sheet."""
 
 
 def describe(routes: Sequence[Route], version: str) -> dict[str, Any]:

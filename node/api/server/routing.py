@@ -79,9 +79,7 @@ class Route:
     any_query: bool = False
     """Whether undeclared query parameters are ignored instead of causing an error."""
     aliases: Sequence[str] = ()
-    """Other paths under which the route is served."""
     head: bool = False
-    """Whether the route also serves HEAD requests."""
     description: str = ""
 
     @property
