@@ -77,7 +77,7 @@ def check_card_signatures(card: Card, field: str) -> None:
     signers = _signers(card)
     if len(card.signatures) != len(signers):
         raise InvalidMessage(
-            "card.not_signed", f"{field}.signatures", "expected one per signing key"
+            "card.not_signed", f"{field}.signatures", "expected one signature per signing key"
         )
     message = payload(_NO_NETWORK, Domain.CARD, MEMBER.encode(card.member))
     for index, (public, signature) in enumerate(zip(signers, card.signatures, strict=True)):

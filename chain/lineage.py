@@ -222,12 +222,12 @@ def check_step(
         raise InvalidMessage("lineage.other_chain", f"{prefix}header.chain_id")
     if (certificate.height, certificate.block_hash) != (header.height, header.hash):
         raise InvalidMessage(
-            "lineage.other_block", f"{prefix}certificate", "certifies another block"
+            "lineage.other_block", f"{prefix}certificate", "the certificate is for another block"
         )
     if header.validators_hash != validators.hash:
         raise InvalidMessage(
             "lineage.other_validators",
             f"{prefix}header.validators_hash",
-            "does not match the lineage",
+            "the header's validator set differs from the one that the lineage proves",
         )
     check_certificate(certificate, validators, genesis.hash, vouched)

@@ -55,7 +55,7 @@ class ValidatorSet:
         keys."""
         ordered = tuple(sorted(validators, key=lambda validator: validator.member))
         if not 1 <= len(ordered) <= VALIDATORS_MAX:
-            raise InvalidMessage("validators.count", "validators", "between 1 and 100")
+            raise InvalidMessage("validators.count", "validators", "expected 1 to 100 validators")
         if len({validator.member for validator in ordered}) != len(ordered):
             raise InvalidMessage("validators.repeated_member", "validators")
         if len({validator.public_key for validator in ordered}) != len(ordered):

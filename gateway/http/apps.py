@@ -193,7 +193,8 @@ async def approve_app(call: Call) -> web.Response:
             "app.not_permitted",
             "the caller has not granted this consent to the app, or may not read what it covers",
             field="body.consent",
-            fix="grant the app an active consent for PATRQT, without a data period",
+            fix="grant the app an active consent with the purpose PATRQT (patient requested) and "
+            "no limit on the dates of the records",
         )
     return call.reply(ApprovedApp(request.redirect(code=code)))
 

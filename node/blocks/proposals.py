@@ -257,7 +257,7 @@ class Proposals:
         drift_ms = header.timestamp_ms - wall_ms
         if abs(drift_ms) > parameters.timestamp_drift_ms_max and header.timestamp_ms != due_ms:
             raise InvalidBlock(
-                "block.time_off", f"the timestamp is {drift_ms} ms off this node's clock"
+                "block.time_off", f"the timestamp differs by {drift_ms} ms from this node's clock"
             )
 
     @staticmethod

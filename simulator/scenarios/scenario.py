@@ -286,7 +286,9 @@ class _Reader:
         if table is None:
             return None
         if "event" in document:
-            raise self.fault(line, "swarm: generates its own events; remove all [[event]] tables")
+            raise self.fault(
+                line, "a swarm scenario generates its own events; remove all [[event]] tables"
+            )
         profile = FaultProfile(self._nodes, byzantine=dict(byzantine), standbys=self._standbys)
         self._check_keys(table, {*swarm_rates(), "disk_failures"}, "swarm")
         for name, value in table.items():
@@ -327,7 +329,7 @@ class _Reader:
             if not _is(value, kind):
                 raise self.fault(at, f"expect.{name}: expected {_type_name(kind)}")
             if value is False:
-                raise self.fault(at, f"expect.{name}: false checks nothing; remove the key")
+                raise self.fault(at, f"expect.{name} = false checks nothing; remove the key")
             if name == "validators":
                 self._check_nodes(value, at)
             if name.endswith("_at_least") and value < 1:
@@ -389,7 +391,7 @@ class _Reader:
             before = by_id[chain[-1].after]
             if before in chain:
                 ids = " waits for ".join(each.after for each in chain)
-                raise self.fault(event.line, f"{ids} waits for itself: this can never fire")
+                raise self.fault(event.line, f"this can never fire because {ids} waits for itself")
             chain.append(before)
             delay_s += before.delay_s
         at_s = chain[-1].at_s or 0.0

@@ -117,7 +117,7 @@ def _check_kind(action: SupplyCapture, field: str) -> None:
         raise InvalidMessage(
             "capture.unclear_declaration",
             f"{field}.declaration",
-            "the id must differ from the event id",
+            "an error declaration must not have the ID of the event that it corrects",
         )
 
 
@@ -151,9 +151,11 @@ def _check_group(group: ItemGroup, field: str) -> None:
             "a name in a group with a common prefix must not contain a slash",
         )
     if group.stem.startswith(_TRADE_ITEM) and _PACKS.match(group.stem) is None:
-        raise InvalidMessage("capture.unclear_item", f"{field}.stem", "01/GTIN/21")
+        raise InvalidMessage("capture.unclear_item", f"{field}.stem", "expected 01/GTIN/21")
     if len(group.stem) + 1 + max(map(len, names)) > ITEM_BYTES_MAX:
-        raise InvalidMessage("capture.unclear_item", f"{field}.names", f"over {ITEM_BYTES_MAX}")
+        raise InvalidMessage(
+            "capture.unclear_item", f"{field}.names", f"an item name exceeds {ITEM_BYTES_MAX} bytes"
+        )
 
 
 def _check_stemless(group: ItemGroup, stems: set[str], field: str) -> None:
@@ -171,7 +173,7 @@ def _check_stemless(group: ItemGroup, stems: set[str], field: str) -> None:
 
 def _check_item(item: str, field: str) -> None:
     if item.startswith(_TRADE_ITEM) and _PACK.match(item) is None:
-        raise InvalidMessage("capture.unclear_item", field, "01/GTIN/21/serial")
+        raise InvalidMessage("capture.unclear_item", field, "expected 01/GTIN/21/SERIAL")
 
 
 def _check_quantities(quantities: ClassQuantities, field: str) -> None:

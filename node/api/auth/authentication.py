@@ -48,11 +48,17 @@ async def sign_in(call: Call) -> web.Response:
         return await _sign_in_app(api, api.apps, form)
     if form.get("grant_type") != _GRANT_TYPE:
         raise oauth_error(
-            "grant_type", "this grant type is not supported", _GRANT_TYPE, "unsupported_grant_type"
+            "grant_type",
+            "this grant type is not supported",
+            f"set grant_type to {_GRANT_TYPE}",
+            "unsupported_grant_type",
         )
     if form.get("client_assertion_type") != ASSERTION_TYPE:
         raise oauth_error(
-            "assertion_type", "the assertion type is not JWT", ASSERTION_TYPE, "invalid_request"
+            "assertion_type",
+            "the assertion type is not JWT",
+            f"set client_assertion_type to {ASSERTION_TYPE}",
+            "invalid_request",
         )
     assertion = form.get("client_assertion", "")
     claims = assertions.read(assertion, api.audiences, api.clock(), api.started_s)

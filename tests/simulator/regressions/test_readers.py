@@ -127,7 +127,7 @@ def test_r26_survives_a_one_hour_clock_jump_on_one_node(
         warnings = {
             record.getMessage() for record in caplog.records if "rejected" in record.message
         }
-        assert any("off this node's clock" in each for each in warnings)
+        assert any("from this node's clock" in each for each in warnings)
         assert simulation.primary(others[0]) != skewed
         simulation.shift_clock(skewed, 0)
         for _ in range(2):

@@ -227,7 +227,7 @@ def test_rejects_invalid_scenario_with_file_line_and_cause(
 def test_rejects_a_cycle_of_events(tmp_path: Path) -> None:
     text = GOOD.replace('when = { height = 1, step = "prepared", node = "d" }', 'after = "back"')
     with pytest.raises(
-        InvalidInput, match=r"scenario\.toml:11: .*waits for itself: this can never"
+        InvalidInput, match=r"scenario\.toml:11: .*can never fire because .* waits for itself"
     ):
         load_scenario(scenario(tmp_path, text))
 
