@@ -134,8 +134,7 @@ class BlockReader:
         self._tags = tuple(str(kind.__struct_config__.tag).encode() for kind in kinds)
 
     def from_memory(self, block: FreshBlock) -> FollowedBlock:
-        """Returns the successful actions of the wanted types from a block that is still in
-        memory."""
+        """Returns the successful actions in `block` that consumers subscribe to."""
         followed = []
         committed = zip(block.transactions, block.results, strict=True)
         for number, (prepared, result) in enumerate(committed):
@@ -149,8 +148,8 @@ class BlockReader:
         return FollowedBlock(block.height, block.timestamp_ms, tuple(followed))
 
     def read(self, height: int) -> FollowedBlock:
-        """Reads the block at `height` from disk and returns its successful actions of the wanted
-        types."""
+        """Reads the block at `height` from disk, and returns those of its successful actions that
+        consumers subscribe to."""
         store = self._backend.store
         encoded, header = store.block_bytes(height), store.header(height)
         assert encoded is not None, "a committed block is missing from the store"
@@ -188,8 +187,9 @@ class Follower:
         failures: Failures,
         lag_s: float = 0.0,
     ) -> None:
-        """Creates a follower that waits `lag_s` before processing each new block, so that
-        low-priority consumers handle several blocks together and leave the CPU to requests."""
+        """`cursors` stores each consumer's progress, and `failures` the actions to retry. Each new
+        block is delayed by `lag_s`, so that low-priority consumers handle several blocks together
+        and leave the CPU to requests."""
         self._backend = backend
         self._lag_s = lag_s
         self._awaited = 0
@@ -266,8 +266,8 @@ class Follower:
             await asyncio.sleep(READY_POLL_S)
 
     async def _serve(self, state: _ConsumerState) -> None:
-        """Feeds queued blocks to one block consumer, and retries its failed actions between
-        blocks."""
+        """Feeds queued blocks to one block consumer. Between blocks, retries the actions that the
+        consumer failed to process earlier."""
         await self._wait_until_caught_up()
         while True:
             failure = self._failures.next(state.consumer.name)
@@ -340,7 +340,8 @@ class Follower:
     async def _find_failures(
         self, consumer: BlockConsumer, block: FollowedBlock, busy_until_s: float
     ) -> list[tuple[Sequence[FollowedAction], Exception]]:
-        """Runs `consumer` on `block` and returns each action that fails, with its exception."""
+        """Runs `consumer` on `block` and returns each action that fails, with its exception. `Busy`
+        errors are retried until the time `busy_until_s`."""
 
         async def consume(actions: Sequence[FollowedAction]) -> None:
             part = block._replace(actions=tuple(actions))

@@ -196,8 +196,8 @@ class Gateway:
     ) -> "Gateway | None":
         """Opens the gateway of the node in `directory`, or returns None without a service wallet.
 
-        `passphrase` decrypts the files in its `keys` folder. Blocking. Raises `OperatorError` or
-        `StoreProblem`.
+        `passphrase` decrypts the files in its `keys` folder. `random` generates random bytes.
+        Blocking. Raises `OperatorError` or `StoreProblem` if the gateway's files are unusable.
         """
         wallet = service_wallet(directory, passphrase)
         if wallet is None:

@@ -48,7 +48,8 @@ class OperatorFile(Generic[T]):
 
 
 def by_principal(raw: bytes) -> dict[bytes, Any]:
-    """Parses TOML whose keys are principal IDs. Raises `ValueError`, which quotes no content."""
+    """Parses a TOML file whose top-level keys are principal IDs, and returns its values by ID.
+    Raises `ValueError` if it is invalid. The message never quotes the file's content."""
     if len(raw) > BYTES_MAX:
         raise ValueError(f"the file is larger than {BYTES_MAX} bytes")
     try:
@@ -56,5 +57,5 @@ def by_principal(raw: bytes) -> dict[bytes, Any]:
     except (tomllib.TOMLDecodeError, UnicodeDecodeError, RecursionError):
         raise ValueError("the file is not valid UTF-8 TOML") from None
     if not all(map(_ID.match, document)):
-        raise ValueError("every key must be a principal ID of 32 hex digits")
+        raise ValueError("every top-level TOML key must be a principal ID of 32 hex digits")
     return {bytes.fromhex(principal): value for principal, value in document.items()}

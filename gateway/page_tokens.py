@@ -14,12 +14,14 @@ TOKEN_CHARACTERS_MAX: Final = 400
 
 
 def seal_page(body: bytes, key: bytes, *context: bytes) -> str:
-    """Returns a pagination token for `body`, valid only with the same `key` and `context`."""
+    """Encrypts `body` with `key` into a pagination token. Further arguments identify the list and
+    reader for which the token is valid."""
     return urlsafe_b64encode(AESSIV(key).encrypt(body, _associated(context))).decode().rstrip("=")
 
 
 def open_page(token: str, key: bytes, *context: bytes) -> bytes | None:
-    """Returns the body of a token, or None if it was not created with this `key` and `context`."""
+    """Decrypts a pagination token with `key`. Returns None if it is invalid, or was created for
+    another list or reader than the further arguments identify."""
     try:
         return AESSIV(key).decrypt(_decode(token), _associated(context))
     except InvalidTag:

@@ -75,7 +75,8 @@ class GatewayPlugin:
         return serve
 
     def open_mllp(self, directory: Directory, config: NodeConfig) -> None:
-        """Opens the HL7 v2 port, if one is configured. Raises `OperatorError`."""
+        """Opens the HL7 v2 port, if one is configured. Raises `OperatorError` if the port cannot be
+        opened or the senders' settings are unusable."""
         gateway, senders = self.service, config.hl7v2_senders.values()
         if gateway is None or config.hl7v2_listen is None:
             return
@@ -164,7 +165,7 @@ def open_plugin(
 
 
 def time_zone_of(config: NodeConfig) -> tzinfo:
-    """Returns the configured time zone or the system's. Raises `OperatorError` (E004)."""
+    """Returns the configured or system time zone. Raises `OperatorError` if neither is known."""
     if config.time_zone is not None:
         return ZoneInfo(config.time_zone)
     try:
@@ -178,7 +179,7 @@ def time_zone_of(config: NodeConfig) -> tzinfo:
 
 def category_rules_of(config: NodeConfig) -> CategoryRules:
     """Returns the settings that decide in which category a FHIR resource is stored. Raises
-    `OperatorError` (E004)."""
+    `OperatorError` if they name an unsupported resource type."""
     if unknown := sorted(set(config.gateway_emergency_types) - SUPPORTED.keys()):
         raise InvalidSetting(
             f"gateway.emergency_types has unsupported resource types: {', '.join(unknown)}",

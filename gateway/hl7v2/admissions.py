@@ -17,7 +17,8 @@ _WITHOUT_VISIT: Final = ("A28", "A31", "A60")
 
 def person(builder: Builder, group: Message, *, is_merge: bool) -> Person:
     """Returns the patient numbers and details in `group`, a run of segments that starts with a
-    patient identification (PID). With `is_merge`, also reads the patient's prior numbers."""
+    patient identification (PID). With `is_merge`, also reads the patient's prior numbers. `builder`
+    converts the fields and collects warnings."""
     pid = group.header
     numbers = _numbers(builder, pid, 3)
     prior = _numbers(builder, group.first("MRG"), 1) if is_merge else ()

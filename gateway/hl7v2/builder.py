@@ -63,7 +63,8 @@ class Builder:
         return values
 
     def one(self, segment: Segment, position: int, convert: Callable[[Field], Any]) -> Any:
-        """Converts a field that does not repeat. Returns None if it is empty or malformed."""
+        """Applies `convert` to the non-repeating field at `position`, and returns the result, or
+        None if the field is empty or malformed."""
         return next(iter(self.each(segment, position, convert)), None)
 
     def code(self, segment: Segment, position: int, table: Mapping[str, object]) -> Any:
@@ -85,8 +86,8 @@ class Builder:
         return found if isinstance(found, Moment) else None
 
     def past_moment(self, segment: Segment, position: int) -> Moment | None:
-        """Returns the event time in a field, or None if it is missing or over a day after the
-        message was sent. Such a time would make later updates look outdated."""
+        """Returns the event time in the field at `position`, or None if it is missing. A time over
+        a day after the sending time is ignored, as it would make later updates look outdated."""
         found = self.moment(segment, position)
         is_ahead = found and self._sent and found.earliest > self._sent.latest + _AHEAD_MAX
         return None if is_ahead else found
@@ -124,9 +125,9 @@ class Builder:
         return key_of(key, str(self._counts[key]))
 
     def converted(self, kind: str, key: str, elements: Element, **options: Any) -> Converted:
-        """Describes a resource of the type `kind` with these `elements`, without adding it to the
-        message's results. `key` lets later messages update it. Keywords set fields of
-        `Converted`."""
+        """Builds a resource of the type `kind` with these `elements`, without adding it to the
+        message's results. `key` is the identifier value by which later messages find the resource.
+        Keyword arguments set other fields of the returned object."""
         changes = {name: _pruned(value) for name, value in elements.items()}
         event_time = options.pop("event_time", None) or self._event_time
         return Converted(

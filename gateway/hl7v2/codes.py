@@ -96,5 +96,5 @@ CONFIDENTIALITY: Final = {
     "ORC": (28, _USUAL),
     "TXA": (18, _USUAL),
 }
-"""For each segment, the field that can restrict clinical data, and the codes that do not. Every
-other code restricts, as it does in a FHIR security label."""
+"""For each segment, the position of its confidentiality field and the codes that mean "not
+confidential". Any other code puts the data in the restricted category, like a security label."""

@@ -27,7 +27,8 @@ _COMMANDS: Final = {
     "ADT^A23": "erasure request",
     **dict.fromkeys((f"ADT^A{each}" for each in (37, 43, 44, 45)), "patient separate"),
 }
-"""The `medlock` command that staff must run to apply each event. The default is `patient merge`."""
+"""For HL7 v2 events that staff must apply by hand, the `medlock` command that the rejection
+suggests. For such events that are not listed, it suggests `patient merge`."""
 
 
 def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:

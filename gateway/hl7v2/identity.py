@@ -128,7 +128,8 @@ def find_record(gateway: Gateway, converted: Converted, known: Known | None) -> 
 
 
 def descendants(gateway: Gateway, document: Converted, known: Known | None) -> set[bytes]:
-    """Returns the patient's records that append to or replace `document`, directly or not."""
+    """Returns the IDs of the records that append to or replace `document`, directly or not. `known`
+    is the document's stored patient, or None for a new patient."""
     state, system = decoded(gateway.submitter.backend.store.state), document.key_system
     owners = () if known is None else same_person(state, owner_of(known.record))
     found, keys = set[bytes](), [document.key]
@@ -183,7 +184,8 @@ def renumbering(
     gateway: Gateway, person: Person, patient: Resource, *, is_late: bool
 ) -> Person | None:
     """Works out how a merge (A40) or number change (A47) message changes the patient numbers of the
-    stored `patient`. Returns `person` with the numbers to apply, or None for no change.
+    stored `patient`. Returns `person`, the message's patient, with only the numbers to apply, or
+    None for no change.
 
     A number is never taken from another Patient. An outdated message (`is_late`) applies only if it
     has a number that no Patient has yet.

@@ -61,11 +61,11 @@ MERGE_PROPOSED: Final = Problem(
     1,
 )
 _CHANGED: Final = LOST_RACE | STALE_KEYS | {"record.other_version", "transaction.expired"}
-"""The codes that mean that another write came between the lookup and the commit."""
+"""The ledger's error codes that mean that records changed after the intake looked them up."""
 
 
 class Intake:
-    """Accepts the messages of all senders. Use it from the node's event loop."""
+    """Accepts the messages of all HL7 v2 senders. Use it from the node's event loop."""
 
     def __init__(self, gateway: Gateway) -> None:
         self._gateway = gateway
@@ -125,8 +125,8 @@ async def _file(new_filing: Callable[[], "_Filing"]) -> "_Filing":
 
 @dataclass(frozen=True, slots=True)
 class _Feed:
-    """Takes the place of an HTTP request when the intake uses the FHIR write path. `digest` is the
-    keyed hash of the message being stored."""
+    """Stands in for an HTTP request, so that the intake can call the code that handles FHIR writes.
+    `digest` is the keyed hash of the message being stored."""
 
     gateway: Gateway
     digest: bytes
@@ -143,8 +143,8 @@ class _Feed:
         return {IDEMPOTENCY_HEADER: self.digest.hex()}
 
     def may(self, permissions: str, resource_type: str) -> bool:  # noqa: ARG002
-        """Denies every scope, so that the FHIR write path never turns the creation of a Patient
-        into an update of a known one. The intake makes that decision itself."""
+        """Returns False for every SMART scope. Without permission to update, creating a Patient
+        never turns into an update of a known one, which the intake decides for itself."""
         return False
 
     def permissions(self, state: StateReader) -> Permissions:
@@ -152,9 +152,10 @@ class _Feed:
         return Permissions(state, self.requester, submitter.member, submitter.next_block_ms())
 
     def random_for(self, entry: Entry, owner: bytes = b"") -> Random:
-        """Returns a random source for new record ids that is seeded by the message. A repeated
-        message thus gets the same ids, and the ledger rejects the duplicate even if the gateway has
-        lost track of the first transaction."""
+        """Returns the random source for the new record ids of the bundle `entry`. Its seed is the
+        message, the entry and the record's `owner`. A repeated message thus gets the same ids, and
+        the ledger rejects the duplicate even if the gateway has lost track of the first
+        transaction."""
         named = fhir_json.canonical([entry.full_url, (entry.resource or {}).get("identifier")])
         return seeded(hmac.digest(self.digest, named + owner, "sha256"))
 
@@ -188,7 +189,7 @@ def _stored(opened: Opened) -> _Stored:
 
 
 class _Filing:
-    """One attempt to store what a message says about one person."""
+    """One attempt to store the data about one patient in an HL7 v2 message."""
 
     def __init__(self, feed: _Feed, sender: Sender, conversion: Conversion, person: Person) -> None:
         self.feed, self._gateway = feed, feed.gateway
@@ -222,7 +223,8 @@ class _Filing:
 
     async def _compare(self, *, is_repeat: bool) -> bool:
         """Compares the message with the stored records, and commits the changes unless the message
-        was accepted before (`is_repeat`). Returns False if the caller must start over."""
+        was accepted before (`is_repeat`). Returns False if the caller must start over, because
+        another write has registered the patient meanwhile."""
         known, other, records = self._found = await self.feed.in_thread(self._look_up)
         await self._open(records)
         await self._open_edited()
@@ -310,7 +312,8 @@ class _Filing:
 
     def _addenda(self, known: Known | None) -> dict[str, bytes]:
         """Returns the stored documents that append to or replace a restricted document in this
-        message, as record ids by FHIR reference. Also marks them to become restricted."""
+        message, as record ids by FHIR reference. Also marks them to become restricted. `known` is
+        the stored patient, or None for a new one."""
         documents = [it for it in self._restricted_reports() if it.type == "DocumentReference"]
         names = {each.record: name for name, each in self._stored.items()}
         found = {
@@ -338,8 +341,8 @@ class _Filing:
         return {it for each in found if each for it in _results(each.resource)}
 
     def _omitted_results(self) -> dict[str, bytes]:
-        """Returns the stored Observations of this message's restricted or canceled reports that the
-        message does not repeat, as record ids by FHIR reference."""
+        """Finds the stored Observations of the reports that this message restricts or cancels.
+        Returns those that are not also in the message, as record ids by FHIR reference."""
         canceled = [it for it in self._conversion.resources if _is_canceled(it.changes)]
         results = self._stored_results(self._restricted_reports() + canceled)
         taken = {each.record for each in self._stored.values()}
@@ -351,8 +354,8 @@ class _Filing:
         }
 
     def _entries(self, known: Known | None) -> tuple[list[Entry], list[Converted]]:
-        """Returns the bundle entries that store the message, and the converted resources for which
-        no later event is known."""
+        """Returns the bundle entries that store the message, and those of its resources that are
+        not outdated. `known` is the stored patient, or None for a new one."""
         pid, stored = self._person.patient, self._stored
         references = {
             name: f"{each.resource['resourceType']}/{record_id(each.record)}"
@@ -411,7 +414,8 @@ class _Filing:
     def _patient_writes(self, known: Known | None) -> tuple[dict[str, Resource], list[Converted]]:
         """Returns (writes, latest). `writes` has the Patient resource to store, if any, keyed by
         its temporary URN. `latest` has the message's Patient, or is empty if the message is
-        outdated or not authoritative. `known` is the stored patient, or None for a new one."""
+        outdated or may not change the patient's details. `known` is the stored patient, or None for
+        a new one."""
         person, is_master = self._person, self._sender.master
         pid, before = person.patient, self._before(person.patient)
         if person.prior and not is_master:

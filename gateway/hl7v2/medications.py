@@ -12,7 +12,8 @@ _UNKNOWN_AMOUNT: Final = "999"
 _ORIGINAL_TEXT: Final = "http://hl7.org/fhir/StructureDefinition/originalText"
 _TIMINGS_MAX: Final = 1_000
 _AMOUNTS: Final = {23: "Rate", 25: "Strength"}
-"""Optional amounts in a pharmacy order segment (RXE), by position. The next field has the unit."""
+"""The labels of optional amounts in a pharmacy order segment (RXE), by field position. Each
+amount's unit is in the field after it."""
 _TIMING_DETAILS: Final = {
     2: "Quantity",
     4: "Times",
@@ -136,7 +137,8 @@ def _add_prescription(builder: Builder, order: Message) -> None:
 
 def _dosages(builder: Builder, encoded: Message, orc: Segment) -> list[Element]:
     """Returns a FHIR Dosage for each timing segment (TQ1) of the pharmacy order `encoded`. Only the
-    first Dosage has the dose, route and instructions."""
+    first Dosage has the dose, route and instructions. `orc` is the common order segment (ORC),
+    where older senders may put the timing."""
     rxe = encoded.header
     timings = encoded.all("TQ1") or [encoded.first("TQ1")]
     dosages = [_timed_dosage(builder, each) for each in timings]

@@ -124,15 +124,15 @@ class Segment:
         return self.fields[position] if position < len(self.fields) else ""
 
     def field(self, position: int) -> Field:
-        """Returns the first repetition of a field."""
+        """Returns the field at `position` or, if it repeats, its first value."""
         return Field(_part(self.raw(position), self.encoding.repetition, 1), self.encoding)
 
     def value(self, position: int, component: int = 1) -> str:
-        """Returns a component of the first repetition of a field."""
+        """Returns the given `component` of the first value of the field at `position`."""
         return self.field(position).component(component)
 
     def repetitions(self, position: int) -> list[Field]:
-        """Returns the repetitions that are not empty. Raises `Rejected` if there are too many."""
+        """Returns the nonempty values of field `position`. Raises `Rejected` if it has too many."""
         parts = self.raw(position).split(self.encoding.repetition, REPETITIONS_MAX)
         if len(parts) > REPETITIONS_MAX:
             text = f"the field has over {REPETITIONS_MAX} repetitions; send fewer"
@@ -141,7 +141,7 @@ class Segment:
         return [Field(each, self.encoding) for each in parts if each.strip(blank)]
 
     def text(self, position: int, *, lines: bool = False) -> str:
-        """Returns a whole field as text. With `lines`, each repetition is a line."""
+        """Returns the field at `position` as text. With `lines`, each of its values is a line."""
         raw = "" if self.is_null(position) else self.raw(position)
         return self.encoding.unescape(raw.replace(self.encoding.repetition, "\n") if lines else raw)
 
@@ -209,8 +209,8 @@ def read_header(data: bytes) -> Segment:
 
 
 def parse(data: bytes, charset: str = "UTF-8") -> Message:
-    """Parses one message. `charset` is a key of `CHARSETS`, and applies if the header (MSH-18)
-    names no character set.
+    """Parses one message. `charset` names the character set to assume if the message header
+    (MSH-18) names none.
 
     Raises `Rejected` if the message is malformed, too large or not in its character set.
     """

@@ -1,8 +1,8 @@
 """Receives HL7 v2 messages over the Minimal Lower Layer Protocol (MLLP) and acknowledges them.
 
-Each connection first buffers only about `HEAD_BYTES` of a message. A sender's connections then take
-turns reading the rest, so memory use depends on the number of configured senders and not on what
-clients send.
+Each connection first buffers only about 64 KiB of a message. A sender's connections then take turns
+reading the rest, so memory use depends on the number of configured senders and not on what clients
+send.
 """
 
 import asyncio
@@ -156,7 +156,9 @@ class MllpServer:
         fingerprint: bytes,
         place: _Place,
     ) -> bool:
-        """Receives and acknowledges a message. Returns False if the connection must be closed."""
+        """Receives and acknowledges a message. Returns False if the connection must be closed.
+        `fingerprint` is the hash of the client's TLS certificate, and `place` tracks which
+        connection limit the connection counts against."""
         await asyncio.sleep(0)  # Buffered frames would otherwise keep other tasks waiting.
         # Any web page can make a browser post a frame to a port on loopback.
         if (await reader.readuntil(START)).startswith(b"POST "):

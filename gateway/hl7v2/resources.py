@@ -50,7 +50,7 @@ class Moment(NamedTuple):
 
 
 class PatientNumber(NamedTuple):
-    """A patient number. `system` comes from the sender's `numbers` setting."""
+    """A patient number. `system` is its issuer's URI, from the sender's `numbers` setting."""
 
     system: str
     value: str
@@ -58,11 +58,12 @@ class PatientNumber(NamedTuple):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Converted:
-    """What one message says about one resource.
+    """The data for one FHIR resource, converted from an HL7 v2 message.
 
-    Later messages find the resource by its identifier, `key` in `key_system`; a Patient has none.
-    If `per_patient` is true, `key` is unique only among one person's records, so that it survives a
-    new patient number. Otherwise, it must never match another person's record.
+    Except for a Patient, later messages find the resource by an identifier with the value `key` and
+    the system `key_system`. If `per_patient` is true, `key` is unique only among one person's
+    records, so that it survives a new patient number. Otherwise, it must never match another
+    person's record.
 
     `changes` maps elements to new values, or to None to delete them. An element can be nested
     (`period.end`), or select list items by their `use` (`telecom:work`). `defaults` fill in what
@@ -126,8 +127,9 @@ def apply(
 ) -> dict[str, Resource]:
     """Applies a message's changes (`converted`) to the `stored` version of a resource, if any.
 
-    Returns the resource and its new Binaries by their temporary URNs, or `{}` if nothing changes.
-    `references` maps the temporary URNs of stored resources to references such as `Observation/ID`.
+    Returns the updated resource and any new Binaries, keyed by their temporary URNs. The result is
+    empty if nothing changes. `references` maps the temporary URNs of stored resources to references
+    such as `Observation/ID`.
     """
     before = stored or {}
     urls = {each.get("id"): each.get("url") for _, each in objects_at(before, _ATTACHMENTS)}

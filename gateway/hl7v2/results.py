@@ -135,8 +135,9 @@ def add_observations(
     builder: Builder, group: Message, parent: str, shared: Element, **options: Any
 ) -> None:
     """Adds to `builder` the observation segments (OBX) in `group` that are not part of a report, as
-    Observations or, for files, DocumentReferences. `parent` is the key of the visit, vaccination or
-    order that they belong to, if any. `shared` has elements for all of the Observations."""
+    Observations or, for files, DocumentReferences. `parent` is the identifier value of the visit,
+    vaccination or order that they belong to, if any. Every Observation gets the `shared` elements.
+    """
     for each in _results(group):
         obx = each.header
         key = key_of(parent, obx.value(14))
@@ -274,8 +275,8 @@ def add_document(builder: Builder, message: Message) -> None:
 
 
 def _document_number(txa: Segment, position: int) -> tuple[str, str]:
-    """Returns the document number in a field of the document header segment (TXA), which may be
-    empty, and a hash by which later messages find the same document."""
+    """Returns the document number at `position` in the document header segment (TXA), or "" if
+    there is none, and a hash by which later messages find the same document."""
     parts = [txa.value(position, each) for each in (1, 2, 3)]
     return identity(txa.field(position)) or parts[2], key_of(*parts)
 
@@ -332,8 +333,10 @@ class _Files:
     def add_document(
         self, source: Message, elements: Element, *, is_addendum: bool = False, **options: Any
     ) -> None:
-        """Adds a DocumentReference for the collected files to the message's resources. If there are
-        no files, a stored document keeps its existing content."""
+        """Adds a DocumentReference with the collected files and `elements` to the message's
+        resources. `source` has the segments that describe it. With `is_addendum`, the files are
+        marked as an addendum. If there are no files, a stored document keeps its existing content.
+        """
         content = [
             {"id": ADDENDUM + each["id"] if is_addendum else None, "attachment": each}
             for each in self.attachments

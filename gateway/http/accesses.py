@@ -1,6 +1,5 @@
-"""Routes that show privacy officers which records their staff read and which identity changes
-they proposed. The gateway adds staff names, and flags unusual reads such as of a colleague's
-record.
+"""Routes that show privacy officers the record reads and identity changes by their own staff. The
+gateway adds staff names, and flags unusual reads, such as reading a colleague's record.
 
 A flag is a reason to investigate, not proof. The data behind a flag is never disclosed.
 """

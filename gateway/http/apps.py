@@ -123,8 +123,8 @@ class _Request:
         return None
 
     def redirect(self, **result: str) -> str:
-        """Returns the app's redirect URI, with `result` and the OAuth `state` as query
-        parameters."""
+        """Returns the app's redirect URI, with the keyword arguments and the request's OAuth
+        `state` as query parameters."""
         uri = self.fields["redirect_uri"]
         state = {"state": self.fields["state"]} if "state" in self.fields else {}
         return f"{uri}{'&' if '?' in uri else '?'}{urlencode(result | state, quote_via=quote)}"

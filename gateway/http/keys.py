@@ -36,7 +36,7 @@ class StaffNameList(Record, frozen=True):
 async def get_gateway_keys(call: Call) -> web.Response:
     """Returns the status of the gateway's keys and of any key replacement.
 
-    The wallet file is brought up to date first.
+    The gateway first switches to any new keys that have been registered on the ledger.
     """
     service_keys = gateway_of(call).service_keys
     await service_keys.activate_registered_keys()

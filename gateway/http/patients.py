@@ -191,9 +191,10 @@ async def merge_patients(call: Call) -> web.Response:
 async def join_patients(call: Call) -> web.Response:
     """Proposes to move this hospital's records about a patient to another hospital's pseudonym.
 
-    The patient presents that pseudonym on their card. The patient must have permitted the caller to
-    read its records, and both hospitals' Patient resources must have the same name and birth date.
-    A privacy officer must approve, and the patient agrees or has time to object.
+    That pseudonym is on the card that the patient presents. The caller needs the patient's consent
+    to read the other hospital's records, and both hospitals' Patient resources must have the same
+    name and birth date. The join takes effect once a privacy officer has approved it, and the
+    patient has either agreed or had time to object.
     """
     body = from_document(Merge, await read_document(call.request))
     repairs, caller = gateway_of(call).repairs, call.authenticated.principal
@@ -228,8 +229,8 @@ async def separate_patients(call: Call) -> web.Response:
 
 
 def _readable_patients(call: Call, *patients: bytes) -> list[bytes] | None:
-    """Returns the IDs of this organization's Patient records for the pseudonyms `patients`, or None
-    if the caller may not read one of those records. Blocking."""
+    """Returns the IDs of this organization's Patient records for the given pseudonyms, or None if
+    the caller may not read one of those records. Blocking."""
     gateway = gateway_of(call)
     records = [record for each in patients for record, _ in gateway.vault.patients_of(each)]
     with gateway.reader.permissions_for(Requester(call.authenticated.principal, "TREAT")) as rules:

@@ -47,9 +47,9 @@ class Candidates(Redacted, frozen=True):
 
 
 class MatchDocument(Redacted, frozen=True):
-    """A dispensing of recalled goods. `patient` is the one who received them, out of the patient
-    IDs in the request. It is null if none of those matches, or if this gateway cannot decrypt the
-    event, in which case `readable` is false."""
+    """A dispensing of recalled goods. `patient` is the recipient's ID, one of those that the caller
+    sent. It is null if none of those IDs matches, or if this gateway cannot decrypt the event, in
+    which case `readable` is false."""
 
     dispensing: Dispensing
     patient: str | None

@@ -48,14 +48,15 @@ class Inheritance:
         return {organization_owner(each): each for each in found}
 
     def keyring(self) -> tuple[tuple[bytes, PrivateKey], ...]:
-        """Returns the inherited private keys as (owner ID, key). Raises `Busy`."""
+        """Returns the inherited private keys as (former member's owner ID, key). Raises `Busy` if
+        this node has not downloaded them yet."""
         found = self.authors(self._submitter.backend.store.state)
         return tuple((owner, key) for owner, each in found.items() for key in self._keys_of(each))
 
     async def find(self, name: CategoryName, member: str) -> CategoryKey | None:
         """Returns the category key `name`, using the private keys inherited from the former
-        `member`. Returns None if it was erased or never sealed to that member. Raises `Busy` or
-        `Tampered`."""
+        `member`. Returns None if it was erased or never sealed to that member. Raises `Busy` if a
+        sealed key is not downloaded yet, or `Tampered` if it cannot be decrypted."""
         return await self._submitter.backend.in_thread(lambda: self._open(name, member))
 
     def _open(self, name: CategoryName, member: str) -> CategoryKey | None:

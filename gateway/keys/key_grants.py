@@ -37,8 +37,8 @@ ATTEMPTS_MAX: Final = 3
 """How many times a rejected batch of key grants is recomputed from the current state."""
 STANDBY_POLL_S: Final = 0.5
 STANDBY_LAG_BLOCKS: Final = 4 * CHECKPOINT_BLOCKS
-"""How many blocks key granting may fall behind before a fallback that needs no database takes
-over."""
+"""How many blocks the regular follower may lag before a temporary follower, which needs no
+database, starts granting keys."""
 
 
 class PendingGrant(NamedTuple):

@@ -92,8 +92,9 @@ class Keyring:
         return None
 
     def keep(self, *keys: CategoryKey, general: bool = False) -> None:
-        """Caches committed keys in the vault, except those of erased patients or categories.
-        `general` marks them as keys of their owners' general categories. Blocking.
+        """Caches the given category keys, which must already be on the chain, in the vault. Skips
+        those of erased patients or categories. `general` marks them as keys of their owners'
+        general categories. Blocking.
 
         Database errors are ignored, because the keys can be recovered from the chain.
         """

@@ -168,8 +168,9 @@ class KeyResealer:
             )
 
     def _needs_rotation(self, patient: bytes, current: Sequence[CategoryName]) -> bool:
-        """Returns whether the category keys in `current` still need the rotation that follows a new
-        encryption key for `patient`. They do not if one was granted to the patient since then."""
+        """Returns whether the category keys named in `current` must still be rotated after
+        `patient` got a new encryption key. Returns False if any of them has since been granted to
+        the patient."""
         state = decoded(self._submitter.backend.store.state)
         changed_ms = key_changes.changed_ms(state, patient)
         return not any(

@@ -114,8 +114,8 @@ def _epochs_of_records(
 
 
 def epochs_in_use(state: DecodedState, patient: bytes, content: AccessedContent) -> set[int]:
-    """Returns the key epochs that still encrypt at least one record version of `patient`, for the
-    category and author in `content`."""
+    """Returns the key epochs that still encrypt at least one record version of `patient`, in the
+    category and by the author that `content`, a part of a logged access, names."""
     found: set[int] = set()
     after = b""
     while page := RECORD.page(state, patient, PAGE, after):
@@ -190,7 +190,7 @@ def current_names(state: DecodedState, owner: bytes, author: bytes) -> list[Cate
 
 
 def reader_grants(state: DecodedState, name: CategoryName) -> list[GrantedKey]:
-    """Returns the grants for all epochs of the key `name`, except those to the records' owner."""
+    """Returns the grants of all epochs of the category key `name` to anyone but its owner."""
     return [each for each in all_grants(state, name) if each.reader != name.owner]
 
 

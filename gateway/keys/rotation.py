@@ -1,13 +1,13 @@
-"""Rotates category keys by opening a new epoch, sealed only to those who still have access.
+"""Rotates category keys by starting a new epoch, whose key only the remaining readers receive.
 
 A reader who loses access can still decrypt existing records, but not those written afterward.
 
 A rotation is triggered by a revocation, a denial, the end of an emergency, a patient merge or
 separation (`KeyRotator.consume`), or a consent expiry (`gateway.keys.expiry`). Every write also
 checks its key first (`KeyRotator.ready`), so confidentiality does not depend on how quickly
-`consume` runs. All of these call `rotate`, which is idempotent because it derives the overdue
-epochs from the current state. An epoch that another principal opened is always overdue, because
-that principal knows its key.
+`consume` runs. All of these call `rotate`, which is idempotent because it derives from the current
+state which epochs are overdue for rotation. An epoch that another principal started is always
+overdue, because that principal knows its key.
 
 A recipient with an unusable encryption key is skipped. If that is the patient, `consume` fails,
 shows up in `medlock status`, and is retried until a new epoch can be sealed to the patient.
@@ -150,7 +150,8 @@ class KeyRotator:
     # Rotations before a write.
 
     async def ready(self, names: Sequence[CategoryName]) -> list[CategoryKey]:
-        """Returns the current write key for each category in `names`, rotating it first if needed.
+        """Returns the key that encrypts new records for each key name in `names`, after any
+        rotation.
 
         This organization must already have a key in each category. Raises `Rejected`, `NoQuorum` or
         `Busy`.
@@ -209,7 +210,9 @@ class KeyRotator:
     def _inspect(
         self, names: Sequence[CategoryName], *, force: bool = False
     ) -> tuple[list[OverdueRotation], list[CategoryName]]:
-        """Returns the overdue rotations among the keys `names`, and each key's current name."""
+        """Returns the overdue rotations among the category keys `names`, and the key name of each
+        one's latest epoch. With `force`, the keys of all unerased patient categories are overdue.
+        """
         with self._submitter.backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             at_ms = self._submitter.next_block_ms()

@@ -60,14 +60,15 @@ class ServiceKeys:
         self._changing = threading.Lock()
 
     async def prepare_service_keys(self) -> GenesisPrincipal:
-        """Generates and saves new service keys. Raises `Busy` or `WalletError`."""
+        """Generates and saves new service keys, and returns their public keys. Raises `Busy` if the
+        service wallet cannot be written, or `WalletError` if it is unusable."""
         random = self._submitter.random
         return pending_card(await self._change(lambda it: with_pending_keys(it, random)))
 
     async def prepare_organization_key(self, administrator: bytes) -> EncryptionKey:
-        """Generates and saves a new organization key. Raises `Busy`, `WalletError`, or `Rejected`
-        if the key was replaced so recently that the ledger would not let `administrator` replace it
-        again."""
+        """Generates and saves a new organization key, and returns its public key. Raises `Busy` or
+        `WalletError` if the service wallet cannot be updated. Raises `Rejected` if the key was
+        replaced so recently that the ledger would not let `administrator` replace it again."""
         submitter = self._submitter
 
         def add(wallet: Wallet) -> Wallet:

@@ -88,8 +88,9 @@ _ENTRY: Final = Codec[PatientEntry](PatientEntry, name="vault_patient", bytes_ma
 
 
 class Vault(Cursors):
-    """Encrypted storage for keys and patient identities. Methods are thread-safe, block, and raise
-    `DatabaseProblem`. A change is durable on return, or when the caller's transaction commits."""
+    """Encrypted storage for keys and patient identities. Methods are thread-safe and blocking, and
+    can raise `DatabaseProblem`. A change is durable when the method returns or, if the caller has
+    opened a database transaction, when that commits."""
 
     def __init__(self, database: Database, author: bytes) -> None:
         super().__init__(database)
@@ -215,8 +216,8 @@ class Vault(Cursors):
         return tuple((each.record, each.person) for each in self._own_entries(owner))
 
     def patients_with_number(self, number: str) -> tuple[tuple[bytes, Demographics], ...]:
-        """Returns the ID and demographics of this organization's Patient records with the
-        identifier `number`."""
+        """Returns (record ID, demographics) for each of this organization's Patient records that
+        has the identifier `number`."""
         found = self._with_term(_NUMBER, number)
         # Recheck the decrypted entry, because the database server could alter the other columns.
         return tuple(
@@ -336,8 +337,10 @@ def open_vault(
 ) -> Vault:
     """Opens the vault of the node in `directory`, or in the PostgreSQL database at `url`.
 
-    `author` is the organization's owner ID. The connection is made on first use. Raises
-    `OperatorError`: E009 or E010 for the key file, E029 for files in an obsolete format.
+    `author` is the organization's owner ID. `passphrase` decrypts the vault key, and `random`
+    generates that key for a new vault. The database connection is made on first use. Raises
+    `OperatorError` if the key file is unusable or open to other users, or if the gateway's files
+    have an obsolete format.
     """
     folder = directory / GATEWAY_FOLDER
     if any(folder.glob("*.vault")):
@@ -353,10 +356,10 @@ def open_vault(
 
 
 def open_vault_key(keys_path: Path, passphrase: bytes, random: Random, *, create: bool) -> bytes:
-    """Returns the vault key in `keys_path`, creating it if it is missing and `create` is true.
+    """Returns the vault key in `keys_path`. With `create`, `random` generates it if it is missing.
 
-    A new key file uses the service wallet's key derivation settings. Raises `OperatorError` (E009,
-    E010).
+    A new key file uses the service wallet's key derivation settings. Raises `OperatorError` if the
+    file is missing, cannot be decrypted or is accessible to other users.
     """
     path = keys_path / VAULT_KEY
     if not path.exists():
@@ -385,7 +388,8 @@ def open_vault_key(keys_path: Path, passphrase: bytes, random: Random, *, create
 
 
 def save_vault_key(keys_path: Path, key: bytes, passphrase: bytes, random: Random) -> None:
-    """Atomically writes the vault key file. Raises `OperatorError`."""
+    """Atomically writes the vault `key` to the folder `keys_path`, encrypted with `passphrase` and
+    a salt from `random`. Raises `OperatorError` if that fails."""
     path, wallet = keys_path / VAULT_KEY, keys_path / SERVICE_WALLET
     try:
         limits = limits_of(read_bounded(wallet, _WALLET_BYTES_MAX))

@@ -129,8 +129,10 @@ class Provider:
     async def redeem(
         self, code: str, redirect: str, nonce: str, verifier: str, begun_s: int
     ) -> Person:
-        """Redeems an authorization code and returns the user, who must have authenticated since
-        the sign-in began at the Unix time `begun_s`. Raises `NotAccepted`."""
+        """Redeems an authorization code and returns the user, who must have authenticated since the
+        sign-in began at the Unix time `begun_s`. `redirect`, `nonce` and `verifier` are the
+        redirect URI, nonce and PKCE verifier of that sign-in. Raises `NotAccepted` if the code or
+        the authentication is not accepted."""
         tokens = await self._tokens(
             grant_type="authorization_code",
             code=code,
@@ -274,8 +276,9 @@ async def _fetch(
     authorization: str | None = None,
     form: Mapping[str, str] | None = None,
 ) -> T:
-    """Sends a GET request, or a POST if `form` is given, and decodes the JSON response. A 4xx
-    response to a POST is decoded too, because it carries the OAuth error."""
+    """Sends a GET request, or a POST if `form` is given, and decodes the JSON response as `schema`.
+    `resource` names what is requested, for error messages. A 4xx response to a POST is decoded too,
+    because it carries the OAuth error."""
     headers = {"Accept": "application/json"}
     if authorization is not None:
         headers["Authorization"] = authorization

@@ -59,8 +59,7 @@ class _Session:
     """The latest action that extends the validity of the session's signing key, which may not be
     committed yet."""
     changing: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """A lock that allows one token refresh at a time. Providers end a session if a token is used
-    twice."""
+    """Serializes token refreshes, because providers end a session if a refresh token is reused."""
 
 
 class StaffSessions:
@@ -79,7 +78,8 @@ class StaffSessions:
         self._sessions: FairTable[bytes, bytes, _Session] = FairTable(SESSIONS_MAX)
 
     async def begin(self, redirect: str) -> tuple[str, bytes]:
-        """Returns the sign-in URL and a ticket for the browser to present after the redirect."""
+        """Returns the provider's sign-in URL, and a secret ticket that the browser must present
+        after the provider sends it back to the URL `redirect`."""
         now_ms = self._submitter.clock.wall_ms()
         ticket = now_ms.to_bytes(_TIME_BYTES) + self._submitter.random(SECRET_BYTES - _TIME_BYTES)
         return await self._provider.authorization_url(
@@ -89,9 +89,10 @@ class StaffSessions:
     async def finish(
         self, redirect: str, ticket: bytes, state: str, code: str, signing_key: bytes
     ) -> tuple[bytes, Person]:
-        """Completes a sign-in with the `ticket` from `begin`, and the `state` and `code` from the
-        identity provider. Returns the token and user of a new staff session that will sign with
-        `signing_key`. Raises `NotAccepted` or `NoRole`."""
+        """Completes a sign-in. `redirect` is the URL given to `begin`, `ticket` is the secret that
+        it returned, and `state` and `code` come from the identity provider. Returns the token and
+        user of a new staff session that will sign with `signing_key`. Raises `NotAccepted` if the
+        sign-in fails, or `NoRole` if the user has no staff role."""
         now_ms = self._submitter.clock.wall_ms()
         expected, nonce, verifier = self._derive_secrets(ticket)
         is_ours = state.isascii() and hmac.compare_digest(state, expected)
@@ -108,8 +109,9 @@ class StaffSessions:
         return token, person
 
     async def renew(self, token: bytes, kind: LeasedKind) -> Lease:
-        """Authorizes the session's key on the ledger for a few more minutes, if the user still has
-        the role `kind`. Raises `NoRole` if not, or if `kind` changes within the session."""
+        """Extends the validity of the signing key of the staff session `token` by a few minutes.
+        Raises `NoRole` if the user has lost the role `kind`, or the session has used another role.
+        """
         async with self._session(token).changing:
             session, submitter = self._session(token), self._submitter
             # Requests that cannot succeed must not reach the provider, which all staff share.

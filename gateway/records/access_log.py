@@ -29,7 +29,7 @@ WAITING_MAX: Final = 4_096
 BATCH_WEIGHT_SHARE: Final = 2
 """A batch of accesses may use at most 1/`BATCH_WEIGHT_SHARE` of a transaction's weight limit."""
 BATCH_WEIGHT_MAX: Final = 1_024
-"""The most state writes in one batch of accesses. Other readers wait until it is on the chain."""
+"""The most state writes in one batch of accesses, because a large batch delays the next reads."""
 SMALL_WEIGHT_MAX: Final = 64
 """Access log transactions up to this weight are signed in the event loop, which is faster."""
 _FRAME_BYTES: Final = 1_024
@@ -80,9 +80,11 @@ class AccessLogger:
         self._is_sending = False
 
     async def log(self, claims: Sequence[AccessClaim]) -> tuple[Outcome, ...]:
-        """Logs the reads in `claims` on the chain and returns `Logged` or `Rejected` for each.
+        """Logs the reads in `claims` on the chain and returns, for each, where it was logged or why
+        the ledger rejected it.
 
-        Raises `NoQuorum`, `Busy`, or `InvalidMessage` if the service cannot submit transactions.
+        Raises `NoQuorum`, `Busy`, or, if the gateway is not allowed to submit transactions,
+        `InvalidMessage`.
         """
         actors = Counter(claim.actor for claim in claims)
         if any(count > self._quota.available((actor,)) for actor, count in actors.items()):
@@ -209,7 +211,7 @@ def _entry(call: _Call, claim: AccessClaim) -> _Entry:
 
 
 def _round_robin(entries: Sequence[_Entry]) -> list[_Entry]:
-    """Orders `entries` round-robin by reader, so that no reader can starve the others."""
+    """Orders the queued accesses in `entries` round-robin by reader, so that no reader starves."""
     counts: Counter[bytes] = Counter()
     numbered = []
     for entry in entries:

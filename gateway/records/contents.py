@@ -1,7 +1,7 @@
 """Verifies record attachments against the chain and decrypts them.
 
-All methods block. The caller must have authorized and logged the access, and passed the records'
-`ciphertexts` to `Backend.obtain`, because this node may not store them.
+All methods block. The caller must have authorized and logged the access, and fetched the
+attachments with `Backend.obtain`, because this node may not store them.
 """
 
 from collections.abc import Iterable, Iterator

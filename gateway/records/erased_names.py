@@ -38,7 +38,8 @@ def is_erased_record(state: DecodedState, record: bytes) -> bool:
 
 def remember(rows: Rows, state: DecodedState, erased: Iterable[bytes]) -> None:
     """Stores the hashed client-assigned ids of the `erased` records, so that they are not reused.
-    Each row also says whether the record's patient was erased entirely."""
+    Also stores whether each one's patient was erased entirely. `rows` is the database transaction
+    in which to write."""
     rows.many(
         "INSERT INTO erased_names VALUES (?, ?)"
         " ON CONFLICT (suffix) DO UPDATE SET patient = excluded.patient",
@@ -48,7 +49,8 @@ def remember(rows: Rows, state: DecodedState, erased: Iterable[bytes]) -> None:
 
 def among(rows: Rows, suffixes: Sequence[bytes]) -> dict[bytes, bool]:
     """Looks up which `suffixes` (hashed client-assigned ids) belong to erased records. Maps each
-    one found to True if all of the patient's data was erased, and otherwise to False."""
+    one found to True if all of the patient's data was erased, and otherwise to False. `rows` is the
+    database transaction to query."""
     marks = ", ".join("?" * len(suffixes))
     select = f"SELECT suffix, patient FROM erased_names WHERE suffix IN ({marks})"  # noqa: S608
     return {suffix: bool(patient) for suffix, patient in rows.all(select, suffixes)}

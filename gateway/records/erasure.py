@@ -110,7 +110,8 @@ class Eraser:
         await self._attest(erasure)
 
     def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:
-        """Deletes the gateway's data about `record`, `category` or all of `owner`. Blocking."""
+        """Deletes the gateway's data about `record`. If that is None, deletes the data about
+        `category` or, if that is None too, all data about `owner`. Blocking."""
         for forget in self._forget:
             forget(owner, category, record)
 

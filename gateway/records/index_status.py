@@ -28,9 +28,9 @@ class IndexStatus:
     def __init__(
         self, backend: Backend, database: Database, indexed: Callable[[int], int], first_live: str
     ) -> None:
-        """`indexed(needed)` returns the block height that the index has reached, and speeds up
-        indexing until the height `needed`. `first_live` is the database key that stores the height
-        at which the index's initial build ends and it starts to follow new blocks."""
+        """The callback `indexed(needed)` returns the block height that the search index has
+        reached, and speeds up indexing if that is below `needed`. `first_live` is a database key.
+        Its value is the height at which the index's initial build ends."""
         self._backend = backend
         self._database = database
         self._cursors = Cursors(database)
@@ -62,7 +62,7 @@ class IndexStatus:
             )
 
     def awaited_height(self) -> int:
-        """Returns the height that the search index must reach before waiting requests proceed."""
+        """Returns the block height that waiting requests need the search index to reach."""
         return max(self._wanted, self._missed_at, self._or_tip(self._started_at))
 
     def note_missed_write(self) -> None:
@@ -75,10 +75,10 @@ class IndexStatus:
         await self._wait_for(self._missed_at)
 
     async def wait_until_resumed(self) -> None:
-        """Waits until the index is complete, including the writes from before the last restart.
+        """Waits until the search index is complete, including writes from before the last restart.
 
-        Without a quorum, the node cannot tell whether it has all of those writes, so this waits
-        only for the ones that are known to be missing from the index.
+        Without a quorum, the node cannot tell whether it has all earlier blocks, so this waits only
+        for writes that are known to be missing from the index.
         """
         started_at = self._or_tip(self._started_at) if self._backend.can_commit() else 0
         await self._wait_for(max(self._missed_at, started_at))

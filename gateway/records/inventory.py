@@ -30,7 +30,7 @@ OWNERS_MAX: Final = 2_048
 NOTED_MAX: Final = 1 << 18
 """The most record IDs that are cached. Beyond that, the least recently used owners are dropped."""
 BEHIND_BLOCKS_MAX: Final = 256
-"""The most blocks that the inventory reads to catch up. If it lags more, its cache is cleared."""
+"""How many blocks the cache of unindexed records may lag before it is cleared, not updated."""
 _WRITES: Final = (RecordPut, RecordAmend, RecordRetract, RecordMove)
 
 
@@ -47,8 +47,8 @@ class _Holdings:
 
 
 class Inventory:
-    """Tracks each owner's unindexed records. Its synchronous methods are blocking and thread-safe,
-    and can raise `Erased`, `Unknown` or `Denied`."""
+    """Tracks each owner's unindexed records. Synchronous methods are blocking and thread-safe, and
+    raise `Erased`, `Unknown` or `Denied` if the owner is erased, unknown or may not be read."""
 
     def __init__(
         self, backend: Backend, known: Callable[[Sequence[bytes]], Mapping[bytes, IndexedRecord]]

@@ -51,8 +51,8 @@ class Duplicate(NamedTuple):
 
 
 class KnownPatients:
-    """The hospital's patient matcher. `systems` are the identifier systems that identify people.
-    Its synchronous methods are blocking."""
+    """Matches Patient resources to the hospital's existing patients. `systems` are the identifier
+    systems of patient numbers. Synchronous methods are blocking."""
 
     def __init__(
         self,
@@ -61,8 +61,8 @@ class KnownPatients:
         systems: Iterable[str],
         moved_height: Callable[[], int],
     ) -> None:
-        """`moved_height()` returns the height up to which the gateway has moved the records that
-        completed joins and separations assign to another pseudonym."""
+        """Joins and separations make the gateway move records to another pseudonym. The callback
+        `moved_height()` returns the block height up to which it has finished doing so."""
         self._moved_height = moved_height
         self._backend = backend
         self._vault = vault
@@ -162,9 +162,9 @@ class KnownPatients:
     def check_matches_record(
         self, record: bytes, person: Demographics, changes_max: int | None = None
     ) -> None:
-        """Raises `AnotherPerson` if `person` does not match the Patient in `record`. For an update
-        of that Patient, `changes_max` is how many personal details the update may change or
-        remove."""
+        """Raises `AnotherPerson` if the demographics in `person` do not match the Patient in
+        `record`. For an update of that Patient, `changes_max` is how many personal details the
+        update may change or remove."""
         current = self._stored(record)
         if changes_max is not None:
             elements = identity_conflicts(current, person, self._systems, changes_max=changes_max)

@@ -38,7 +38,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 FILE_BYTES_MAX: Final = 64 << 20
 """Maximum size of the local log file. Lines are dropped from it only after they are committed."""
 LINE_BYTES_MIN: Final = 1_024
-"""Readers share the local log's space, and each line counts as at least this many bytes."""
+"""The fewest bytes that a line counts for against its reader's share of the local log's space."""
 REPEATED_LINES_MAX: Final = 8_192
 """Once this many lines are uncommitted, repeated reads are logged directly on the chain. The rest
 of the local log is reserved for reads without a quorum."""
@@ -209,8 +209,7 @@ class LocalLog:
         return self._entries == 0 or known.head in heads
 
     def _salvage(self, known: LocalLogEntry) -> None:
-        """Copies the intact lines of the oldest file from `set_aside` into this log, and deletes
-        the file.
+        """Copies the intact lines of the oldest renamed local log into this one, and deletes it.
 
         Lines up to `known`, the last one on the chain, are skipped. If the file lacks that line,
         all are copied, because logging a read twice is better than not logging it.
@@ -233,8 +232,8 @@ class LocalLog:
         _LOG.warning("recovered %d lines from a local log that was set aside", len(found))
 
     def follow(self, known: LocalLogEntry) -> None:
-        """Marks the local log's lines as committed up to `known`, the last line that the chain has.
-        If the log contradicts `known`, marks the log as broken instead."""
+        """Marks the local log's lines as committed up to `known`, the number and hash of the last
+        line on the chain. If the log contradicts `known`, marks the log as broken instead."""
         with self._changing:
             if self.problem is not None and not self._is_file_damaged:
                 return
@@ -311,12 +310,12 @@ class LocalLog:
             self._disk.remove(mark_path)
         if not self._disk.exists(mark_path):
             if self._disk.exists(self._path):
-                raise LocalLogBroken(1, "the file that marks the log's synced length is missing")
+                raise LocalLogBroken(1, "the log's integrity file, local.mark, is missing")
             self._create_mark(mark_path)
         self._mark = self._open_mark(mark_path)
         if not self._disk.exists(self._path):
             if self._mark.mark.number:
-                raise LocalLogBroken(1, "the log file is missing")
+                raise LocalLogBroken(1, "the local log file is missing")
             self._write_header(EMPTY)
         self._read()
 
@@ -330,9 +329,7 @@ class LocalLog:
         try:
             return HighWaterMark(self._disk, path)
         except (StoreDamaged, StoreMissing):
-            raise LocalLogBroken(
-                1, "the file that marks the log's synced length is corrupt"
-            ) from None
+            raise LocalLogBroken(1, "the log's integrity file, local.mark, is corrupt") from None
 
     def _read(self) -> None:
         raw = self._raw_file()
@@ -370,7 +367,7 @@ class LocalLog:
         if position < 0:
             raise LocalLogBroken(
                 self._base.entries,
-                "the file that marks the log's synced length is older than the log",
+                "the log's integrity file, local.mark, is older than the log",
             )
         head = self._lines[position - 1].head if position else self._base.head
         if self._current_mark().note != self._mac(durable, head):

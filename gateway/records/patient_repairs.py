@@ -127,8 +127,8 @@ class PatientRepairs:
 
     async def merge(self, patient: bytes, into: bytes, actor: bytes | None) -> bytes:
         """Proposes to merge `patient` into `into`, and returns the ID of the identity change.
-        `actor` is None for an admission feed, which gets the earlier ID if it sends the same merge
-        again. Raises `Rejected`, `NoQuorum` or `Busy`."""
+        `actor` is None for an admission feed. If a feed repeats a merge, the ID of the existing
+        change is returned. Raises `Rejected`, `NoQuorum` or `Busy`."""
         await self._pending.settle()
         state = decoded(self._backend.store.state)
         for link in links_of(state, patient) if actor is None else ():
@@ -152,7 +152,9 @@ class PatientRepairs:
         """Proposes to move this hospital's records about `patient` to `into`, the same person's
         pseudonym from another hospital. Returns the ID of the identity change.
 
-        Raises `AnotherPerson`, `Rejected`, `NoQuorum`, `Busy` or `ReadError`.
+        Raises `AnotherPerson` if the two hospitals' Patient records do not match, or `ReadError` if
+        the proposer, `actor`, cannot read the records. Can also raise `Rejected`, `NoQuorum` or
+        `Busy`.
         """
         in_thread, member = self._backend.in_thread, self._submitter.member
         now_ms = self._submitter.next_block_ms()
@@ -213,11 +215,11 @@ class PatientRepairs:
     async def separate(
         self, patient: bytes, other: bytes | None, chosen: Collection[bytes], actor: bytes
     ) -> Separation:
-        """Proposes to separate `patient` from `other` (None registers a new patient), and to move
-        the `chosen` records and related ones (`gateway.fhir.model.separation`) to `other`.
+        """Proposes to move the `chosen` records and related ones (`gateway.fhir.model.separation`)
+        from the pseudonym `patient` to `other`, or to a new patient if `other` is None.
 
-        If there are too many records for one change, further ones are proposed. Raises `Rejected`,
-        `NoQuorum`, `Busy` or `ReadError`.
+        If there are too many records for one identity change, `actor` proposes several. Raises
+        `Rejected`, `NoQuorum`, `Busy` or `ReadError`.
         """
         records = await self._backend.in_thread(lambda: self._records(patient)) if chosen else []
         records = records[:RECORDS_MAX]
@@ -319,8 +321,9 @@ class PatientRepairs:
     def _remaining_of_join(
         self, change: bytes, entry: IdentityChangeEntry
     ) -> tuple[list[_Record], dict[bytes, bytes]]:
-        """Returns the records that the join with the ID `change` still has to move, and a map from
-        old to new IDs for rewriting references, which includes the records already moved."""
+        """Returns the records that a join still has to move, and a map from old to new record IDs
+        for rewriting references, which includes the records already moved. `change` is the join's
+        ID, and `entry` is its ledger entry."""
         state, (patient, into) = decoded(self._backend.store.state), entry.patients[:2]
         link, owners = join_of(state, patient), same_person(state, patient)
         if link is None or link.change != change:
@@ -364,8 +367,9 @@ class PatientRepairs:
     async def _read(
         self, actor: bytes, versions: Sequence[tuple[bytes, int]], required: Collection[bytes] = ()
     ) -> _Contents:
-        """Reads `versions` on behalf of `actor`, leaving out denied records unless they are
-        `required`. Raises `ReadError`."""
+        """Decrypts the (record ID, version number) pairs in `versions` on behalf of `actor`. Denied
+        records are left out unless their ID is in `required`. Any other failure raises `ReadError`.
+        """
         outcomes = await self._reader.versions(Requester(actor, "TREAT"), versions, to_move=True)
         opened = {}
         for version, outcome in zip(versions, outcomes, strict=True):

@@ -84,8 +84,7 @@ class PatientWebhook:
 
     def _is_routine(self, state: StateReader, action: Action) -> bool:
         """Returns whether an access is the hospital's read of its own record. That triggers no
-        notification, because the messaging system itself reads the record to find a phone number.
-        """
+        notification, because the webhook's receiver makes such a read to find a phone number."""
         return (
             isinstance(action, AccessLog)
             and action.basis == "author"

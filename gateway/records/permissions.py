@@ -126,7 +126,8 @@ class Permissions:
     # Groups.
 
     def groups(self, owner: bytes) -> tuple[Group, ...]:
-        """Returns the access decision for each category and author of `owner`. Raises `Unknown`."""
+        """Returns the access decision for each category and author of the records of `owner`.
+        Raises `Unknown` if there is no such patient or organization."""
         if owner not in self._groups:
             self._check_known(owner)
             self._groups[owner] = {
@@ -137,7 +138,8 @@ class Permissions:
 
     def searchable(self, only: Collection[GroupKey] | None) -> Collection[GroupKey] | None:
         """Returns the (owner, category, author) groups that the requester may search, or None for
-        no limit. The result is `only`, which for an app is narrowed to what its consent covers."""
+        no limit. `only` is the caller's own limit. For an app, it is narrowed to the app's consent.
+        """
         if self._requester.consent is None:
             return only
         groups = self.groups(owner_of(self._requester.consent))
@@ -149,9 +151,8 @@ class Permissions:
         return {each for each in keys if only is None or each in only}
 
     def covers_whole_record(self, patient: bytes) -> bool:
-        """Returns whether consents let the requester read every category of the records of
-        `patient`, from any author and whether or not any exist. The restricted category is
-        ignored."""
+        """Returns whether consents let the requester read all current and future records of
+        `patient`, from any author and in every category except the restricted one."""
         ids = same_person(self._state, patient)
         named = {it for each in ids for entry in self._consents(each) for it in entry.categories}
         decisions = (
@@ -233,15 +234,16 @@ class Permissions:
         return is_restricted(self._state, record) and not self._is_record_permitted(record)
 
     def hides_category(self, owner: bytes, category: bytes, author: bytes) -> bool:
-        """Returns whether `category` is restricted and the requester may not read all of it."""
+        """Returns whether `category` is the restricted category of `owner`, and the requester may
+        not read all of the records that `author` wrote in it."""
         target = Target(owner, category, author, None, None)
         return category == restricted_category(owner) and not self._decide(target).permit
 
     # Records.
 
     def plan(self, record: bytes, version: int | None = None) -> ReadPlan:
-        """Returns the authorized read of `version` (None: latest) of `record`. Raises
-        `ReadError`."""
+        """Authorizes reading `version` of `record`, by default the latest, and returns the plan for
+        that read. Raises `ReadError` if the version is unknown, erased, retracted or denied."""
         entry = queries.record(self._state, record)
         if entry is not None and version is not None:
             entry = queries.record_version(self._state, record, version)
@@ -262,8 +264,8 @@ class Permissions:
 
     def readable_groups(self, owner: bytes) -> dict[tuple[bytes, bytes], Group]:
         """Returns the groups of records of `owner` that the requester may read fully or in part,
-        keyed by (category, author). Raises `Erased`, `Unknown`, or `Denied` if there are records
-        but none is permitted."""
+        keyed by (category, author). Raises `Unknown` or `Erased` if `owner` is unknown or erased,
+        and `Denied` if there are records but none is permitted."""
         groups = self.groups(owner)
         readable = {(it.category, it.author): it for it in groups if it.permit or it.per_record}
         if groups and not readable:
@@ -272,7 +274,8 @@ class Permissions:
 
     def plans_of(self, owner: bytes, among: Iterable[bytes] | None = None) -> list[ReadPlan]:
         """Returns a `ReadPlan` for each current record of `owner` that the requester may read.
-        `among` limits the result to those record IDs. Raises `Erased`, `Unknown` or `Denied`."""
+        `among` limits the result to those record IDs. Raises the same errors as `readable_groups`.
+        """
         groups, plans = self.readable_groups(owner), []
         records = (
             RECORD.scan(self._state, owner)
@@ -332,7 +335,7 @@ class Permissions:
         return max(each for each in times if each <= self._at_ms)
 
     def export_plan(self, record: bytes, version: int) -> ReadPlan | None:
-        """Authorizes reading `version` of `record` in a bulk export. Returns None if it is denied.
+        """Returns the plan for reading `version` of `record` in a bulk export, or None if denied.
 
         For a retraction, the version before it is read. A record that another organization wrote
         needs a consent that explicitly lists the purpose of use, and cannot be exported for
@@ -376,7 +379,8 @@ class Permissions:
 
     def decision(self, record: bytes) -> Decision | None:
         """Returns the access decision for `record`. Returns None if it belongs to an organization
-        rather than a patient, because every member may read it. Raises `Unknown`."""
+        rather than a patient, because every member may read it. Raises `Unknown` if the record does
+        not exist or is hidden from the requester."""
         target = target_of(self._state, record)
         if target is None or self.hides(record):
             raise Unknown
@@ -388,7 +392,8 @@ class Permissions:
         )
 
     def _basis(self, target: Target) -> Basis | None:
-        """Returns the legal basis for reading `target`. Raises `Denied` or `Erased`."""
+        """Returns the legal basis for reading the record or category `target`, or None if an
+        organization owns it. Raises `Denied` or `Erased` if it may not be read."""
         decision = self._decision(target)
         if decision is not None and not decision.permit:
             raise _error_for(decision)
@@ -401,7 +406,8 @@ class Permissions:
         return patient_queries.decision(self._state, self._actor, target, purpose, self._at_ms)
 
     def _is_approved(self, target: Target) -> bool:
-        """Returns False if the requester is an app whose own consent does not cover `target`."""
+        """Returns False if the requester is an app, and the consent with which it was connected
+        does not cover the record or category `target`."""
         if self._requester.consent is None:
             return True
         entry = CONSENT.get(self._state, self._requester.consent)
@@ -413,8 +419,8 @@ class Permissions:
         )
 
     def _denial(self, target: Target) -> Decision | None:
-        """Returns a denial if something overrides all consents for `target`, such as a suspension
-        of the requester. Otherwise returns None."""
+        """Returns a denial if something overrides all consents for the record or category `target`,
+        such as a suspension of the requester. Otherwise returns None."""
         why = blocking_reason(self._state, self._actor, target)
         return None if why is None else Decision(False, None, None, why, ())
 

@@ -23,9 +23,9 @@ END_MS: Final = (1 << 43) - 1
 """The end of an open-ended period: the latest time (in 2248) that fits into a search index row
 id."""
 GRANTEES_MAX: Final = 4_096
-"""The most distinct grantees of one patient's consents that are examined to find named staff."""
+"""The most grantees examined to find the staff whom a patient's consents name individually."""
 _DECISION_COST: Final = 10
-"""The work of one access decision, as the equivalent number of consents examined."""
+"""For estimating query cost: one access decision takes as long as examining this many consents."""
 
 Periods: TypeAlias = tuple[tuple[int, int], ...]
 """Half-open intervals of record write times, in Unix milliseconds."""
@@ -42,7 +42,7 @@ class GroupKey(NamedTuple):
 
 def named_staff(state: DecodedState, member: str, patient: bytes) -> list[bytes]:
     """Returns the staff of `member` whom an active consent of `patient` names individually. Raises
-    `OverflowError` if the patient's consents have more than `GRANTEES_MAX` grantees."""
+    `OverflowError` if the patient's consents have too many different grantees."""
     grantees: dict[bytes, None] = {}
     for each in same_person(state, patient):
         prefix = ACTIVE_CONSENTS.key(each, b"")

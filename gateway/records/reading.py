@@ -86,7 +86,7 @@ class OpenedStream:
 @dataclass(frozen=True, slots=True)
 class _Permitted:
     """A permitted read. `logged` is its on-chain access, or None if it is logged later or never.
-    `key` is set only for a repeated read, whose category key is already available."""
+    `key` is the record's category key for a repeated read, and otherwise None."""
 
     plan: ReadPlan
     logged: Logged | None
@@ -147,12 +147,13 @@ class AuditedReader:
 
     async def groups(self, requester: Requester, owner: bytes) -> tuple[Group, ...]:
         """Returns the access decision for `requester` on each category and author of the records of
-        `owner`, a patient or organization. Raises `Unknown`."""
+        `owner`, a patient or organization. Raises `Unknown` if `owner` is unknown."""
         return await self._evaluate(requester, lambda permissions: permissions.groups(owner))
 
     async def decision(self, requester: Requester, record: bytes) -> Decision | None:
         """Returns the access decision for `record`. Returns None if it belongs to an organization
-        rather than a patient, because every member may read it. Raises `Unknown`."""
+        rather than a patient, because every member may read it. Raises `Unknown` if the record does
+        not exist or is hidden from `requester`."""
         return await self._evaluate(requester, lambda permissions: permissions.decision(record))
 
     # Reads.
@@ -218,8 +219,8 @@ class AuditedReader:
     async def open_with(
         self, requester: Requester, record: bytes, version: int | None, use: Callable[[Opened], T]
     ) -> T:
-        """Reads like `open_version`, and returns the result of `use`, which runs in the thread that
-        decrypted the record."""
+        """Logs an access, decrypts one version of `record`, and returns the result of calling `use`
+        on it. `use` runs in the thread that decrypted the record."""
         return await self._execute(
             requester,
             [owner_of(record)],
@@ -238,8 +239,8 @@ class AuditedReader:
         logging one access per category and author. If `only` is given, just those records are
         decrypted, and `covering(permissions, owner)` returns additional reads to log.
 
-        Maps each record to its current version or its `ReadError`. Raises `Unknown`, `Erased`, or
-        `Denied` if there are records but none is permitted.
+        Maps each record to its current version or its `ReadError`. Raises `Unknown` or `Erased` if
+        `owner` is unknown or erased, and `Denied` if there are records but none is permitted.
         """
         records: list[bytes] = []
 
@@ -411,9 +412,9 @@ class AuditedReader:
         *,
         may_repeat: bool = True,
     ) -> T:
-        """Authorizes, logs and decrypts the reads that `planner` chooses, and returns the result of
-        calling `use` on them. Raises `Busy` if content cannot be fetched, rather than leaving it
-        out."""
+        """Authorizes, logs and decrypts the reads that `planner` chooses among the records of
+        `owners`, and returns the result of calling `use` on them. `may_repeat` allows repeated
+        reads. Raises `Busy` if content cannot be fetched, rather than leaving it out."""
         is_current = may_repeat and await self._may_repeat(requester, owners)
         logged = await self._log(requester, owners, planner, may_repeat=is_current)
         return await self._open(logged, use, is_limited=may_repeat)
@@ -492,7 +493,8 @@ class AuditedReader:
         is_continued: bool = False,
     ) -> list[_Permitted | ReadError]:
         """Logs the reads that the callback `planner` chooses among the records of `owners`. Returns
-        each read with its access log entry, or the error that prevents it."""
+        each read with its access log entry, or the error that prevents it. `may_repeat` allows
+        repeated reads, and `is_continued` is true for a search's later pages."""
 
         def decide(permissions: Permissions) -> list[ReadPlan | _Permitted | ReadError]:
             plans = planner(permissions)
@@ -521,9 +523,9 @@ class AuditedReader:
         return [_unsettled() if isinstance(each, ReadPlan) else each for each in outcomes]
 
     async def _may_repeat(self, requester: Requester, owners: Iterable[bytes]) -> bool:
-        """Returns whether reads may be logged locally as repeats: the requester recently read
-        records of one of `owners`, and this node is up to date. Call it before checking
-        permissions, so that the check sees every revocation committed before the request."""
+        """Returns whether repeated reads are allowed: the requester recently read records of one of
+        `owners`, and this node is up to date. Call it before checking permissions, so that the
+        check sees every revocation committed before the request."""
         since_ms = self._submitter.clock.wall_ms() - REPEAT_MS
         found = (self._recent.get(requester.principal, (it, requester.purpose)) for it in owners)
         # A first read needs no confirmation, because the ledger decides it.
@@ -546,7 +548,8 @@ class AuditedReader:
     ) -> dict[ReadPlan, _Permitted]:
         """Adds the reads in `plans` that repeat a recent on-chain access to the local log, and
         returns them. Reads whose key is missing are left out, because only an on-chain access
-        triggers a key grant. Blocking."""
+        triggers a key grant. For a search's later pages (`is_continued`), reads that a recent entry
+        covers are not logged again. Blocking."""
         groups: dict[tuple[Logged, Basis | None], list[ReadPlan]] = {}
         for plan in plans:
             recent = self._recent.get(requester.principal, (_group_of(plan), requester.purpose))
@@ -624,8 +627,9 @@ class AuditedReader:
     async def _defer(
         self, claims: Sequence[tuple[AccessClaim, Sequence[ReadPlan]]]
     ) -> "dict[ReadPlan, ReadPlan | _Permitted | ReadError]":
-        """Writes the reads in `claims` to the local log while there is no quorum. Maps each to its
-        outcome, which is an error if that kind of read needs a quorum or its key is missing."""
+        """Writes reads to the local log while there is no quorum. `claims` pairs each access log
+        entry with its reads. Maps each read to its outcome, which is an error if that kind of read
+        needs a quorum or the gateway lacks the category key."""
         settled: dict[ReadPlan, ReadPlan | _Permitted | ReadError] = {}
         lines: list[tuple[AccessClaim, Sequence[ReadPlan]]] = []
         for claim, plans in claims:
@@ -715,8 +719,8 @@ def _plan_or_error(
 
 
 def _again(permissions: Permissions, plan: ReadPlan) -> ReadPlan | ReadError:
-    """Authorizes the read in `plan` again under new `permissions`. A read that was to be logged for
-    all of an author's records in a category still is, if all of them are still permitted."""
+    """Authorizes the read in `plan` again under new `permissions`. If its log entry was to cover
+    all of an author's records in a category, that is kept while all are still permitted."""
     if plan.whole_group and plan.version is None:
         with suppress(ReadError):
             for each in permissions.plans_of(owner_of(plan.record), [plan.record]):

@@ -186,7 +186,8 @@ class RecordIndex:
         self, requester: Requester, only: Collection[GroupKey] | None = None
     ) -> Iterator[View]:
         """Yields the view of the index that `requester` has at the current tip. `only` limits
-        patients' records to those (owner, category, author) groups. Raises `Busy`."""
+        patients' records to those (owner, category, author) groups. Raises `Busy` if the gateway is
+        still applying earlier consent changes."""
         self._prepare()
         tip_ms = self._submitter.tip_ms()
         with (
@@ -241,7 +242,7 @@ class RecordIndex:
     ) -> list[Opened | ReadError]:
         """Decrypts this organization's own records, given as (record ID, version number or None for
         the latest). The reads are neither authorized nor logged, so the content must not be
-        disclosed to anyone. Raises `Busy`."""
+        disclosed to anyone. Raises `Busy` if a key or content is temporarily unavailable."""
         state, key_of = self._backend.store.state, cache(self._key)
 
         def entry_of(record: bytes, version: int | None) -> RecordEntry:
@@ -344,8 +345,8 @@ class RecordIndex:
             )
 
     def _withdraw_replaced(self, rows: Rows, records: Sequence[bytes]) -> None:
-        """Hides the outdated versions of `records` from searches. Skips records that this gateway
-        is about to reindex, because they would vanish from searches for a moment."""
+        """Hides the outdated versions of `records` from searches, in the database transaction
+        `rows`. Skips records that are about to be reindexed, because they would briefly vanish."""
 
         def is_being_updated(record: bytes) -> bool:
             if record not in self._being_written:
@@ -358,8 +359,8 @@ class RecordIndex:
         self._withdraw_outdated(rows, [each for each in records if not is_being_updated(each)])
 
     def _withdraw_outdated(self, rows: Rows, records: Sequence[bytes]) -> None:
-        """Hides replaced versions from searches, even if the gateway cannot read the new
-        version."""
+        """Hides the replaced versions of `records` from searches, in the database transaction
+        `rows`, even if the gateway cannot read the new versions."""
         indexed = self._index.known(rows, records)
         with self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
@@ -376,7 +377,8 @@ class RecordIndex:
     def forget(
         self, owner: bytes, category: bytes | None = None, record: bytes | None = None
     ) -> None:
-        """Deletes the index and vault rows of a record, a category, or all of `owner`."""
+        """Deletes the index and vault rows of `record`. If that is None, deletes those of
+        `category` or, if that is None too, all rows of `owner`."""
         with self._writing() as rows:
             with self._backend.store.snapshot() as state:
                 keys = state.scan(RECORD.prefix + (record or owner))
@@ -441,9 +443,9 @@ class RecordIndex:
                     )
 
     async def rebuild(self) -> int:
-        """Reindexes the records that this organization wrote or that an organization owns. Returns
-        the number of records in the index. Searches keep working. Failures are logged and
-        skipped."""
+        """Reindexes the records that this organization wrote and those that belong to any
+        organization rather than a patient. Returns the number of records in the index. Searches
+        keep working. Failures are logged and skipped."""
         after = b""
         while page := await self._backend.in_thread(partial(self._records, after)):
             after = page[-1]
@@ -512,7 +514,7 @@ class RecordIndex:
         return wanted, outdated
 
     def _is_ours(self, state: DecodedState, record: bytes, entry: RecordEntry) -> bool:
-        """Returns whether this organization wrote the record, or its owner is an organization."""
+        """Returns whether this organization wrote `record`, or it does not belong to a patient."""
         if entry.organization == self._submitter.member:
             return True
         return queries.organization_of_owner(state, owner_of(record)) is not None

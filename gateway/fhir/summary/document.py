@@ -119,7 +119,8 @@ class Summary:
     is_restricted: bool
 
     def document(self, author: Member, now_ms: int, unique: UUID) -> Resource:
-        """Returns the document Bundle that `author` creates, with the identifier `unique`."""
+        """Returns the summary as a FHIR document Bundle, written by the member `author`. `unique`
+        is a new UUID that identifies the document."""
         organization: Resource = {
             "resourceType": "Organization",
             "identifier": [{"system": MEMBER, "value": author.id}],
@@ -197,8 +198,9 @@ class Summary:
         return ", ".join(texts)
 
     def _linked(self, value: Value, urls: Mapping[str, str]) -> Value:
-        """Returns `value` with its references pointing to the summary's entries. Any other
-        reference is replaced with an identifier, whether or not the caller may read its target."""
+        """Returns `value` with its references replaced by `urls`, the URLs of the summary's entries
+        by record id. A reference to anything outside the summary is replaced with an identifier,
+        whether or not the caller may read its target."""
         if isinstance(value, list):
             return [self._linked(each, urls) for each in value]
         if not isinstance(value, dict):

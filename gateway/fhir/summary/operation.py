@@ -1,4 +1,4 @@
-"""Selects the records for a summary. They are authorized and logged as for `$everything`."""
+"""Selects a patient summary's records, and authorizes and logs the reads like `$everything`."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -36,7 +36,7 @@ from ledger.state import decoded
 MATCHES_MAX: Final = 200
 """The most entries that each search of a section contributes."""
 SUPPORTING_MAX: Final = 1_000
-"""The most Medications, Practitioners and similar resources that are added for the entries."""
+"""The most referenced resources, such as Medications, that are added to a patient summary."""
 _Selection = dict[Section, tuple[list[bytes], list[str]]]
 
 
@@ -123,9 +123,9 @@ def _select(context: RequestContext, persons: Sequence[bytes]) -> tuple[list[byt
 
 
 def _current(records: Sequence[bytes], read: Mapping[bytes, Opened]) -> dict[bytes, Opened]:
-    """Returns those `records` that were decrypted (`read`), except any whose status marks them as
-    withdrawn. The search cannot filter these out, because DeviceUseStatement has no `status` search
-    parameter."""
+    """Looks up `records` in `read`, the decrypted records by ID, and leaves out any whose status
+    marks them as withdrawn. The search cannot filter these out, because DeviceUseStatement has no
+    `status` search parameter."""
     opened = {each: read[each] for each in records if each in read}
     return {key: it for key, it in opened.items() if resource_of(it).get("status") not in WITHDRAWN}
 
@@ -133,7 +133,8 @@ def _current(records: Sequence[bytes], read: Mapping[bytes, Opened]) -> dict[byt
 def _referenced(
     context: RequestContext, persons: Sequence[bytes], entries: Mapping[bytes, Opened]
 ) -> list[bytes]:
-    """Returns the records that `entries` refer to, if the patient or an organization owns them."""
+    """Returns the IDs of the records that the summary's `entries` refer to, if they belong to an
+    organization or to one of the patient's pseudonyms, `persons`."""
     state = decoded(context.call.backend.store.state)
     named = (it for each in entries.values() for it in referenced_records(resource_of(each)))
     return [
@@ -144,7 +145,7 @@ def _referenced(
 
 
 def _supporting(context: RequestContext, named: Sequence[bytes]) -> list[bytes]:
-    """Returns the visible drugs, devices, staff and organizations among the `named` records."""
+    """Returns the record IDs in `named` that are visible drugs, devices, staff or organizations."""
     with context.view() as view:
         return [
             each
