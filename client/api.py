@@ -136,13 +136,13 @@ class Client:
             if previous is not None and (
                 type(previous) is not type(following) or following <= previous
             ):
-                raise unusable("the cursor of the next page does not advance")
+                raise unusable("the node returned the pages of a list out of order")
             previous = following
 
     async def items(
         self, listing: Listing[T], *path: Argument, **query: Argument | None
     ) -> AsyncIterator[T]:
-        """Yields every item of a paginated list. Takes the same arguments as `get`."""
+        """Yields every item of a paginated list. Arguments work as in `Client.get`."""
         async for page in self.pages(listing, "after", *path, **{"limit": PAGE_SIZE, **query}):
             for item in page.items:
                 yield item
@@ -162,8 +162,9 @@ class Client:
     ) -> Submitted:
         """Submits an encoded `SignedTransaction`. Retrying is safe, because its ID stays the same.
 
-        A transaction can be committed and still be rejected by the ledger, so check `result`.
-        Attachments that together exceed `INLINE_BYTES_MAX` are uploaded first.
+        A transaction can be committed and still be rejected by the ledger, so check the returned
+        `result`. `wait` is the stage that it must reach before the call returns. Attachments too
+        large to send inline are uploaded first.
         """
         if sum(map(len, attachments)) > self._inline_bytes_max:
             for each in attachments:
@@ -243,7 +244,8 @@ class Client:
         return MemberList(checkpoint, await self.members())
 
     async def value(self, key: bytes, codec: Codec[T]) -> T | None:
-        """Returns the decoded value of a state key, or None if it is absent. Checks no proof."""
+        """Returns the value of the state `key`, decoded with `codec`, or None if it is absent.
+        Trusts the node instead of verifying a proof."""
         try:
             raw = (await self.get(endpoints.STATE, key)).value
             return None if raw is None else codec.decode(raw)
@@ -356,8 +358,8 @@ class Client:
         return (await self._get(f"/v1/records/{record.hex()}/content", query)).body
 
     async def note_text(self, patient: bytes, digest: bytes) -> str:
-        """Returns a note's text, decrypted by the caller's gateway. Privacy officers read this way
-        because their wallets lack their organization's key."""
+        """Returns the text of the note with the hash `digest`, decrypted by the caller's gateway.
+        Privacy officers read this way because their wallets lack their organization's key."""
         path = f"/v1/patients/{patient.hex()}/notes/{digest.hex()}"
         return decode(_Note, await self.get_json(path)).text
 
@@ -408,10 +410,10 @@ async def connect(
     tls: ssl.SSLContext | None = None,
     inline_bytes_max: int = INLINE_BYTES_MAX,
 ) -> AsyncIterator[Client]:
-    """Connects to the node at the URL `base`, and closes the connections on exit.
+    """Connects to the node at the URL `base`, for the duration of an `async with` block.
 
     `identity` is the principal ID and signing key to sign in with. Without it, only public routes
-    are available.
+    are available. Attachments that total more than `inline_bytes_max` are uploaded separately.
     """
     async with aiohttp.ClientSession(
         timeout=aiohttp.ClientTimeout(total=None), cookie_jar=aiohttp.DummyCookieJar()
@@ -421,7 +423,7 @@ async def connect(
 
 
 def decode(response: type[T], json: Any) -> T:
-    """Converts a node's JSON to `response`, ignoring fields that a newer node may have added.
+    """Converts a node's JSON to the type `response`, ignoring fields that newer nodes add.
 
     Raises `ApiError` if the JSON does not match the type.
     """

@@ -101,8 +101,8 @@ class BuiltTransaction:
 
 @dataclass(frozen=True, slots=True)
 class Provision:
-    """The terms of a consent, like FHIR's `Consent.provision`. An empty field means no
-    restriction."""
+    """The terms of a consent: whether it permits or denies reading, for which purposes, categories
+    and periods. An empty field means no restriction."""
 
     effect: Effect = "permit"
     purposes: tuple[Purpose, ...] = ()
@@ -179,7 +179,7 @@ class TransactionBuilder:
 
     def new_case(self, patient: bytes) -> bytes:
         """Returns a new random ID for a ledger entry about `patient`, such as a logged access, an
-        access request, an emergency, a care plan, an erasure or a legal hold."""
+        access request, a break-glass access, a care plan, an erasure or a legal hold."""
         return new_case_id(patient, self.random(RANDOM_BYTES))
 
     def open_proposal(self, subject: Subject) -> bytes:
@@ -192,8 +192,8 @@ class TransactionBuilder:
     def vote(
         self, proposal: bytes, side: Side, readiness: tuple[SignedReadiness, ...] = ()
     ) -> None:
-        """Votes on behalf of the sender's organization. The deciding vote on a change of validators
-        must include the required `readiness` statements."""
+        """Votes for or against (`side`) a proposal on behalf of the sender's organization. The
+        deciding vote on a change of validators must include the required `readiness` statements."""
         self.add(ProposalVote(proposal, side, readiness))
 
     def note(self, text: str, patient: bytes, recipients: tuple[Recipient, ...]) -> bytes:
@@ -212,7 +212,8 @@ class TransactionBuilder:
         return secret
 
     def share_product(self, gtin: str, secret: bytes, member: str, reader: Recipient) -> None:
-        """Shares the product key `secret` with `member`, whose public key is in `reader`."""
+        """Shares the product key `secret` with `member`, by sealing it to `reader`, which has that
+        member's public encryption key."""
         sealed = seal_product_key(secret, gtin, self.network.chain_id, (reader,))
         self._actions.append(ProductShare(gtin, member, self._attach_sealed(sealed)))
 
@@ -225,9 +226,9 @@ class TransactionBuilder:
     ) -> CategoryKey:
         """Registers a patient with their first keys, and returns their general category's key.
 
-        The patient co-signs with `patient_key`. Except on a test network, `self.actor` must name
-        the person who proposes the keys, and a privacy `officer` must co-sign. The category key is
-        sealed to the patient and to `author`, the sender's organization.
+        The patient co-signs with `patient_key`. Except on a test network, the builder's `actor`
+        must be the staff member who proposes the keys, and a privacy `officer` must co-sign. The
+        category key is sealed to the patient and to `author`, the sender's organization.
         """
         key = new_category_key(self._new_category(patient.id), self.random)
         seals = self._seal(key, (Recipient(patient.id, patient.encryption_key), author))
@@ -247,7 +248,8 @@ class TransactionBuilder:
             self.approve_by(officer.principal, officer.signing_key)
 
     def register_without_keys(self, patient: bytes, author: Recipient) -> CategoryKey:
-        """Registers a patient who has no keys yet, and returns their general category's key."""
+        """Registers a patient who has no keys yet, and returns their general category's key. That
+        key is sealed only to `author`, the sender's organization."""
         key = new_category_key(self._new_category(patient), self.random)
         seals = self._seal(key, (author,))
         self._actions.append(PatientRegister(patient, key.name.category, seals))
@@ -257,8 +259,8 @@ class TransactionBuilder:
         self, key: CategoryKey, patient: Recipient, changed_ms: int, predecessor: str | None = None
     ) -> None:
         """Seals a category key to a patient's new encryption key, which dates from `changed_ms`.
-        The category key's author must be the sender's organization, or a former member
-        (`predecessor`) that it succeeded."""
+        The category key's author must be the sender's organization or, if given, `predecessor`, a
+        former member whose patients that organization took over."""
         name, sealed = key.name, self._seal(key, (patient,))
         self._add_key_action(
             KeyReseal(patient.id, changed_ms, name.category, name.epoch, sealed), predecessor
@@ -297,8 +299,8 @@ class TransactionBuilder:
     def release_key(
         self, access: bytes, key: CategoryKey, reader: Recipient, predecessor: str | None = None
     ) -> None:
-        """Grants a category key to the reader of the logged `access`. The key's author must be the
-        sender, or a former member (`predecessor`) that the sender succeeded."""
+        """Seals a category key to `reader`, who made the logged `access`. The key's author must be
+        the sender's organization or, if given, `predecessor`, a former member that it replaced."""
         sealed = self._seal(key, (reader,))
         self._add_key_action(
             KeyRelease(access, key.name.category, key.name.epoch, sealed), predecessor
@@ -308,8 +310,8 @@ class TransactionBuilder:
         self._actions.append(action if predecessor is None else KeyInherited(predecessor, action))
 
     def hand_over(self, proposal: bytes, successor: EncryptionKey) -> None:
-        """Hands over a departing organization's encryption keys, by sealing them to the key of the
-        `successor` that the approved `proposal` names."""
+        """Seals the private keys of the sender's organization, which is leaving, to `successor`,
+        the public key of the member that takes over under the approved `proposal`."""
         keys, member = self.sender.organization_keys, self.sender.organization
         assert member is not None, "only a member's wallet has organization keys"
         sealed = self._attach(seal_handover(keys, self.network.chain_id, member, successor))
@@ -319,8 +321,8 @@ class TransactionBuilder:
     def appoint_proxy(
         self, proxy: GenesisPrincipal, proxy_key: SigningKey, scope: ProxyScope, *, new: bool
     ) -> None:
-        """Appoints `proxy` to act for the patient, and has the proxy co-sign with `proxy_key`. Set
-        `new` if the proxy is not on the ledger yet."""
+        """Appoints `proxy` to act for the sender, a patient, with the permissions in `scope`. The
+        proxy co-signs with `proxy_key`. Set `new` if the proxy is not on the ledger yet."""
         self._actions.append(scope.appointment(proxy, new=new))
         self.approve_by(proxy.id, proxy_key)
 
@@ -332,7 +334,7 @@ class TransactionBuilder:
         standing: tuple[CategoryKey, ...] = (),
         reader: Recipient | None = None,
     ) -> bytes:
-        """Adds a consent that permits or denies `provision` to `grantee`, and returns its ID.
+        """Adds a consent for `grantee` with the terms in `provision`, and returns its ID.
 
         `grantee` is a clinician's ID or an organization's owner ID. The keys in `standing` are
         sealed to `reader`, the grantee's organization, in the same transaction.
@@ -391,8 +393,8 @@ class TransactionBuilder:
         valid_until_ms: int | None = None,
         note: bytes | None = None,
     ) -> bytes:
-        """Requests the patient's consent for the sender's organization. Returns the request's
-        ID."""
+        """Requests the patient's consent for the sender's organization, and returns the request's
+        ID. `note` is the hash of a note that explains the request."""
         request = self.new_case(patient)
         named = tuple(sorted(set(categories)))
         wanted = tuple(sorted(set(purposes)))
@@ -402,14 +404,15 @@ class TransactionBuilder:
     def open_emergency(
         self, patient: bytes, note: bytes, categories: tuple[bytes, ...] = ()
     ) -> bytes:
-        """Opens a break-glass access with the sealed reason `note`, and returns its ID."""
+        """Starts a break-glass access and returns its ID. `note` is the hash of a note with the
+        reason. Without `categories`, the access covers the emergency summary."""
         emergency = self.new_case(patient)
         self._actions.append(EmergencyOpen(emergency, tuple(sorted(set(categories))), note))
         return emergency
 
     def propose_plan(self, patient: bytes, document: bytes) -> bytes:
-        """Proposes a care plan and returns its ID. `document` is the keyed hash that identifies the
-        record with the plan's content (see `TransactionBuilder.reference`)."""
+        """Proposes a care plan and returns its ID. `document` is the keyed hash that refers to the
+        record in which the plan is written (see `TransactionBuilder.reference`)."""
         plan = self.new_case(patient)
         self._actions.append(CarePlanPropose(plan, document))
         return plan
@@ -426,14 +429,14 @@ class TransactionBuilder:
     def place_hold(
         self, patient: bytes, category: bytes | None = None, note: bytes | None = None
     ) -> bytes:
-        """Places a legal hold on a category or on all of a patient's records, and returns its
-        ID."""
+        """Places a legal hold on a patient's records in `category`, or on all of them if it is
+        None, and returns the hold's ID. `note` is the hash of a note with the reason."""
         hold = self.new_case(patient)
         self._actions.append(HoldPlace(hold, category, note))
         return hold
 
     def put(self, content: bytes, key: CategoryKey, record: bytes | None = None) -> bytes:
-        """Encrypts `content` as a new record of the key's owner, and returns the record's ID.
+        """Encrypts `content` as a new record under the category `key`, and returns its ID.
 
         Pass `record` if the ID had to be chosen in advance (`ledger.ids.new_record_id`).
         """
@@ -480,8 +483,8 @@ class TransactionBuilder:
         return self._references[record, version]
 
     def amend(self, record: bytes, version: int, content: bytes, key: CategoryKey) -> None:
-        """Encrypts `content` as a new version of `record`. `version` is the current one plus
-        one."""
+        """Adds `content` as a new version of `record`, encrypted under the category `key`.
+        `version` must be the current version number plus one."""
         content_id = content_id_of(key, self.network.chain_id, record, version)
         sealed = seal_content(content, content_id, key, self.random, label_of(content))
         self._attach(sealed.attachment)
@@ -535,7 +538,8 @@ class TransactionBuilder:
         encryption_key: EncryptionKey | None,
         overlap_ms: int,
     ) -> None:
-        """Replaces the keys of `principal`. A new signing key also co-signs the transaction."""
+        """Replaces each key of `principal` for which a new one is given. The old signing key stays
+        valid for `overlap_ms`, and the new one co-signs the transaction."""
         public = None if signing_key is None else signing_key.public
         self._actions.append(KeyRotate(principal, public, encryption_key, overlap_ms))
         if signing_key is not None:
@@ -546,14 +550,14 @@ class TransactionBuilder:
         self._approvers[principal] = key
 
     def add_approval(self, approval: Approval, nonce: bytes) -> None:
-        """Adds a co-signature that another device made for this transaction's actions and
-        `nonce`."""
+        """Adds a co-signature that another device made. The transaction will use `nonce`, the
+        random value that the device signed together with the actions."""
         self._approvals.append(approval)
         self._nonce = nonce
 
     def sign(self, valid_until_ms: int, nonce: bytes | None = None) -> BuiltTransaction:
-        """Signs the transaction. It expires at `valid_until_ms` (UTC), which by default may be at
-        most an hour after the block time."""
+        """Signs the transaction, with a random `nonce` if none is set. It expires at
+        `valid_until_ms` (UTC). Networks limit that to an hour ahead by default."""
         assert self._actions, "a transaction needs at least one action"
         actions = tuple(ACTION.encode(action) for action in self._actions)
         nonce = nonce or self._nonce or self.random(NONCE_BYTES)

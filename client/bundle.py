@@ -55,9 +55,9 @@ def _entry(
 
 
 def is_privacy_consent(resource: dict[str, Value]) -> bool:
-    """Returns whether `resource` is a Consent about who may read records, which only the ledger
-    keeps. The check ignores the letter case and the system of the Consent's codes, because FHIR
-    searches can ignore them too."""
+    """Returns whether `resource` is a FHIR Consent about who may read records. Such consents belong
+    on the ledger, and are not stored as records. The check ignores the letter case and the system
+    of the Consent's codes, because FHIR searches can ignore them too."""
     scopes = (
         str(each.get("code")).casefold() for _, each in objects_at(resource, ("scope.coding",))
     )

@@ -43,8 +43,8 @@ async def find_corrected(
     api: Client, event: Event, keys: Iterable[CategoryKey], author: bytes, *, binding: bool
 ) -> bytes | None:
     """Returns the ledger key of the earlier event that the error declaration `event` corrects.
-    Returns None if `event` is not an error declaration, or if `author` captured no such event under
-    any of the category `keys`."""
+    Returns None if `event` is not one, or if `author` captured no such event under any of the
+    category `keys`. `binding` says whether to look for a binding event or a recording."""
     if event.error_declaration is None:
         return None
     event_id, _ = standalone(event)
@@ -55,7 +55,7 @@ async def find_corrected(
 
 
 def comparable(*, binding: bool) -> tuple[bool, ...]:
-    """Returns which earlier events a new one can duplicate: binding (True) or recordings (False).
+    """Returns the values of the `binding` flag that an earlier duplicate of a new event can have.
 
     A binding event, which changes custody or status, counts as a duplicate only of another binding
     event. A recording counts as a duplicate of either kind.
@@ -66,8 +66,8 @@ def comparable(*, binding: bool) -> tuple[bool, ...]:
 async def difference(
     reader: RecordReader, api: Client, chain_id: str, event: PlannedEvent, entry: EventEntry
 ) -> str:
-    """Decrypts the committed event `entry` and describes how the new `event` differs from it.
-    Returns `""` if they are the same."""
+    """Decrypts the committed event `entry` with the keys of `reader`, and describes how the new
+    `event` differs from it. Returns `""` if they are the same."""
     try:
         key = await reader.category_key(document_name(entry))
         attachment = await api.attachment(entry.content.ciphertext)
@@ -82,8 +82,8 @@ async def difference(
 
 
 def compared(event: PlannedEvent, entry: EventEntry, identity: EventIdentity) -> str:
-    """Describes how the new `event` differs from the committed event `entry`, for which
-    `event_identity` returned `identity`. Returns `""` if the events are the same."""
+    """Describes how the new `event` differs from the committed event `entry`, or returns `""` if
+    they are the same. `identity` has the committed document's values for comparison."""
     if identity != event_identity(event.document):
         return "the event on the chain has different content"
     if entry.binding != event.binding:
@@ -100,7 +100,8 @@ def _is_for(tags: Iterable[bytes], tag: bytes | None) -> bool:
 async def read_event(
     reader: RecordReader, api: Client, chain_id: str, entry: EventEntry
 ) -> Event | None:
-    """Returns the decrypted document of a committed event, or None if it is unreadable."""
+    """Downloads the committed event `entry` and decrypts it with the keys of `reader`. Returns None
+    if it is missing or cannot be decrypted or parsed."""
     try:
         key = await reader.category_key(document_name(entry))
         attachment = await api.attachment(entry.content.ciphertext)

@@ -41,9 +41,10 @@ REST: Final = "items, quantities, lot or readings"
 
 @dataclass(frozen=True, slots=True)
 class OpenedEvent:
-    """A decrypted event. `document` is the original JSON, and `differs` names the fields that
-    contradict the chain. `unverifiable` lists products whose serial numbers are hidden from this
-    reader. If there are any, the items, quantities, lot and readings could not be compared."""
+    """A decrypted event. `document` is the original JSON, and `differs` names its fields that
+    contradict the plaintext facts on the chain. `unverifiable` lists products whose serial numbers
+    are hidden from this reader. If there are any, the event's items, quantities, lot and sensor
+    readings could not be compared with the chain."""
 
     event: Event
     document: bytes
@@ -52,13 +53,14 @@ class OpenedEvent:
 
 
 def document_name(entry: EventEntry) -> CategoryName:
-    """Returns the owner, category, author and epoch of the key to an event's document."""
+    """Returns the key name of the category key that encrypts the committed event `entry`."""
     owner = organization_owner(entry.organization)
     return CategoryName(owner, entry.content.category, owner, entry.content.epoch)
 
 
 def open_document(attachment: bytes, entry: EventEntry, key: CategoryKey, chain_id: str) -> bytes:
-    """Decrypts an event's `attachment`. Raises `Tampered` if it does not match the chain."""
+    """Decrypts an event's `attachment` with the category `key`. Raises `Tampered` if it does not
+    match the event's ledger `entry`."""
     if sha256(attachment).digest() != entry.content.ciphertext:
         raise Tampered(
             "attachment.other_bytes",
@@ -79,8 +81,9 @@ def compare(
 ) -> OpenedEvent:
     """Parses the decrypted event `document` and reports how it differs from its ledger `entry`.
 
-    `hidden` maps the GTINs of products with hidden serial numbers to their keys, or to None if the
-    reader lacks the key. Raises `InvalidMessage` if the document is not an event.
+    `key` is the event's category key, and `parties` maps GLNs to members. `hidden` maps the GTINs
+    of products with hidden serial numbers to their keys, or to None if the reader lacks the key.
+    Raises `InvalidMessage` if the document is not an event.
     """
     (event,) = parse_document(document).events
     named = event_key(event.event_id, key)

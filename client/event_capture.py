@@ -82,23 +82,24 @@ def standalone(event: Event) -> tuple[str, bytes]:
 def readers_of(
     event: Event, author: str, parties: Mapping[str, str], manufacturers: Mapping[str, str]
 ) -> tuple[str, ...]:
-    """Returns the members that `event` concerns, sorted: its author, the owners of the locations
-    that it names, and the manufacturers of its products."""
+    """Returns the members that `event` concerns, sorted: its `author`, the owners of its locations
+    (`parties`, by GLN), and the `manufacturers` of its products (by GTIN)."""
     named = {parties.get(each) for each in parties_named(event)}
     named |= {manufacturers.get(each) for each in products_named(event)}
     return tuple(sorted({author, *(each for each in named if each is not None)}))
 
 
 def readers_category(visibility: Visibility, readers: Sequence[str]) -> bytes:
-    """Returns the ID of the category for events that only the members in `readers` can read."""
+    """Returns the ID of the category for events that only the members in `readers` can read, or
+    that all members can read if `visibility` is `consortium`."""
     if visibility == "consortium":
         return event_category()
     return event_category(organization_owner(each) for each in readers)
 
 
 def event_key(event_id: str, key: CategoryKey) -> bytes:
-    """Returns the key that identifies an event on the ledger. This is the SHA-256 of its eventID if
-    all members can read the event, and otherwise a hash keyed with the category key."""
+    """Returns the ledger key of an event that is encrypted under the category `key`. This is the
+    SHA-256 of `event_id` if all members can read the event, and otherwise its HMAC under `key`."""
     raw = event_id.encode()
     if key.name.category == event_category():
         return sha256(raw).digest()
@@ -118,7 +119,7 @@ def add_event(
     builder: TransactionBuilder, event: EventToCapture, key: CategoryKey
 ) -> CapturedEvent:
     """Adds a `supply.capture` action for `event` to `builder`, encrypting its document under `key`.
-    Any error that `event` raises while building the action is passed on."""
+    Errors from `event.facts`, the callback that builds the action, are not caught."""
     facts = event.facts(event_key(event.id, key), NO_CONTENT)
     named = own_key(facts)
     content = builder.seal_event(named, event.document, key)
@@ -127,6 +128,6 @@ def add_event(
 
 
 def own_key(facts: SupplyCapture) -> bytes:
-    """Returns the ledger key under which an event is stored. An error declaration gets a different
-    key from the event that it corrects, although both have the same eventID."""
+    """Returns the ledger key under which the capture action `facts` stores its event. An error
+    declaration gets a different key from the event that it corrects, despite the same eventID."""
     return facts.declaration or facts.event

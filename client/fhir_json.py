@@ -4,8 +4,8 @@ The canonical form is UTF-8 with keys sorted by code point, no whitespace and no
 escapes. Numbers keep their text, because `"1.10"` and `"1.1"` differ in precision (FHIR R4
 §2.24.0.1). These are the bytes that are sealed. This module knows nothing about resource types.
 
-Errors contain pointers, never content. Exceptions from `json` include the whole document, so they
-are never chained.
+Errors give a position in the document, never its content. Exceptions from Python's `json` module
+include the whole document, so they are never kept as the cause of an error.
 """
 
 import json
@@ -113,8 +113,8 @@ def check_values(raw: bytes, field: str = "") -> None:
 
 
 def values_at_most(raw: bytes) -> int:
-    """Returns an upper bound on the number of values in `raw`. Every value but the first follows a
-    comma or an opening bracket; those inside strings inflate the count."""
+    """Returns an upper bound on the number of values in the JSON `raw`, by counting its commas and
+    opening brackets. The result is too high if strings contain those characters."""
     return 1 + raw.count(b",") + raw.count(b"[") + raw.count(b"{")
 
 
@@ -125,7 +125,7 @@ def canonical(value: Value) -> bytes:
 
 
 def compact(value: object, order: Literal["sorted"] | None = None) -> bytes:
-    """Serializes `value` as compact JSON, with its keys sorted if `order` says so. This is several
+    """Serializes `value` as compact JSON, sorting its keys if `order` is `sorted`. This is several
     times faster than producing canonical JSON, but may give different bytes."""
     return msgspec.json.encode(value, enc_hook=lambda it: msgspec.Raw(it.text), order=order)
 

@@ -56,14 +56,15 @@ def load_card(path: Path) -> Card:
 
 
 def load_members(path: Path, genesis: Genesis) -> MemberList:
-    """Reads a member list and verifies its checkpoint. Raises `InvalidMessage` or `OSError`."""
+    """Reads a file that lists the consortium's members, and verifies its checkpoint against
+    `genesis`. Raises `InvalidMessage` if it is invalid, or `OSError` if it is unreadable."""
     found = load_draft(path)
     found.checkpoint.verify(genesis)
     return found
 
 
 def load_draft(path: Path) -> MemberList:
-    """Reads a member list or a partly signed recovery statement, without verifying it."""
+    """Reads a list of the members, or a partly signed recovery statement, without verifying it."""
     return _load(path, MemberList, PROOF_BYTES_MAX * 2)  # The file is indented.
 
 

@@ -2,8 +2,8 @@
 
 A submission that times out may still be committed, and its author then needs the keys that it
 created. An intent is therefore written to disk before anything is sent, encrypted with the wallet's
-passphrase, and deleted once the transaction is decided and the wallet is updated. Each intent is a
-file next to the wallet; neither its name nor its bytes reveal the content.
+passphrase, and deleted once the outcome is known and the wallet is updated. Each intent is a file
+next to the wallet; neither its name nor its bytes reveal the content.
 """
 
 from collections.abc import Callable, Iterator
@@ -37,7 +37,7 @@ class Intent(Redacted, frozen=True):
 
     `attempts` are signed copies of the transaction that differ only in expiry, newest last. At most
     one can take effect, because they all capture the same `events`. `digest` is the hash of the
-    submitted document. `keys` are the category keys to add to the sender's wallet after the commit.
+    EPCIS document. `keys` are the category keys to add to the sender's wallet after the commit.
     """
 
     digest: Hash
@@ -57,7 +57,7 @@ class Intent(Redacted, frozen=True):
         return BODY.decode(self.transactions[0].body).valid_until_ms
 
     def renewed(self, key: SigningKey, genesis_hash: bytes, valid_until_ms: int) -> "Intent":
-        """Returns a copy of this intent with its transaction signed again for a new expiry time."""
+        """Returns a copy whose transaction has a new expiry, signed with the sender's `key`."""
         last = BODY.decode(self.transactions[0].body)
         body = msgspec.structs.replace(last, valid_until_ms=valid_until_ms)
         fresh = SIGNED.encode(sign_transaction(body, key, genesis_hash))
@@ -75,8 +75,8 @@ _INTENT: Final = Codec[Intent](Intent, name="intent", bytes_max=PLAIN_BYTES_MAX)
 
 
 def capture_intent(submission: CaptureSubmission, document: bytes, wallet: Wallet) -> Intent:
-    """Returns the `Intent` to save before `submission` is sent, so that a crash cannot lose its new
-    keys. `document` is the hash of the EPCIS document that it captures."""
+    """Returns the `Intent` to save before `submission` is sent, so that a crash cannot lose the
+    keys that it adds to the sender's `wallet`. `document` is the hash of its EPCIS document."""
     return Intent(
         document,
         (submission.transaction.raw,),
@@ -114,7 +114,7 @@ class IntentFile:
         return self.path.exists()
 
     def save(self, intent: Intent, random: Random) -> None:
-        """Encrypts and durably writes `intent`, using the wallet's Argon2id cost settings."""
+        """Durably writes `intent`, encrypted like the wallet but with a salt from `random`."""
         limits = limits_of(read_bounded(self._wallet, FILE_BYTES_MAX))
         write_atomically(
             self.path, lock(_KIND, _INTENT.encode(intent), self._passphrase, limits, random)
@@ -129,7 +129,8 @@ class IntentFile:
         """Returns the saved pending transaction, renewing it first if it expires too soon.
 
         If `is_in_time(intent)` is false, `change(intent)` signs it with a later expiry, and the
-        result is saved. The wallet is locked meanwhile, so that only one process renews it.
+        result is encrypted with a salt from `random` and saved. The wallet is locked meanwhile, so
+        that only one process renews it.
         """
         with locked(self._wallet):
             kept = self.load()
@@ -146,7 +147,8 @@ class IntentFile:
             return kept
 
     def load(self) -> Intent | None:
-        """Returns the pending transaction, or None if it has completed. Raises `WalletError`."""
+        """Returns the pending transaction, or None if it has completed. Raises `WalletError` if the
+        file cannot be decrypted or decoded."""
         try:
             raw = read_bounded(self.path, FILE_BYTES_MAX)
         except FileNotFoundError:

@@ -117,7 +117,8 @@ class RecordReader:
 
 
 def category_name(record: bytes, entry: RecordEntry, content: RecordContent) -> CategoryName:
-    """Returns the owner, category, author and epoch of the key that encrypts a record version."""
+    """Returns the key name of the category key that encrypts a version of `record`. `entry` is that
+    version's ledger entry, and `content` is the entry's reference to the ciphertext."""
     owner = owner_of(record)
     organization = entry.organization
     author = owner if organization is None else organization_owner(organization)
@@ -127,7 +128,7 @@ def category_name(record: bytes, entry: RecordEntry, content: RecordContent) -> 
 def open_record(
     attachment: bytes, record: bytes, entry: RecordEntry, key: CategoryKey, chain_id: str
 ) -> OpenedRecord:
-    """Verifies a record's `attachment` against its ledger `entry` and decrypts it."""
+    """Checks `attachment` against its ledger `entry`, and decrypts it with the category `key`."""
     content = entry.content
     if content is None:
         raise Retracted(

@@ -19,8 +19,8 @@ _PATH: Final = re.compile(r"[0-9]{2,4}/")
 
 @dataclass(frozen=True, slots=True)
 class Scanned:
-    """A scanned or typed product label. `lot` and `expires_ms` (the first expired instant, in UTC
-    milliseconds) are None if the label lacks them."""
+    """A scanned or typed product label. `lot` and `expires_ms` (the time from which the goods are
+    expired, in UTC milliseconds) are None if the label lacks them."""
 
     identifier: Identifier
     lot: str | None

@@ -18,7 +18,7 @@ HOLDS: Final = {
 """The explanation of each kind of quality hold."""
 _SPANS: Final = ((DAY_MS, "day"), (3_600_000, "hour"), (60_000, "minute"))
 _LAST_S: Final = 253_402_300_799
-"""The end of the year 9999, Python's last date. Expiries on the ledger can be later."""
+"""The last Unix second that Python's dates support (year 9999). Ledger expiries can be later."""
 
 
 def format_expiry(expires_ms: int | None) -> str:
@@ -31,7 +31,7 @@ def format_expiry(expires_ms: int | None) -> str:
 
 
 def format_amendment(amendment: Amendment, expires_ms: int) -> str:
-    """Describes how a lot's expiry date differs from the original, who changed it and why."""
+    """Describes who changed a lot's expiry date to `expires_ms`, in which direction, and why."""
     first_ms = amendment.earlier_ms[0] if amendment.earlier_ms else expires_ms
     change = "shortened to" if expires_ms < first_ms else "expiry date set to"
     if expires_ms > first_ms:

@@ -129,7 +129,7 @@ class Token:
 
 
 class Transport:
-    """The connection to the node at `base`, either as one principal or anonymously."""
+    """An HTTP connection to one node, either signed in as one principal or anonymous."""
 
     def __init__(  # noqa: PLR0913 - what differs from a caller's defaults is named
         self,
@@ -143,10 +143,11 @@ class Transport:
         now_s: Callable[[], float] = time.time,
         jitter: Callable[[], float] = random.random,
     ) -> None:
-        """Creates a transport. Raises `ApiError` (`api.url`) unless `base` is HTTPS or local.
+        """Creates a transport. Raises `ApiError` unless the URL `base` is HTTPS or local.
 
-        `identity` is the principal ID and signing key to sign in with. `public_url` is the node's
-        sign-in address if it differs from `base`. `jitter` returns a random number in [0, 1).
+        `identity` is the principal ID and signing key to sign in with. `public_url` is the URL that
+        the node advertises, if it differs from `base`. `now_s` returns the Unix time, and `jitter`
+        a random number in [0, 1) that varies the delay between retries.
         """
         self._base = _checked_base(base)
         self._session = session
@@ -228,7 +229,7 @@ class Transport:
             raise _connection_error(error) from None
 
     async def _attempt(self, call: Request, deadline_s: float) -> Response:
-        """Sends a request. After a 401 response, signs in again and repeats it once."""
+        """Sends the request `call`. After a 401 response, signs in again and repeats it once."""
         token = await self._valid_token(deadline_s)
         response = await self._send(call, deadline_s, token)
         if response.status == HTTPStatus.UNAUTHORIZED and token is not None:
@@ -349,7 +350,7 @@ class Transport:
                 "api.other_address",
                 "the node accepts sign-ins only at a different address",
                 (
-                    "use the node's public address; behind a proxy, its operator must set "
+                    "use the node's public address; behind a reverse proxy, its operator must set "
                     "api.public_url"
                 ),
             )
@@ -369,7 +370,8 @@ class Transport:
 
 
 def make_assertion(principal: bytes, key: SigningKey, audience: str, now_s: float, jti: str) -> str:
-    """Creates a single-use sign-in JWT for the token endpoint `audience` (RFC 7523, 8037)."""
+    """Creates a single-use sign-in JWT for the token endpoint `audience` (RFC 7523, 8037). `now_s`
+    is the current Unix time, and `jti` is a unique ID for the JWT."""
     claims = {
         "iss": principal.hex(),
         "sub": principal.hex(),

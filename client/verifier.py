@@ -42,9 +42,9 @@ def verify_receipt(
 ) -> Verified:
     """Verifies a receipt and returns the facts that it proves. Raises `NotVerified` if invalid.
 
-    `trusted` is a (height, block hash) known from another source. Without a `checkpoint`, former
-    validators can forge a receipt for any height. Every byte of `raw` is checked: the encoding must
-    be canonical, and every hash and signature is verified.
+    The receipt must agree with `trusted`, a (height, block hash) pair known from another source.
+    Without a `checkpoint`, former validators can forge a receipt for any height. Every byte of
+    `raw` is checked: the encoding must be canonical, and every hash and signature is verified.
     """
     return _checked(
         "receipt",
@@ -108,7 +108,8 @@ def statement(verified: Verified) -> str:
 
 
 def describe_signers(signers: Sequence[str], *, replaced: bool | None) -> str:
-    """Returns text that names a block's signers and says whether they have since been replaced."""
+    """Returns text that names a block's signers and says whether the validator set has changed
+    since (`replaced`, which is None if that is unknown)."""
     known = {
         None: (
             "Without a --checkpoint at or after this height, Medlock cannot know whether these "
@@ -124,7 +125,7 @@ def describe_signers(signers: Sequence[str], *, replaced: bool | None) -> str:
 
 
 def contents(raw: bytes) -> tuple[Transaction, tuple[Action, ...]]:
-    """Decodes a receipt's transaction and actions for display, without verifying them."""
+    """Returns the transaction in the receipt `raw` and its actions, without verifying them."""
     signed = SIGNED.decode(RECEIPT.decode(raw).transaction)
     transaction = BODY.decode(signed.body)
     return transaction, tuple(ACTION.decode(each) for each in transaction.actions)

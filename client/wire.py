@@ -19,7 +19,7 @@ IDEMPOTENCY_HEADER: Final = "Idempotency-Key"
 PATIENT_HEADER: Final = "Medlock-Patient"
 """The HTTP header that names the patient to whom every resource of a FHIR write must belong."""
 CORRECTION_HEADER: Final = "Medlock-Correction"
-"""Declares, with the value `true`, that a FHIR write corrects the details of its Patients."""
+"""The HTTP header that, if `true`, lets a FHIR update change a Patient's identifying details."""
 DISCOVERY_PATH: Final = "/.well-known/smart-configuration"
 """The path at which a node advertises its token endpoint."""
 

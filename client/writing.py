@@ -64,7 +64,7 @@ async def category_target(
     api: Client, reader: RecordReader, owner: bytes, category: bytes | None
 ) -> CategoryTarget:
     """Looks up the category key for writing the patient `owner`'s records in `category`, and the
-    recipients to whom a new key would be sealed. The author is the holder of `reader.wallet`.
+    recipients to whom a new key would be sealed. The wallet in `reader` determines the author.
 
     Raises `ApiError` (404 `principal.unknown`) if the patient does not exist.
     """
@@ -93,8 +93,8 @@ async def event_target(
 ) -> CategoryTarget:
     """Looks up the category key for an organization's own events or records, shared with `readers`.
 
-    The result has no key, so a new one must be created, if the current key was retired, was created
-    by another principal, or is not sealed to all `readers`.
+    `reader` has the author's wallet. If the current key was retired, was created by another
+    principal, or is not sealed to all `readers`, the result's `key` is None: create a new one.
     """
     wallet = reader.wallet
     wanted = [organization_recipient(each) for each in readers]

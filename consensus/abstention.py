@@ -48,9 +48,9 @@ class Abstention:
         """Handles a new latest block, `tip`, and returns whether this replica may vote again.
 
         If the validator set differs from that of the previous tip, `before`, the tips reported by
-        peers are discarded and collected again. They could not have ended the abstention yet,
-        because it lasts two blocks past the highest one, and an honest validator reported a tip at
-        most one block before the change.
+        peers are discarded and collected again. The abstention cannot be over at that point: it
+        lasts until two blocks past the highest reported tip, and an honest validator reported a tip
+        at most one block before the change.
         """
         if before.validators != tip.validators:
             self._proven.clear()

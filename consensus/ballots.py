@@ -32,8 +32,8 @@ class Ballots:
             self._highest_view = max(self._highest_view, view)
 
     def observe_new_view(self, sender: str, new_view: NewView) -> None:
-        """Records that the sender of a NewView, and all whose ViewChanges it includes, are in its
-        view."""
+        """Records that `sender`, and each validator whose ViewChange is in `new_view`, has reached
+        the view that `new_view` starts."""
         self.observe_view(sender, new_view.view)
         for nested in new_view.view_changes:
             view_change = nested.view_change
@@ -66,7 +66,7 @@ class Ballots:
         return sum(at >= view for member, at in self._views.items() if member != me)
 
     def views_above(self, view: int, me: str) -> list[int]:
-        """Returns the sorted views of the validators, other than `me`, that are above `view`."""
+        """Returns each view above `view` that a validator other than `me` is in, sorted."""
         if self._highest_view <= view:
             return []
         return sorted(at for member, at in self._views.items() if at > view and member != me)

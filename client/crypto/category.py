@@ -131,10 +131,10 @@ def seal_category_key(
 def open_category_key(
     seals: bytes, name: CategoryName, chain_id: str, keyring: Sequence[tuple[bytes, PrivateKey]]
 ) -> CategoryKey:
-    """Decrypts a category key from `seals` using `keyring`, a list of (recipient ID, key).
+    """Decrypts the category key `name` from the attachment `seals`.
 
-    Raises `NotARecipient`, `Tampered` if the matching seal cannot be decrypted, or `InvalidMessage`
-    if the attachment is malformed.
+    `keyring` lists (recipient ID, private key) pairs. Raises `NotARecipient` if the key is sealed
+    to none of them, `Tampered` if decryption fails, or `InvalidMessage` if `seals` is malformed.
     """
     ours = matching_seals(check_seals(SEALS.decode(seals)).seals, keyring)
     if not ours:

@@ -66,7 +66,7 @@ class ContentHeader(Record, frozen=True):
 
 
 class SealedContent(Record, frozen=True):
-    """An encrypted attachment and the values that describe it on the chain."""
+    """An encrypted attachment and the hashes by which the chain verifies and refers to it."""
 
     attachment: bytes
     hash: bytes
@@ -118,7 +118,8 @@ def padded_size(size: int) -> int:
 def seal_content(
     content: bytes, content_id: ContentId, key: CategoryKey, random: Random, label: bytes = NO_LABEL
 ) -> SealedContent:
-    """Encrypts `content` with a new data key that is wrapped under the category key."""
+    """Encrypts `content` as an attachment, with a new data key generated from `random`. The data
+    key and the record `label` go into its header, encrypted with the category `key`."""
     data_key = DataKey(content_id, random(DEK_BYTES), label)
     attachment = b"".join(seal_stream((content,), len(content), data_key, key, random))
     return SealedContent(
@@ -131,7 +132,8 @@ def seal_stream(
 ) -> Iterator[bytes]:
     """Encrypts `size` bytes of streamed content and yields the attachment, in bounded memory.
 
-    `data_key` must be new, because reusing one would repeat the chunk nonces.
+    `data_key` encrypts the content, and must be new, or the chunk nonces would repeat. It is itself
+    encrypted with the category `key` and a nonce from `random`.
     """
     sealer = ContentSealer(size, data_key, key, random)
     for part in parts:
@@ -143,7 +145,8 @@ class ContentSealer:
     """Encrypts content that the caller supplies piece by piece, such as from an async stream."""
 
     def __init__(self, size: int, data_key: DataKey, key: CategoryKey, random: Random) -> None:
-        """Starts encrypting `size` bytes. `data_key` must be new, or nonces would repeat."""
+        """Starts encrypting `size` bytes with `data_key`, which must be new, or nonces would
+        repeat. The category `key` encrypts the data key, with a nonce from `random`."""
         if size > CONTENT_BYTES_MAX:
             raise InvalidMessage(
                 "content.too_large", "content", f"content is limited to {CONTENT_BYTES_MAX} bytes"
@@ -197,7 +200,8 @@ def sealed_size(size: int) -> int:
 def open_content(
     attachment: bytes, content_id: ContentId, key: CategoryKey, key_commitment: bytes
 ) -> bytes:
-    """Verifies and decrypts a whole attachment. Raises `Tampered` if any check fails."""
+    """Decrypts a whole attachment with the category `key`. Raises `Tampered` if it was modified or
+    does not match `content_id` and `key_commitment`."""
     opener = ContentOpener(content_id, key, key_commitment)
     return opener.update(attachment) + opener.finish()
 
@@ -205,7 +209,7 @@ def open_content(
 def reference_of(attachment: bytes, content_id: ContentId, key: CategoryKey) -> bytes:
     """Returns the keyed hash by which ledger entries cite the record version in `attachment`.
 
-    Raises `Tampered` if the attachment does not match the content ID and key.
+    Raises `Tampered` if the attachment does not match `content_id` and the category `key`.
     """
     if len(attachment) < HEADER_BYTES:
         raise _tampered("content.cut", "the attachment is truncated")
@@ -220,7 +224,7 @@ class ContentOpener:
     """
 
     def __init__(self, content_id: ContentId, key: CategoryKey, key_commitment: bytes) -> None:
-        """Starts decrypting. `key_commitment` must come from the chain."""
+        """Starts decrypting with the category `key`. `key_commitment` must come from the chain."""
         self._content_id = content_id
         self._key = key
         self._commitment = key_commitment

@@ -33,16 +33,17 @@ _CONTEXT: Final = Codec[_Context](_Context, name="handover_context", bytes_max=5
 def seal_handover(
     keys: Sequence[PrivateKey], chain_id: str, member: str, successor: EncryptionKey
 ) -> bytes:
-    """Returns the attachment that seals the `keys` of `member` to its successor."""
+    """Returns an attachment with the private `keys` of `member`, sealed to its `successor`."""
     return seal(_KEYS.encode(_Keys(tuple(keys))), successor, _context(chain_id, member))
 
 
 def open_handover(
     attachment: bytes, chain_id: str, member: str, successors: Sequence[PrivateKey]
 ) -> tuple[PrivateKey, ...]:
-    """Decrypts the keys of `member` with one of its successor's current or former keys.
+    """Decrypts the private keys that the departing `member` handed over in `attachment`.
 
-    Raises `Tampered` if none of them works, or `InvalidMessage` if the contents are malformed.
+    `successors` are the current and former private keys of its successor. Raises `Tampered` if none
+    of them works, or `InvalidMessage` if the contents are malformed.
     """
     for key in successors:
         try:

@@ -37,8 +37,8 @@ _DECODER: Final = msgspec.json.Decoder(
 
 
 def encode_label(kind: str, date: str = "", code: str = "", title: str = "") -> bytes:
-    """Encodes a label from a FHIR resource type (`kind`), the clinical `date`, the title's `code`
-    (such as `loinc-6301-6`) and the `title`. Unknown parts are empty."""
+    """Encodes a record label from a FHIR resource's type (`kind`), clinical `date`, clinical `code`
+    (such as `loinc-6301-6`) and `title`. Unknown parts are empty."""
     raw = "\n".join(" ".join(each.split()) for each in (kind, date, code, title)).encode()
     if len(raw) > LABEL_BYTES:
         raw = raw[: LABEL_BYTES - len(_ELLIPSIS)].decode(errors="ignore").encode() + _ELLIPSIS
@@ -46,7 +46,7 @@ def encode_label(kind: str, date: str = "", code: str = "", title: str = "") -> 
 
 
 def label_of(content: bytes) -> bytes:
-    """Returns the label for a FHIR resource in JSON, or `NO_LABEL` for any other content."""
+    """Returns the record label for a FHIR resource in JSON, or all zeros for any other content."""
     try:
         resource = msgspec.structs.asdict(_DECODER.decode(content))
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):

@@ -44,7 +44,7 @@ class _NoteContext(Record, frozen=True):
 
 
 class _SealContext(Record, frozen=True):
-    """The HPKE context, which ties a note's sealed key to one recipient."""
+    """The data bound into the encryption of a note's key, which ties it to one recipient."""
 
     context: _NoteContext
     recipient: PrincipalId
@@ -69,7 +69,8 @@ def seal_note(
 ) -> SealedAttachment:
     """Encrypts the text `message` about `patient` for `recipients` and returns the attachment.
 
-    Raises `InvalidMessage` for an empty or oversized text, repeated recipients, or no usable key.
+    `random` supplies the bytes of the note's key. Raises `InvalidMessage` if the text is empty or
+    too long, a recipient is repeated, or no recipient has a usable public key.
     """
     raw = message.encode()
     if not 1 <= len(raw) <= NOTE_BYTES_MAX:
@@ -92,9 +93,10 @@ def seal_note(
 def open_note(
     attachment: bytes, chain_id: str, patient: bytes, keyring: Sequence[tuple[bytes, PrivateKey]]
 ) -> str:
-    """Decrypts the text of a note using `keyring`, a list of (recipient ID, key).
+    """Decrypts a note about `patient` using `keyring`, a list of (recipient ID, private key).
 
-    Raises `NotARecipient`, `Tampered`, or `InvalidMessage` if the attachment is not a note.
+    Raises `NotARecipient` if the note is sealed to none of them, `Tampered` if decryption fails, or
+    `InvalidMessage` if the attachment is not a note.
     """
     note = NOTE.decode(attachment)
     context = _NoteContext("medlock note", chain_id, patient)

@@ -87,8 +87,8 @@ def open_product_key(
 def sealed_to(details: ProductDetails, organization: str | None) -> bytes | None:
     """Returns the hash of the attachment that seals a product's key to `organization`.
 
-    Returns None if the product's serial numbers are not hidden. Raises `NotARecipient` if the key
-    has not been shared with the organization.
+    `details` describes the product. Returns None if its serial numbers are not hidden. Raises
+    `NotARecipient` if the key has not been shared with the organization.
     """
     product = details.product
     if product.seals is None or product.manufacturer == organization:
@@ -100,7 +100,7 @@ def sealed_to(details: ProductDetails, organization: str | None) -> bytes | None
 
 
 def not_shared(gtin: str, manufacturer: str | None = None) -> NotARecipient:
-    """Returns the error for an organization that does not have the key of the product `gtin`."""
+    """Returns the error to raise when a wallet lacks the product key for `gtin`."""
     return NotARecipient(
         "product.key_not_shared",
         f"the serial numbers of product {gtin} are hidden, and its key is not sealed to this "

@@ -81,14 +81,15 @@ def check_private_key(key: PrivateKey, field: str) -> None:
 def seal(plaintext: bytes, to: EncryptionKey, info: bytes) -> bytes:
     """Encrypts `plaintext` to the public key `to`, bound to the context `info`.
 
-    Returns RFC 9180's `enc ‖ ct`. Raises `InvalidMessage` (`key.*`) if the key is invalid.
+    Returns the encapsulated key followed by the ciphertext (RFC 9180). Raises `InvalidMessage` if
+    the public key is invalid.
     """
     check_encryption_key(to, "encryption_key")
     suite = Suite(to.suite)
     try:
         return _SUITES[suite].encrypt(plaintext, _public(suite, to.public), info=info)
     except ValueError:
-        raise InvalidMessage("key.invalid_point", "encryption_key", "the key is unusable") from None
+        raise InvalidMessage("key.invalid_point", "encryption_key", "invalid public key") from None
 
 
 def open_sealed(sealed: bytes, key: PrivateKey, info: bytes) -> bytes:

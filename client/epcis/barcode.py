@@ -3,7 +3,7 @@
 Accepts the raw form (`]d20109521141012345212017␝10LOT`, with the field separator FNC1 as ASCII 29
 and an optional prefix that names the barcode type) and the human-readable form
 (`(01)09521141012345(21)2017`). See GS1 General Specifications 3 (application identifiers), 5
-(symbology identifiers), 7.8 (element strings) and 7.12 (the century of a date).
+(barcode types), 7.8 (element strings) and 7.12 (the century of a date).
 
 Only the elements that identify the item and its expiry are validated. Barcodes have two-digit
 years, so callers must pass the current year.
@@ -48,7 +48,8 @@ _KEYS: Final = (
     ("414", "254"),
     ("417",),
 )
-"""The GS1 keys to look for in a barcode, with their qualifiers. Items come before locations."""
+"""The GS1 keys to look for in a barcode, with their qualifiers. The first one found identifies the
+barcode, so keys for items are listed before those for locations."""
 _LOT_AND_EXPIRY: Final = ("10", "17", "7003")
 """Application identifiers for an item's lot and expiry, which are validated along with its GTIN or
 other GS1 key."""
@@ -123,8 +124,8 @@ def _check(ai: str, value: str, first: str, where: str) -> None:
 
 
 def possible_splits(value: str, this_year: int) -> Iterator[ValueSplit]:
-    """Yields each way to split `value`, a lot or serial number that ran into the lot or expiry
-    field after it. Barcode fields run together like this if a scanner omits their separator."""
+    """Yields each way to split `value`, a lot or serial number to which later lot or expiry fields
+    are attached because the scanner omitted the separator. `this_year` resolves two-digit years."""
     for end in range(1, len(value)):
         try:
             found = _raw(value[end:])
@@ -175,7 +176,7 @@ def _raw(text: str) -> _Elements:
     at = 0
     if text.startswith("]"):
         if text[:3] not in _SYMBOLOGIES:
-            raise InvalidMessage("barcode.symbology", "at 0", "not a GS1 symbology identifier")
+            raise InvalidMessage("barcode.symbology", "at 0", "this is not a GS1 barcode type")
         at = 3
     at += text.startswith(SEPARATOR, at)
     found: _Elements = []

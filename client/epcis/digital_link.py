@@ -6,7 +6,7 @@ ignored query strings. Compressed links are not supported.
 Every URI on id.gs1.org is treated as a link. On other domains, the path must have a GS1 key whose
 value starts with six digits (the shortest company prefix), followed only by qualifier/value pairs.
 An invalid link on another domain raises an error if the ledger uses its kind of key (trade items,
-logistic units, locations and parties). Otherwise, it is treated as a non-GS1 URI.
+shipping containers, locations and companies). Otherwise, it is treated as a non-GS1 URI.
 """
 
 import re
@@ -27,7 +27,7 @@ _ALWAYS_A_KEY: Final = frozenset({"00", "01", "414", "417", "8006"})
 
 
 def as_digital_link(identifier: Identifier) -> str:
-    """Returns the canonical Digital Link on id.gs1.org. A private URI is returned unchanged."""
+    """Returns the canonical Digital Link on id.gs1.org. A non-GS1 URI is returned unchanged."""
     return identifier.text if identifier.kind is Kind.URI else DOMAIN + identifier.text
 
 

@@ -85,7 +85,7 @@ _RESERVED_PREFIXES: Final = _STANDARD_TERMS | {*_ALLOWED_IRIS, "urn", "http", "h
 @dataclass(frozen=True, slots=True)
 class Document:
     """A parsed EPCIS document. `products` has the product names and codes from its header, by GTIN.
-    The creation time `created_ms` is 0 for XML, whose header dates are often wrong."""
+    `created_ms` is its creation time, or 0 for XML, in which that date is often wrong."""
 
     events: tuple[Event, ...]
     created_ms: int
@@ -195,7 +195,8 @@ def _check_version(faults: Faults, found: dict[str, Value]) -> None:
 
 
 def _listed(reader: FieldReader, found: dict[str, Value]) -> list[tuple[Value, str]]:
-    """Returns the events in the EPCISDocument `found`, each with its JSON pointer."""
+    """Returns the events in the EPCISDocument `found`, each with its JSON pointer. `reader`
+    collects any validation errors."""
     if "epcisBody" not in found:
         return []
     body = reader.object(found["epcisBody"], "/epcisBody")
@@ -210,7 +211,7 @@ def _listed(reader: FieldReader, found: dict[str, Value]) -> list[tuple[Value, s
 
 def _found(reader: FieldReader, found: dict[str, Value]) -> list[tuple[Value, str]]:
     """Returns the events in the EPCISQueryDocument `found`, each with its JSON pointer (EPCIS 2.0
-    section 10)."""
+    section 10). `reader` collects any validation errors."""
     part, at = found, ""
     for name, fields in _RESULTS:
         if name not in part:

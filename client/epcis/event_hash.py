@@ -212,8 +212,8 @@ class _PreHash:
         )
 
     def _typed(self, value: Value, key: str, vocabulary: Vocabulary) -> str:
-        """Serializes an event's business transaction, source or destination and its type, for
-        hashing."""
+        """Serializes an event's source, destination or business transaction for hashing. `key`
+        names its identifier field, and `vocabulary` lists the standard types."""
         found = _object(value)
         kind = f"type={self._word(vocabulary, found['type'])}" if "type" in found else ""
         return f"{kind}{key}={self._identifier(found[key])}"

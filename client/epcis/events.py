@@ -41,7 +41,8 @@ class Quantity:
 
 @dataclass(frozen=True, slots=True)
 class Typed:
-    """An event's business transaction, source or destination, with its optional `type`."""
+    """An event's source, destination or business transaction (such as an order or invoice), as an
+    identifier and an optional `type`."""
 
     type: str
     id: Identifier

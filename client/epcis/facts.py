@@ -1,10 +1,10 @@
 """Converts an EPCIS event to a `supply.capture` action, the plaintext facts that the ledger checks.
 
 The conversion is pure, so anyone who can decrypt the event can recompute the facts and compare them
-with the chain. The caller must look up which members own the event's GLNs (`parties_named`).
+with the chain. The caller must look up which members own the GLNs that the event names.
 
 Items appear in canonical form. If a product has a secret key, each of its serial numbers is
-replaced by an HMAC that reveals nothing without the key (`hidden_serial`).
+replaced by an HMAC that reveals nothing without the key.
 """
 
 from base64 import urlsafe_b64encode
@@ -49,8 +49,8 @@ from ledger.supply.quality.conditions import terms_of, verdict_of
 T = TypeVar("T")
 NO_KEYS: Final[Mapping[str, bytes]] = MappingProxyType({})
 UNSPECIFIED: Final = Amount(1, 0, "ZZ")
-"""Stands for a missing quantity in a report that goods are unusable. Its unit matches no stock, so
-the ledger quarantines the member's whole stock of the lot."""
+"""The placeholder for a missing quantity in a report that goods are unusable. The ledger cannot
+compare its made-up unit with the member's stock of the lot, and so quarantines all of it."""
 
 _ITEM_CHARS_MAX: Final = 160
 _LOT_CHARS_MAX: Final = 20
@@ -199,10 +199,10 @@ def hidden_serial(key: bytes, gtin: str, serial: str) -> str:
 def hidden_name(identifier: Identifier, key: bytes, field: str) -> str:
     """Returns the on-chain name of a pack, with its serial number replaced by an HMAC under `key`.
 
-    Raises `InvalidMessage` for identifier types that cannot be hidden (GS1 AI 235 and 8006).
+    Raises `InvalidMessage` for the input `field` unless the identifier is a GTIN and serial number.
     """
     if identifier.kind is not Kind.SGTIN:
-        raise InvalidMessage("facts.not_hidden", field, "this serial number type cannot be hidden")
+        raise InvalidMessage("facts.not_hidden", field, "only AI 21 serial numbers can be hidden")
     serial = hidden_serial(key, identifier.gtin, identifier.serial)
     return f"01/{identifier.gtin}/21/{serial}"
 
@@ -254,15 +254,15 @@ def declaration_key(event: Event, named: bytes) -> bytes | None:
 
 
 def _known_term(text: str, words: Collection[str], own: Collection[str]) -> str:
-    """Returns `text` if it is one of the CBV `words`, or the last segment of the URI `text` if that
-    is one of Medlock's `own` terms. Otherwise returns an empty string."""
+    """Returns `text` if it is one of the standard CBV `words`. If it is a URI whose last segment is
+    in `own`, the terms that Medlock adds, returns that segment. Otherwise returns `""`."""
     last = text.replace("#", "/").replace(":", "/").rpartition("/")[2]
     return text if text in words else last if last in own and last != text else ""
 
 
 def _conditions(event: Event) -> tuple[str, ...]:
     """Returns the persistent dispositions (lasting conditions of goods) that `event` sets or
-    clears, and its sensor alerts, as one sorted list. Cleared ones have the prefix `ENDS`."""
+    clears, and its sensor alerts, as one sorted list. Cleared ones have the prefix `-`."""
     found = {each for each in event.persistent_set if each in DISPOSITIONS.words}
     found |= {f"{ENDS}{each}" for each in event.persistent_unset if each in DISPOSITIONS.words}
     found |= {each.exception for each in event.sensor_reports} & SENSOR_ALERTS.words
@@ -278,7 +278,7 @@ def _timestamp(milliseconds: int, field: str) -> int:
 def _printable(text: str, chars_max: int, field: str) -> str:
     if not 1 <= len(text) <= chars_max or not all("!" <= each <= "~" for each in text):
         raise InvalidMessage(
-            "facts.name", field, f"a name must be 1 to {chars_max} printable ASCII characters"
+            "facts.name", field, f"an ID must be 1 to {chars_max} printable ASCII characters"
         )
     return text
 
@@ -305,8 +305,8 @@ def _parent(event: Event, hidden: Mapping[str, bytes]) -> str | None:
 def _groups(
     identifiers: Sequence[Identifier], hidden: Mapping[str, bytes], field: str
 ) -> tuple[ItemGroup, ...]:
-    """Groups item identifiers by their common prefix, up to the last slash, to save space on the
-    chain."""
+    """Groups item names by their prefix up to the last slash, to save space on the chain. `hidden`
+    maps GTINs to the keys that hide their serial numbers, and `field` names the list in errors."""
     _check_count(identifiers, NAMES_MAX, field, "individual items")
     found = dict[str, set[str]]()
     for identifier in identifiers:
@@ -320,8 +320,8 @@ def _groups(
 def _amounts(
     quantities: Sequence[Quantity], field: str, *, binding: bool
 ) -> tuple[ClassQuantity, ...]:
-    """Returns the total amount of each lot or product. In an event that is only recorded (not
-    `binding`), a missing quantity counts as 1, so that recalls can still find the event."""
+    """Returns the total amount of each lot or product. `field` names the list in errors. Unless the
+    event is `binding`, a missing quantity counts as 1, so that recalls can still find the event."""
     found = dict[str, Amount]()
     for quantity in quantities:
         try:
@@ -388,8 +388,8 @@ def _lot(event: Event) -> LotFacts | None:
 
 def receiver_of(event: Event, parties: Mapping[str, str]) -> str | None:
     """Returns the member that receives a shipment, or None if all destinations are outside the
-    consortium. Raises `InvalidMessage` if there is no destination, or if several destinations have
-    the same EPCIS destination type."""
+    consortium. `parties` maps GLNs to members. Raises `InvalidMessage` if there is no destination,
+    or if several have the same EPCIS destination type."""
     if event.biz_step != "shipping":
         return None
     if not event.destinations and event.action is not Action.DELETE:
@@ -477,5 +477,7 @@ def _milli_celsius(value: Decimal, uom: str) -> Fraction:
 
 def _check_temperature(milli_celsius: int) -> int:
     if milli_celsius not in _MILLI_CELSIUS:
-        raise InvalidMessage("facts.temperature", "readings", "the temperature is out of range")
+        raise InvalidMessage(
+            "facts.temperature", "readings", "the temperature must be from -273.15 to 10,000 °C"
+        )
     return milli_celsius

@@ -21,10 +21,10 @@ _PATH: Final = re.compile(r"[0-9]{2,4}/")
 
 
 def parse_identifier(text: str, where: str = "") -> Identifier:
-    """Parses an identifier of an item, class, location, party or document.
+    """Parses an identifier of an item, class, location, company or document.
 
-    Raises `InvalidMessage` (`identifier.*`) with the field `where` for a non-URI, an unknown EPC
-    scheme, a compressed link, or a key with an invalid length, check digit or character.
+    Raises `InvalidMessage`, naming the input field `where`, for a non-URI, an unknown EPC scheme, a
+    compressed Digital Link, or a GS1 key with an invalid length, check digit or character.
     """
     if len(text) > URI_CHARS_MAX:
         raise InvalidMessage(

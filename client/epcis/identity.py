@@ -13,8 +13,8 @@ from client.fhir_json import canonical
 
 
 class EventIdentity(NamedTuple):
-    """The values that tell whether two events are the same. `event` is the CBV hash ID. The hash
-    omits `errorDeclaration` and `certificationInfo`, which are in `declaration` and `rest`."""
+    """The values that tell whether two events are the same. `event` is the event's hash. It omits
+    the `errorDeclaration`, which is in `declaration`, and the `certificationInfo`, in `rest`."""
 
     event: str
     declaration: bytes

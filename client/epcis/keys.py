@@ -82,7 +82,7 @@ class Identifier:
 
     @property
     def gln(self) -> str:
-        """The 13-digit GLN, or an empty string if this is neither a location nor a party."""
+        """The 13-digit GLN, or an empty string if this is neither a location nor a company."""
         return self.key if self.kind in (Kind.SGLN, Kind.PGLN) else ""
 
     @property
@@ -155,7 +155,7 @@ def check_digit(digits: str) -> str:
 def from_elements(
     elements: Elements, where: str = "", company_prefix_length: int = 0
 ) -> Identifier:
-    """Builds an identifier from a GS1 key and its qualifiers.
+    """Builds an identifier from `elements`, which are a GS1 key followed by its qualifiers.
 
     Raises `InvalidMessage` (`identifier.*`) with the field `where` for an unknown key, an invalid
     length, check digit or character, or a qualifier that the key does not allow.
@@ -183,7 +183,8 @@ def from_elements(
 
 
 def check_characters(value: str, chars_max: int, allowed: re.Pattern[str], where: str) -> None:
-    """Raises `InvalidMessage` if `value` is empty, too long or has a disallowed character."""
+    """Raises `InvalidMessage` for the input field `where` if `value` is empty, is too long or does
+    not match the pattern `allowed`."""
     if not 1 <= len(value) <= chars_max:
         raise InvalidMessage("identifier.length", where, f"expected 1 to {chars_max} characters")
     if not allowed.match(value):
@@ -197,23 +198,26 @@ def _kind(ai: str, kind: Kind, finest: str) -> Kind:
 
 
 def _split(ai: str, rule: _Rule, value: str, where: str) -> tuple[str, str]:
-    """Validates a GS1 key and returns its zero-padded digits and the text that follows them."""
+    """Splits the GS1 key `value` into its zero-padded digits and the text that follows. Raises
+    `InvalidMessage` for the field `where` if it violates `rule`, the format for `ai`."""
     if ai == "01" and len(value) in _GTIN_DIGITS:
         value = value.zfill(14)
     if len(value) < rule.digits:
-        raise InvalidMessage("identifier.length", where, f"expected a key of {rule.digits} digits")
+        raise InvalidMessage("identifier.length", where, f"expected a {rule.digits}-digit GS1 key")
     key, tail = value[: rule.digits], value[rule.digits :]
     if key and not _DIGITS.match(key):
         raise InvalidMessage("identifier.character", where, "expected only digits")
     if tail and not rule.tail_max:
-        raise InvalidMessage("identifier.length", where, f"expected a key of {rule.digits} digits")
+        raise InvalidMessage("identifier.length", where, f"expected a {rule.digits}-digit GS1 key")
     if tail or not key:
         check_characters(tail, rule.tail_max, rule.tail, where)
     checked = key[:14] if ai == "8006" else key
     if checked and check_digit(checked[:-1]) != checked[-1]:
         raise InvalidMessage("identifier.check_digit", where, "wrong check digit")
     if ai == "8003" and key[0] != "0":
-        raise InvalidMessage("identifier.shape", where, "a GRAI in AI 8003 must start with 0")
+        raise InvalidMessage(
+            "identifier.shape", where, "a returnable asset ID (AI 8003) must start with 0"
+        )
     if ai == "8006" and not 1 <= int(key[14:16]) <= int(key[16:]):
         raise InvalidMessage(
             "identifier.shape",

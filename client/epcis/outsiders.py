@@ -29,7 +29,7 @@ from ledger.supply.naming import names_in
 
 Exports = Callable[[str], AsyncIterator[tuple[Event | None, Amount | None]]]
 """A function that yields the organization's exports of the named item or lot, and a lot's returns.
-Each is a pair: the event (None if unreadable), and the amount without serial numbers."""
+Each is a pair: the event (None if unreadable), and the quantity of unserialized goods, if any."""
 _OTHER_PARTNER: Final = "the goods were not sold to the company that the event names as its source"
 
 
@@ -54,8 +54,9 @@ def as_intake(
     """Marks the `planned` events, which come from the `file` of a supplier outside the consortium,
     as an intake that the wallet's organization vouches for.
 
-    Events that would dispose of goods become recordings, so they do not change the goods' status.
-    Raises `InvalidDocument` if the file has two expiry dates for one lot.
+    `products` has the product names and codes in the file, by GTIN. Events that would dispose of
+    goods become recordings, so they do not change the goods' status. Raises `InvalidDocument` if
+    the file has two expiry dates for one lot.
     """
     found, expiry = [], dict[tuple[str, str], int]()
     for each in planned:
@@ -99,8 +100,8 @@ def with_file(plan: Sequence[PlannedEvent], step: Sequence[PlannedEvent]) -> lis
 def addressed(
     planned: Sequence[PlannedEvent], member: str, parties: Callable[[Event], Mapping[str, str]]
 ) -> tuple[PlannedEvent, ...]:
-    """Marks the `planned` events that ship goods out of the consortium or receive goods from
-    outside, so that only the members involved can decrypt them.
+    """Returns the `planned` events, with those that ship goods out of the consortium or receive
+    goods from outside made readable only to the members involved.
 
     `member` is the capturing organization, and `parties` returns the owners of an event's GLNs.
     Raises `InvalidDocument` if an intake ships goods to anyone but `member`.

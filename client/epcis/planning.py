@@ -1,7 +1,7 @@
 """Plans the capture of an EPCIS document, for both the gateway and the command line.
 
-The plan says which events are captured, in which order and in which transactions, and what is
-recorded instead if the ledger refuses them. The module does no I/O.
+The plan says which events are captured, in which order and in which transactions, and which
+substitute events are captured if the ledger rejects them. The module does no I/O.
 """
 
 from collections import Counter
@@ -57,8 +57,7 @@ _MISDATED: Final = "supply.future_event"
 _MEASURED: Final = ("type", "value", "minValue", "maxValue", "meanValue", "uom")
 
 Tags = Annotated[tuple[DispenseTag, ...], Meta(max_length=PRIVATE_KEYS_MAX)]
-"""The tags that identify a patient without revealing them, one per organization key, newest
-first."""
+"""An event's patient tags: one computed with each organization key, newest first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,10 +65,10 @@ class CaptureOptions:
     """The options for capturing a document.
 
     If `binding` is false, the events are recorded without changing custody. `visibility` says who
-    can decrypt them. `patient` is the organization's own identifier for the receiving patient, and
-    `no_patient` says that the goods went to a ward, for no patient in particular. `intake` says
-    that the document comes from a supplier outside the consortium (`client.epcis.outsiders`).
-    `due_ms` is the time by which the document's shipments should arrive.
+    can decrypt them. `patient` is the organization's own identifier for the patient who gets the
+    goods, and `no_patient` says that the goods went to a ward, for no patient in particular.
+    `intake` says that the document comes from a supplier outside the consortium
+    (`client.epcis.outsiders`). `due_ms` is when the document's shipments should arrive.
     """
 
     binding: bool = True
@@ -88,9 +87,9 @@ class PlannedEvent(Redacted, frozen=True):
     """An event that is ready for capture. It does not name the patient, so it can be stored.
 
     `index` is its position in the submitted document, and `document` is its self-contained JSON.
-    Its patient `tags` depend on its ID, so `fallback_tags` are for use under a substitute ID. If
-    any event of a document is `stepwise`, each one gets its own transaction. The events of an
-    intake are `vouched`, and the first one carries the supplier's original `file` and the ID of the
+    Its patient `tags` depend on its ID, so `fallback_tags` are for use under a substitute ID.
+    `stepwise` makes every event of the document get its own transaction. The events of an intake
+    are `vouched`, and the first one carries the supplier's original `file` and the ID of the
     `record` that will store the file.
     """
 
@@ -116,7 +115,8 @@ class PlannedEvent(Redacted, frozen=True):
         return f"events[{self.index}]" + (f" ({self.place})" if self.place else "")
 
     def pointer(self, *path: str) -> str:
-        """Returns where the event, or its field at `path`, is in the submitted document."""
+        """Returns the event's position in the submitted document, for error messages. Any arguments
+        are the names of nested fields, and extend the position."""
         if self.place:
             return ".".join((self.label, *path))
         return "/".join((f"/epcisBody/eventList/{self.index}", *path))
@@ -134,8 +134,9 @@ class PlannedEvent(Redacted, frozen=True):
         hidden: Mapping[str, bytes],
     ) -> SupplyCapture:
         """Returns the `supply.capture` action for `event`, the parsed form of this planned event.
-        `named` is its ledger key, `parties` maps GLNs to members, and `hidden` maps GTINs to
-        product keys. Raises `InvalidMessage` if the ledger cannot represent a binding event."""
+        `named` is its ledger key, `content` refers to its encrypted document, `parties` maps GLNs
+        to members, and `hidden` maps GTINs to product keys. Raises `InvalidMessage` if the ledger
+        cannot represent a binding event."""
         tag = self.tags[0] if self.tags else None
         action = capture_of(
             event, named, content, parties, binding=self.binding, tag=tag, hidden=hidden
@@ -149,7 +150,8 @@ def plan(
     """Prepares the `events` of an EPCIS document for capture. Drops duplicates, sorts the events
     into the order in which they take effect, and splits those with too many items.
 
-    Raises `InvalidDocument` if different events have the same ID, or `PlanTooLarge`.
+    `wallet` has the keys for patient tags. Raises `InvalidDocument` if different events have the
+    same ID, or `PlanTooLarge` if their total size exceeds the limit.
     """
     found: dict[tuple[str, bytes], PlannedEvent] = {}
     size = 0

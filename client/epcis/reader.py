@@ -56,7 +56,7 @@ class FieldReader:
         return text
 
     def identifier(self, value: Value, at: str) -> Identifier | None:
-        """Reads an identifier in URI form. EPCIS does not allow Medlock's canonical text."""
+        """Reads the identifier at JSON pointer `at`. It must be a URI, not a canonical name."""
         text = self.text(value, at)
         if not text.strip():
             return None
@@ -66,12 +66,12 @@ class FieldReader:
         return self._attempt(lambda: parse_identifier(text, at))
 
     def word(self, vocabulary: Vocabulary, value: Value, at: str) -> str:
-        """Reads a vocabulary term. Returns a standard one without its prefix, or a custom URI."""
+        """Reads the term at JSON pointer `at`. Returns a custom URI or an unprefixed CBV term."""
         text = self.text(value, at)
         return (self._attempt(lambda: vocabulary.normalize(text, at)) or "") if text.strip() else ""
 
     def time(self, value: Value, at: str) -> int:
-        """Reads a timestamp and returns it in Unix milliseconds."""
+        """Reads the timestamp at JSON pointer `at`, and returns it in Unix milliseconds."""
         text = self.text(value, at)
         milliseconds = epoch_ms(text)
         if milliseconds is None and text.strip():
@@ -92,8 +92,8 @@ class FieldReader:
         return None
 
     def zone(self, value: Value, at: str) -> int:
-        """Reads a UTC offset of at most 14:00 and returns it in minutes (EPCIS 2.0 section
-        7.4.1)."""
+        """Reads the UTC offset at JSON pointer `at`, and returns it in minutes. It may be at most
+        14:00 (EPCIS 2.0 section 7.4.1)."""
         match = _ZONE.match(value) if isinstance(value, str) else None
         minutes = 60 * int(match[2]) + int(match[3]) if match else -1
         if match is None or minutes > 14 * 60:
@@ -104,14 +104,14 @@ class FieldReader:
         return -minutes if match[1] == "-" else minutes
 
     def uom(self, value: Value, at: str) -> str:
-        """Reads a UN/CEFACT Recommendation 20 unit code, checking only its format."""
+        """Reads the UN/CEFACT unit code at JSON pointer `at`, checking only its format."""
         text = self.text(value, at)
         if text.strip() and not _UOM.match(text):
             self.faults.add("epcis.uom", at, "expected a UN/CEFACT Recommendation 20 unit code")
         return text
 
     def decimal(self, value: Value, at: str) -> Decimal | None:
-        """Reads a number without losing precision."""
+        """Reads the number at JSON pointer `at` without losing precision."""
         if not isinstance(value, Number):
             self.faults.add("epcis.type", at, "expected a number")
             return None
@@ -129,7 +129,7 @@ class FieldReader:
         return value
 
     def items(self, value: Value, at: str, items_max: int) -> Iterator[tuple[Value, str]]:
-        """Yields the items of a list, each with its JSON pointer."""
+        """Yields the items of the list at JSON pointer `at`, each with its own pointer."""
         if not isinstance(value, list):
             self.faults.add("epcis.type", at, "expected a list")
             return
@@ -140,7 +140,7 @@ class FieldReader:
             yield item, f"{at}/{index}"
 
     def require(self, found: _Object, at: str, *names: str) -> None:
-        """Records an error for each field in `names` that the JSON object `found` lacks."""
+        """Records an error for each named field that the object `found` at pointer `at` lacks."""
         for name in names:
             if name not in found:
                 self.faults.add("epcis.missing_field", f"{at}/{name}", "this field is required")

@@ -50,7 +50,8 @@ _Interval = tuple[int | None, int | None]
 
 
 def read_sensor_elements(reader: FieldReader, value: Value, at: str) -> tuple[SensorReport, ...]:
-    """Reads a `sensorElementList` and returns the reports of all its elements in order."""
+    """Returns all sensor reports in the `sensorElementList` at JSON pointer `at`, in order.
+    `reader` collects any validation errors."""
     reports = list[SensorReport]()
     for item, here in reader.items(value, at, SENSOR_ELEMENTS_MAX):
         element = reader.object(item, here)

@@ -28,7 +28,8 @@ _NON_GS1_SCHEMES: Final = frozenset({"gid", "usdod", "adi", "bic", "imovn"})
 
 @dataclass(frozen=True, slots=True)
 class _Layout:
-    """How the fields of an EPC URN (company prefix, reference, optional last field) form a GS1 key.
+    """How the fields of an EPC URN form a GS1 key. They are a company prefix, a reference (the
+    number that the company assigns) and an optional last field.
 
     `digits` is the combined length of the prefix and the reference, or 0 if the reference is free
     text. If `moved` is true, the reference's first digit moves to the start of the key. `lead` is
@@ -115,7 +116,7 @@ def as_urn(
         )
     reference = (body[:1] if layout.moved else "") + rest[length:]
     if not layout.digits and not reference:
-        raise InvalidMessage("identifier.shape", "", "the URN ends after the company prefix")
+        raise InvalidMessage("identifier.shape", "", "the identifier has only a company prefix")
     fields = [prefix, _escape(reference)]
     if identifier.kind is Kind.ITIP:
         fields += [identifier.key[14:16], identifier.key[16:]]
@@ -141,7 +142,8 @@ def _tail(identifier: Identifier, layout: _Layout) -> list[str]:
 
 
 def _body(identifier: Identifier, layout: _Layout) -> str:
-    """Returns a GS1 key without its leading zero and its check digit."""
+    """Returns the part of a GS1 key that its URN contains: all but the check digit and any padding
+    zero that `layout` adds."""
     if not layout.digits:
         return identifier.key
     key = identifier.key[:14] if identifier.kind is Kind.ITIP else identifier.key
@@ -165,7 +167,7 @@ def _identifier(scheme: str, layout: _Layout, fields: list[str], where: str) -> 
     else:
         key = prefix + reference
     if not layout.digits and not reference:
-        raise InvalidMessage("identifier.shape", where, "the URN ends after the company prefix")
+        raise InvalidMessage("identifier.shape", where, "the URN has nothing but a company prefix")
     if scheme == "itip":
         key += fields[2] + fields[3]
     elements = [(layout.ai, key)]
@@ -183,7 +185,9 @@ def _identifier(scheme: str, layout: _Layout, fields: list[str], where: str) -> 
 def _digits(layout: _Layout, prefix: str, reference: str, where: str) -> str:
     if not _DIGITS.match(reference) or len(prefix) + len(reference) != layout.digits:
         raise InvalidMessage(
-            "identifier.length", where, f"prefix and reference must total {layout.digits} digits"
+            "identifier.length",
+            where,
+            f"the URN's first two fields must total {layout.digits} digits",
         )
     if layout.moved:
         return reference[0] + prefix + reference[1:]

@@ -89,7 +89,8 @@ def read_event(
     prefixes: Mapping[str, str],
     context: tuple[Value, ...],
 ) -> Event | None:
-    """Parses the event `raw` at the JSON pointer `at`. Returns None if its type is unknown."""
+    """Parses the event `raw` at the JSON pointer `at`, or returns None if its type is unknown. Adds
+    errors to `faults`. `context` and `prefixes` are the JSON-LD declarations in effect."""
     kinds = {kind.value: kind for kind in EventType}
     given = raw.get("type")
     kind = kinds.get(given) if isinstance(given, str) else None
@@ -339,7 +340,8 @@ def _ilmd(fields: _Fields) -> tuple[str, date | None]:
 
 
 def _check_kind(faults: Faults, event: Event, at: str) -> None:
-    """Checks the cross-field rules of each event type (EPCIS 2.0 sections 7.4.2 to 7.4.6)."""
+    """Adds an error to `faults` for each cross-field rule of its type that `event`, at the JSON
+    pointer `at`, violates (EPCIS 2.0 sections 7.4.2 to 7.4.6)."""
     match event.type:
         case EventType.OBJECT:
             _check_object(faults, event, at)
@@ -395,8 +397,8 @@ def _check_transaction(faults: Faults, event: Event, at: str) -> None:
 
 
 def _check_transformation(faults: Faults, event: Event, at: str) -> None:
-    """Checks that a transformation has inputs and outputs, or one of them and a
-    transformationID."""
+    """Adds an error to `faults` unless the `event` at the JSON pointer `at` has inputs and outputs,
+    or one of them and a transformationID."""
     inputs = event.raw.get("inputEPCList") or event.raw.get("inputQuantityList")
     outputs = event.raw.get("outputEPCList") or event.raw.get("outputQuantityList")
     joined = "transformationID" in event.raw

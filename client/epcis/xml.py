@@ -104,7 +104,7 @@ class _Node:
         return self._by_name.get(name, [])
 
     def below(self, *path: str) -> list["_Node"]:
-        """Returns the XML elements found by following the child names in `path` from this one."""
+        """Returns the descendants at a path of element names, given as one argument per level."""
         found = [self]
         for name in path:
             found = [child for each in found for child in each.children if child.term == name]
@@ -303,8 +303,8 @@ class XmlDocument:
         }
 
     def _prefix(self, wanted: str, namespace: str, prefixes: dict[str, Value]) -> str:
-        """Declares an XML `namespace` in an event's JSON-LD `prefixes`. Uses the prefix `wanted`,
-        which the XML document used, if possible."""
+        """Declares an XML `namespace` in an event's JSON-LD `prefixes`, and returns its prefix.
+        This is `wanted`, the prefix in the XML document, unless that is taken."""
         if namespace.removesuffix(":") == MASTER_DATA:
             return "cbvmda"
         prefix = wanted or "ns"

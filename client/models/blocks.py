@@ -135,8 +135,8 @@ class GoodsAlertEvent(AboutGoods, frozen=True):
     """A notification about a supply chain action. If the ledger rejected the action, `kind` starts
     with `rejected.` or is `shipment.unannounced`, and `code` gives the reason.
 
-    `subject` is the ID of a recall, suspect report or verification. `things` are the affected
-    items, lots and products.
+    `subject` is the ID of a recall, a suspect report, or a request that a manufacturer verify a
+    pack. `things` are the affected items, lots and products.
     """
 
     kind: str

@@ -77,8 +77,8 @@ class RemainingGoods(Record, frozen=True):
 class CountedProposal(Record, frozen=True, rename={"entry": "proposal"}):
     """A proposal with its votes. `voters` is the number of members eligible to vote, and `needed`
     the number of votes required to pass. An open proposal omits the votes of members that were
-    suspended after voting. `fingerprint` identifies the member card of an admission or a
-    restore. `goods` is present if the proposal removes a member."""
+    suspended after voting. `fingerprint` identifies the member card of an admission or a restore.
+    If the proposal removes a member, `goods` lists its stock and open shipments."""
 
     id: ProposalId
     entry: ProposalEntry
@@ -90,8 +90,8 @@ class CountedProposal(Record, frozen=True, rename={"entry": "proposal"}):
 
 
 class PrincipalDetails(Record, frozen=True):
-    """A principal with its public keys. `card_code` is the QR code text (pseudonym and key
-    fingerprint) of a patient or proxy who has current keys. It is null for staff."""
+    """A principal with its public keys. `card_code` is the text of the QR code that identifies a
+    patient or proxy. It is null for staff, and for anyone who has no current keys."""
 
     id: PrincipalId
     principal: PrincipalEntry
@@ -100,8 +100,8 @@ class PrincipalDetails(Record, frozen=True):
 
 class StaffMember(Record, frozen=True):
     """A person, device or service of an organization. `leased` is true if they get temporary keys
-    by signing in through the organization's identity provider. `blocked` is true if they have not
-    received new keys since the organization was restored."""
+    by signing in through the organization's identity provider. `blocked` is true if they cannot
+    send transactions because their keys predate a vote that restored the organization."""
 
     id: PrincipalId
     kind: PrincipalKind

@@ -39,8 +39,8 @@ class ChainTime(Record, frozen=True):
 
 
 class ReadinessStatements(Record, frozen=True):
-    """A node's signed statements that it is ready to vote, one for each of its consensus keys.
-    Votes that change the validator set must include them."""
+    """A node's signed statements that it is ready to vote, one for each of its consensus keys. The
+    deciding vote on a proposal that changes the validator set must include them."""
 
     readiness: tuple[SignedReadiness, ...]
 
@@ -90,9 +90,9 @@ class MempoolSize(TypedDict):
 class NodeStatus(TypedDict):
     """A node's position on the chain and in consensus, and its health.
 
-    `reasons` lists why the node is not ready. `tables` shows how full each size-limited table is.
-    `rules` has the rules version and each peer's software version. `native_library` is true if the
-    node verifies signatures in batches. Hashes are in hex.
+    `reasons` lists why the node is not ready. `tables` shows how full each size-limited table of
+    the ledger's state is. `rules` has the rules version and each peer's software version.
+    `native_library` is true if the node verifies signatures in batches. Hashes are in hex.
     """
 
     chain_id: str
@@ -152,8 +152,8 @@ class PeerList(TypedDict):
 
 
 class ActivitySample(Record, frozen=True):
-    """A node's activity in the seconds before `time_ms`. All values are null if the node could not
-    measure, for example because it was paused.
+    """A node's activity in the five seconds or so up to `time_ms`. All values are null if the node
+    could not measure, for example because it was paused.
 
     `commit_latency_ms` is the longest time that one of a block's transactions spent in the node's
     mempool, averaged over the blocks. It is null if no transaction from the mempool was committed.

@@ -14,7 +14,7 @@ HexBytes = Annotated[bytes, Meta(extra=HEX)]
 
 
 class Page(Record, Generic[T], frozen=True):
-    """One page of a list. `next` is the cursor of the following page, or null on the last one."""
+    """One page of a list. `next` is the token of the following page, or null on the last one."""
 
     items: tuple[T, ...]
     next: str | int | None

@@ -41,9 +41,9 @@ class ListedRecord(Record, frozen=True, rename={"entry": "record"}):
 class RecordPreview(ListedRecord, frozen=True):
     """The current version of a record in a list. An `erased` record has no content left.
 
-    The request's `content` parameter selects either `attachment` (the whole ciphertext) or `header`
-    (only the encrypted key, type, date and title). Both are null if the node has no copy. `writer`
-    is the person or service that wrote the version.
+    The request's `content` parameter selects which field is filled in: `attachment` (the whole
+    ciphertext) or `header` (only the encrypted data key and record label). Both are null if the
+    node has no copy of the content. `writer` is the person or service that wrote the version.
     """
 
     erased: bool
@@ -106,8 +106,8 @@ class ListedConsent(Record, frozen=True, rename={"entry": "consent"}):
 
 
 class ListedAccess(Record, frozen=True, rename={"entry": "access"}):
-    """A logged access, with the patient's `dispute` if there is one. Its ID consists of the
-    patient, the block timestamp and 16 random bytes."""
+    """A logged access. `dispute` is the complaint about it, if the patient has filed one. The
+    access ID consists of the patient's pseudonym, the block timestamp and 16 random bytes."""
 
     id: AccessId
     logged_ms: Milliseconds
@@ -156,9 +156,9 @@ class PendingErasure(Record, frozen=True, rename={"entry": "erasure"}):
 class ExplainedDecision(Record, frozen=True):
     """Whether the ledger would permit a read at block time `at_ms`, and why.
 
-    `why` is a stable code, and `explanation` is the same in English. `considered` lists the
-    matching consents, most specific first. `cited` is the consent or emergency that permits the
-    access.
+    `why` is a stable code, and `explanation` its English text. `considered` lists the matching
+    consents, most specific first. `cited` is the consent or break-glass access that permits the
+    read.
     """
 
     at_ms: Milliseconds
@@ -178,8 +178,8 @@ class ListedChange(Record, frozen=True, rename={"entry": "change"}):
 
 
 class IdentityStatus(Record, frozen=True):
-    """The time when a patient's encryption key last changed, or null if it never has. `same_person`
-    lists all pseudonyms of the patient, starting with the one in use."""
+    """The state of a patient's identity. `keys_changed_ms` is when their encryption key last
+    changed, if ever. `same_person` lists all their pseudonyms, starting with the one in use."""
 
     keys_changed_ms: Milliseconds | None
     same_person: tuple[PrincipalId, ...]

@@ -56,8 +56,8 @@ class StockRow(Record, frozen=True):
 
     @property
     def is_total(self) -> bool:
-        """Whether this row counts toward a stock total. A product that belongs to a group does not,
-        because the group's row already includes it."""
+        """Whether this row counts toward a stock total. A product in a group of interchangeable
+        products does not, because the group's row already includes it."""
         return self.group in {"", self.id}
 
     @property
@@ -66,8 +66,9 @@ class StockRow(Record, frozen=True):
 
 
 class Notice(Record, frozen=True):
-    """An active need, offer or shortage. `name` and `group` are those of the product.
-    An offer's `quantity` is never more than its organization can use now."""
+    """An active need, offer or shortage. `name` is the product's name, and `group` is the code that
+    it shares with interchangeable products. An offer's `quantity` is never more than its
+    organization can use now."""
 
     kind: NoticeKind
     subject: ItemClass
@@ -82,7 +83,7 @@ class Notice(Record, frozen=True):
 
 
 class StockList(Record, frozen=True):
-    """An organization's stock at the time `at_ms`, by product and by group."""
+    """An organization's stock at `at_ms`, by product and by group of interchangeable products."""
 
     organization: MemberId
     rows: tuple[StockRow, ...]

@@ -81,7 +81,7 @@ class NumberedEvent(Record, frozen=True):
 class Export(Record, frozen=True):
     """An event that shipped goods to a customer outside the consortium, or took some back.
 
-    `amount` is the quantity of the lot that moved without serial numbers. Only the event's
+    `amount` is the quantity of the lot's unserialized goods in the event. Only the event's
     encrypted document names the customer.
     """
 
@@ -101,8 +101,8 @@ class HoldReason(Record, frozen=True):
     """The reason for a quality hold on an item. Fields that do not apply are null.
 
     `subject` is what the hold was placed on: the item, its container, its lot or its product.
-    `reason` comes from the quarantine, the suspect report or the custodian's event. `source` is the
-    recalled lot or product from which the goods were made.
+    `reason` is the cause given in the quarantine, suspect report or event that placed the hold.
+    `source` is the recalled lot or product from which the goods were made.
     """
 
     hold: Hold
@@ -119,9 +119,9 @@ class ItemDetails(AboutGoods, frozen=True):
 
     `uses` counts how often a patient received part of it. `holds` lists its quality holds, most
     serious first, and `reasons` explains them. `custodian` is null while the item is in transit in
-    `shipment`. `containers` lists the containers around it, innermost first, and `contents` its own
-    contents by lot. `events` are its latest events, newest first. `vouched_by` is the member that
-    took it in from outside the consortium, and is responsible for it.
+    `shipment`. `containers` lists the containers around it, innermost first, and `contents` lists
+    the goods inside it, by lot. `events` are its latest events, newest first. `vouched_by` is the
+    member that took it in from outside the consortium, and is responsible for it.
     """
 
     id: Item
@@ -174,7 +174,7 @@ class Verdict(AboutGoods, frozen=True):
     the label fields (`lot`, `expiry`) that were missing from the scan and so were not checked.
     `current` is false while the node is disconnected or catching up, and so could miss a recall.
     `unmeasured` is true if the goods have a temperature range, but no reading was ever recorded.
-    `amendment` is set if the lot's expiry date was changed, so that the label may show another one.
+    `amendment` describes the latest change of the lot's expiry date, which the label may predate.
     `vouched_by` lists the members that took the pack, or some of the lot, in from outside the
     consortium. Those members vouch for the goods in place of the manufacturer.
     """
@@ -199,8 +199,8 @@ class ItemTrace(AboutGoods, frozen=True):
     """The history of an item or lot. Each step in `trace` names a transaction, whose receipt is at
     /v1/receipts/{id}.
 
-    `range_mc` is the permitted temperature range in millidegrees Celsius, or null if there is none.
-    For a container, it is the strictest range of its current contents.
+    `range_mc` is the permitted (minimum, maximum) temperature in millidegrees Celsius, or null if
+    there is none. For a container, it is the strictest range of its current contents.
     """
 
     id: str
@@ -210,7 +210,7 @@ class ItemTrace(AboutGoods, frozen=True):
 
 
 class Holder(Record, frozen=True):
-    """A quantity of a lot or product at one organization, with the same expiry date and quality
+    """The goods of a lot or product at one organization that share an expiry date and quality
     `holds`.
 
     The goods are in stock at `organization`, are in transit from there to `receiver`, or were used
@@ -233,8 +233,8 @@ class Holder(Record, frozen=True):
 class LotHolders(AboutGoods, frozen=True):
     """The organizations that have goods of the lot or product `id`, with quantities by expiry.
 
-    `lot` is the lot's ledger entry. A product has one only if some of its goods have no lot number.
-    `reasons` explains the quality `holds`. `next` is the next page's cursor, or null on the last.
+    `lot` is the ledger entry for `id`. It is null for a product whose goods all have lot numbers.
+    `reasons` explains the quality `holds`. `next` is the next page's token, or null on the last.
     `vouched_by` lists the members that took some of the lot in from outside the consortium.
     """
 
@@ -276,10 +276,10 @@ class LocationOwner(Record, frozen=True):
 class RecallProgress(Record, frozen=True):
     """The progress of a recall at an organization that has or had some of the goods.
 
-    `held` totals the goods in its custody or in transit to it, and `dispensed` those that it fully
-    dispensed. Totals are per unit, and the unit `""` counts pieces. `dispensings` counts the times
-    that a patient received any of the goods. `acknowledgement` is null until the organization
-    confirms the recall.
+    `held` totals the goods in its custody or in transit to it, and `dispensed` those that it used
+    up on patients. Each has one total per unit of measure, where `""` means pieces. `dispensings`
+    counts the times that a patient received any of the goods. `acknowledgement` is null until the
+    organization confirms the recall.
     """
 
     organization: MemberId
@@ -311,7 +311,7 @@ class DerivedLots(AboutGoods, frozen=True):
 
 class RecallDetails(AboutGoods, frozen=True):
     """A recall and its progress. `outcomes` lists lots that are recalled because they were made
-    from recalled goods, up to a limit. `cut` is true if lots or units were omitted.
+    from recalled goods, up to a limit. `cut` is true if totals omit lots or units of measure.
 
     `distribution` divides the recalled goods by where they are now, counting each only once. Goods
     in stock count as `returned` if their manufacturer has them, even if they never left it.
@@ -331,10 +331,10 @@ class RecallDetails(AboutGoods, frozen=True):
 class Dispensing(Record, frozen=True):
     """The goods from a recalled lot that a patient received in one dispensing event.
 
-    `pieces` counts the serialized goods, which are `items` or their contents. `amount` measures
-    unserialized goods. Only the dispensing organization can identify the patient from the event.
-    `cautions` has `refused` if the ledger kept the event only as a recording, `lot_unknown` if the
-    goods may have come from another lot, and `no_patient` if the goods went to a ward.
+    `items` lists the dispensed packs and containers, and `pieces` counts the packs. `amount`
+    measures unserialized goods. Only the dispensing organization can identify the patient from the
+    event. `cautions` has `refused` if the ledger kept the event only as a recording, `lot_unknown`
+    if the goods may have come from another lot, and `no_patient` if the goods went to a ward.
     """
 
     lot: ItemClass
@@ -347,8 +347,8 @@ class Dispensing(Record, frozen=True):
 
 
 class RejectedAttempt(Record, frozen=True):
-    """A rejected transaction that is kept on the chain as evidence. `kind` is `rejected.` followed
-    by the kind of action, `code` names the broken rule, and `things` are the affected goods."""
+    """A rejected transaction kept on the chain for investigation. `kind` is `rejected.` followed by
+    the kind of action, `code` names the broken rule, and `things` are the affected goods."""
 
     transaction: TransactionId
     height: Height
@@ -365,9 +365,9 @@ class RejectedAttempt(Record, frozen=True):
 class SupplyAlert(Record, frozen=True):
     """A supply chain problem that needs attention, such as a recall or an overdue shipment.
 
-    `subject` is the hex ID of a recall, suspect report or verification, a shipment number, a lot,
-    or the goods on hold. `details` lists some of the affected lots, items or members. `since_ms` is
-    when the problem began or, for an upcoming expiry, when the goods expire.
+    `subject` is the hex ID of a recall, suspect report or request to verify a pack, a shipment
+    number, a lot, or the goods on hold. `details` lists some of the affected lots, items or
+    members. `since_ms` is when the problem began or, for an upcoming expiry, when the goods expire.
     """
 
     kind: SupplyAlertKind

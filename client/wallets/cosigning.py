@@ -58,7 +58,7 @@ class Cosignature(Record, frozen=True):
 
 
 class Cosigning(Record, frozen=True):
-    """The state of a co-signing session. Anyone with `code` can join, and `link` opens the web app.
+    """The state of a co-signing session. Anyone with `code` can join it, at the web page `link`.
 
     `organization` names the patient's hospital. `card` has the co-signer's ID and public keys, and
     `enrolled` is true if they were already on the ledger. `opened_ms` is the time of the last block
@@ -141,5 +141,5 @@ class CosigningApi:
 
 
 async def invite(api: Client, invitation: Invitation) -> Cosigning:
-    """Opens a co-signing session with the caller as its sender."""
+    """Opens and returns a co-signing session for a transaction that the caller will send."""
     return decode(Cosigning, await api.post_json(PATH, to_document(invitation)))

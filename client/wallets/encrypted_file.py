@@ -60,7 +60,8 @@ _FILE: Final = Codec[_File](_File, name="wallet_file", bytes_max=FILE_BYTES_MAX)
 
 
 def lock(kind: Kind, plain: bytes, passphrase: bytes, limits: KdfLimits, random: Random) -> bytes:
-    """Returns a file with `plain` encrypted under `passphrase`, using a new salt and nonce."""
+    """Returns the bytes of a file of type `kind`, with `plain` encrypted under `passphrase`.
+    `limits` sets the key derivation cost, and `random` supplies the salt and nonce."""
     header = _Header(
         kind,
         "argon2id",
@@ -78,7 +79,7 @@ def lock(kind: Kind, plain: bytes, passphrase: bytes, limits: KdfLimits, random:
 
 
 def unlock(kind: Kind, raw: bytes, passphrase: bytes) -> bytes:
-    """Decrypts a file of the given kind.
+    """Decrypts the file `raw`, whose type must be `kind`, such as `medlock-wallet`.
 
     Raises `WalletError`: `wallet.malformed` for another kind of file, or `wallet.does_not_open` for
     a wrong passphrase or a modified file, which cannot be distinguished.
@@ -102,8 +103,9 @@ def unlock(kind: Kind, raw: bytes, passphrase: bytes) -> bytes:
 
 
 def relock(raw: bytes, old: bytes, new: bytes, limits: KdfLimits, random: Random) -> bytes:
-    """Returns the encrypted file `raw` with its passphrase changed from `old` to `new`. Raises
-    `WalletError` if the file is malformed or `old` does not decrypt it."""
+    """Returns the encrypted file `raw` with its passphrase changed from `old` to `new`, the key
+    derivation cost `limits`, and a salt from `random`. Raises `WalletError` if the file is
+    malformed or `old` does not decrypt it."""
     kind = _opened(raw)[1].magic
     return lock(kind, unlock(kind, raw, old), new, limits, random)
 

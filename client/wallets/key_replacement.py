@@ -3,7 +3,7 @@
 1. `with_pending_keys` or `with_pending_organization_key` appends new keys, and the caller saves
    the wallet.
 2. A transaction registers the public keys.
-3. `activate_pending_keys` or `activate_organization_key` moves the registered keys to the front.
+3. `activate_pending_keys` or `activate_organization_key` makes the registered keys active.
 
 Whether or not the transaction ever commits, the wallet has the valid keys. Each attempt generates
 new keys, because earlier ones may have been copied. Old encryption keys are kept for decryption.
@@ -20,7 +20,7 @@ from ledger.schema.identity import PrincipalEntry
 
 
 def with_pending_keys(wallet: Wallet, random: Random) -> Wallet:
-    """Returns `wallet` with a new signing key and encryption key that are not in use yet."""
+    """Returns `wallet` with inactive new signing and encryption keys, generated from `random`."""
     return replace(
         wallet,
         encryption_keys=_with_new_key(wallet.encryption_keys, random),
@@ -38,13 +38,13 @@ def pending_card(wallet: Wallet) -> GenesisPrincipal:
 
 
 def with_pending_organization_key(wallet: Wallet, random: Random) -> Wallet:
-    """Returns `wallet` with a new organization key at the end of `organization_keys`."""
+    """Returns `wallet` with an inactive new organization key, generated from `random`."""
     return replace(wallet, organization_keys=_with_new_key(wallet.organization_keys, random))
 
 
 def activate_pending_keys(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
-    """Returns `wallet` with its newly generated keys made active, if the principal's ledger `entry`
-    now lists them. Otherwise returns `wallet` unchanged."""
+    """Returns `wallet` with its pending keys made active if `entry`, its principal's ledger entry,
+    shows that those keys are registered. Otherwise returns `wallet` unchanged."""
     for seed in wallet.pending_signing_seeds:
         if SigningKey(seed).public == entry.signing_keys[-1].public_key:
             return replace(

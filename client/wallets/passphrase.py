@@ -30,8 +30,9 @@ def read_passphrase(
 ) -> bytes:
     """Reads a passphrase, strips its trailing newline, and disables core dumps.
 
-    Reads from `descriptor` if given, or else the file in `MEDLOCK_PASSPHRASE_FILE`, or else prompts
-    for it (twice if `confirm` is true). Raises `WalletError` (`passphrase.*`).
+    Uses the file `descriptor` if given, or else the file that `MEDLOCK_PASSPHRASE_FILE` names in
+    `environment`. Otherwise prompts on the terminal or with the function `ask`, twice if `confirm`
+    is true. Raises `WalletError` if no valid passphrase can be read.
     """
     forbid_core_dumps()
     if descriptor is not None:
@@ -40,7 +41,7 @@ def read_passphrase(
         return _checked(_from_file(Path(path)))
     if ask is None:
         if not sys.stdin.isatty():
-            raise WalletError("passphrase.none", "no terminal for a passphrase prompt", _FIX)
+            raise WalletError("passphrase.none", "no terminal to ask for the passphrase", _FIX)
         ask = getpass.getpass
     first = _checked(ask(f"{prompt}: ").encode())
     if confirm and _checked(ask(f"{prompt} (again): ").encode()) != first:

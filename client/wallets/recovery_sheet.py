@@ -48,7 +48,7 @@ def _wallet(decoded: bytes) -> Wallet:
     raw, check = decoded[:-_CHECK_BYTES], decoded[-_CHECK_BYTES:]
     starts = range(_HEAD_BYTES, len(raw), _KEY_BYTES)
     if check != _check(raw) or not 1 <= len(starts) <= PRIVATE_KEYS_MAX or raw[0] > 1:
-        raise ValueError("not a recovery sheet")
+        raise ValueError("the recovery code has a wrong checksum or format")
     keys = tuple(PrivateKey(raw[at], raw[at + 1 : at + _KEY_BYTES]) for at in starts)
     for key in keys:
         check_private_key(key, "sheet")

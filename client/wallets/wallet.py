@@ -1,8 +1,8 @@
 """Wallets, which store the keys of one principal in a passphrase-encrypted file.
 
 A wallet can also contain its organization's secret category keys. Wallets are immutable: a change
-creates a new value, which replaces the file atomically. The `repr` hides all fields, so use
-`show_document` or `card` for the public parts.
+creates a new value, which replaces the file atomically. The `repr` hides all fields, so that
+secrets cannot reach a log.
 """
 
 from collections.abc import Callable
@@ -88,8 +88,8 @@ class Wallet(Redacted, frozen=True):
     def current_key(self, owner: bytes, category: bytes | None = None) -> CategoryKey | None:
         """Returns the wallet's newest key for writing `owner`'s records in `category`, or None.
 
-        `category` defaults to the general category, which is assumed to be the owner's first
-        category in the wallet, not counting categories for supply chain events.
+        Without `category`, uses the owner's first category in the wallet, which is assumed to be
+        the general category. Categories for supply chain events are skipped.
         """
         ours = [
             key
@@ -131,7 +131,8 @@ def new_wallet(
     suite: Suite = Suite.ML_KEM_768_X25519,
     organization_keys: tuple[PrivateKey, ...] = (),
 ) -> Wallet:
-    """Creates a wallet with new keys and a random pseudonym."""
+    """Creates a wallet for a principal of type `kind`, with an ID and keys generated from `random`.
+    `suite` selects the encryption algorithms. Only a gateway has `organization_keys`."""
     return Wallet(
         organization,
         random(16),
@@ -199,7 +200,8 @@ def decrypt_wallet(raw: bytes, passphrase: bytes) -> Wallet:
 def save_wallet(
     path: Path, wallet: Wallet, passphrase: bytes, random: Random, limits: KdfLimits = MODERATE
 ) -> None:
-    """Atomically creates a wallet file with mode 0600. Raises `WalletError` if it exists."""
+    """Atomically creates a wallet file with mode 0600. Raises `WalletError` if it exists. `limits`
+    sets the key derivation cost, and `random` supplies the salt and nonce."""
     with locked(path):
         if path.exists():
             raise WalletError(
@@ -221,7 +223,7 @@ def update_wallet(
 ) -> Wallet:
     """Replaces the wallet file with `change(wallet)` under a file lock, and returns the result.
 
-    The file keeps its Argon2id cost settings but gets a new salt and nonce.
+    The file keeps its Argon2id cost settings but gets a new salt and nonce from `random`.
     """
     with locked(path):
         raw = _read(path)
