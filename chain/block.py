@@ -70,14 +70,14 @@ _OK_LEAF: Final = RESULT.encode(OK)
 
 
 def result_tree(results: Sequence[Result]) -> MerkleTree:
-    """Returns the Merkle tree whose root is the header's `result_root`."""
+    """Returns the Merkle tree of a block's transaction results. Its root goes in the header."""
     return MerkleTree([_OK_LEAF if result is OK else RESULT.encode(result) for result in results])
 
 
 @lru_cache(maxsize=1)
 def transaction_root(leaves: tuple[bytes, ...]) -> bytes:
-    """Returns the Merkle root of a block's transactions, given as `merkle_leaf` values. The last
-    result is cached, because a node checks a proposal's body and then rebuilds its header."""
+    """Returns the Merkle root of a block's transactions, given one leaf for each. The latest root
+    is cached, because a node needs it to check a proposed block and again to rebuild its header."""
     return MerkleTree(leaves).root
 
 

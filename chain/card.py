@@ -25,8 +25,8 @@ _NO_NETWORK: Final = bytes(32)
 
 
 class Card(Member, frozen=True):
-    """A signed member card. `signatures` has one by each principal, in order, and then one each by
-    the node's consensus key and transport key."""
+    """A signed member card. `signatures` are made with the key of each principal on the card, in
+    order, and then with the node's consensus key and transport key."""
 
     signatures: Annotated[tuple[Signature, ...], Meta(max_length=CARD_PRINCIPALS_MAX + 2)] = ()
 
@@ -37,7 +37,7 @@ class Card(Member, frozen=True):
 
 
 def sign_card(member: Member, keys: Iterable[SigningKey]) -> Card:
-    """Returns the signed card of `member`. `keys` must include every signing key that it names."""
+    """Returns the signed card of `member`. `keys` must include all of the card's signing keys."""
     by_public, canonical = {key.public: key for key in keys}, MEMBER.encode(member)
     signatures = tuple(
         by_public[public].sign(_NO_NETWORK, Domain.CARD, canonical) for public in _signers(member)

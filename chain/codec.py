@@ -42,9 +42,10 @@ T = TypeVar("T")
 class Codec(Generic[T]):
     """Encodes and decodes one type.
 
-    `shape` is a `Record` or a union of tagged records. `name` prefixes the field pointers in
-    errors. `bytes_max` is checked before parsing. With `open_ended`, trailing fields added by later
-    software versions are ignored; never use it for data that is hashed or signed.
+    `shape` is that type: a msgspec struct or a union of tagged structs. `name` prefixes the field
+    paths in errors. Input longer than `bytes_max` is rejected before parsing. With `open_ended`,
+    trailing fields added by later software versions are ignored; never use it for data that is
+    hashed or signed.
     """
 
     def __init__(self, shape: Any, *, name: str, bytes_max: int, open_ended: bool = False) -> None:
@@ -165,8 +166,8 @@ def _items(packed: bytes) -> list[bytes]:
 
 
 def _resolve(kind: inspect.Type, items: list[bytes]) -> inspect.Type:
-    """Strips `Annotated` from `kind`. For a union, returns the variant whose tag is the first of
-    `items`, the elements of an encoded array."""
+    """Strips `Annotated` from the type `kind`. For a union, returns the variant whose tag is the
+    first of `items`, the elements of an encoded array."""
     while isinstance(kind, inspect.Metadata):
         kind = kind.type
     if isinstance(kind, inspect.UnionType) and items:

@@ -1,4 +1,4 @@
-"""Converts `Record` data structures to and from JSON.
+"""Converts Medlock's data structures (msgspec structs) to and from JSON.
 
 Identifiers and hashes are hex, other bytes are unpadded base64url, and structs are objects whose
 tag, if any, is in `type`. Decoding is as strict as for the binary form, and errors name the field.
@@ -20,7 +20,7 @@ TYPE_FIELD: Final = "type"
 
 
 def to_document(value: Any) -> Any:
-    """Converts a `Record`, or plain JSON data, to JSON-serializable data."""
+    """Converts a msgspec struct, or plain JSON data, to JSON-serializable data."""
     return _to(value, _type_info(type(value)))
 
 
@@ -42,9 +42,9 @@ def from_document(
 
 
 def schema(shape: Any, components: dict[str, Any] | None = None) -> dict[str, Any]:
-    """Returns the JSON Schema (2020-12) of `shape`, which by default is self-contained.
+    """Returns the JSON Schema (2020-12) of the type `shape`. By default, it is self-contained.
 
-    Given an OpenAPI document's schema `components`, adds each struct there and refers to it.
+    Given an OpenAPI document's `components`, puts each struct's schema there and refers to it.
     """
     return _schema(_type_info(shape), components)
 
@@ -104,7 +104,8 @@ def _struct_to(value: msgspec.Struct, kind: inspect.StructType) -> dict[str, Any
 
 
 def _from(document: Any, kind: inspect.Type, field: str, *, lenient: bool) -> Any:
-    """Converts JSON objects to the nested lists that `msgspec.convert` expects for structs."""
+    """Converts the JSON value `document` to the nested lists that `msgspec.convert` expects for the
+    type `kind`. If `lenient` is true, unknown fields are ignored."""
     bare = _unwrap(kind)
     match bare:
         case inspect.StructType():
@@ -190,7 +191,7 @@ def _bytes_from(document: Any, *, hexadecimal: bool, field: str) -> bytes:
         form = "hex" if hexadecimal else "base64url"
         raise InvalidMessage("document.wrong_value", field, f"expected {form}") from None
     if document != (raw.hex() if hexadecimal else _base64url(raw)):
-        raise InvalidMessage("document.wrong_value", field, "the encoding is not canonical")
+        raise InvalidMessage("document.wrong_value", field, "not canonical hex or base64url")
     return raw
 
 

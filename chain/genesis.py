@@ -45,11 +45,11 @@ Positive = Annotated[int, Meta(ge=1, le=2**53)]
 
 
 class Parameters(Record, frozen=True):
-    """The consortium's parameters, described in `PARAMETER_RANGES`.
+    """The consortium's limits and timeouts. The constant `PARAMETER_RANGES` describes them.
 
     `state_buckets` is a power of 16 and never changes. `rules_version` changes only when the
     members activate new rules. If `research_opt_out` is 1, an organization may use its own records
-    for research unless the patient denies it. Patients rely on that value, so it never changes.
+    for research unless the patient denies it. Patients rely on this setting, so it never changes.
     """
 
     rules_version: Positive = 1

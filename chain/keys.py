@@ -89,7 +89,8 @@ class SigningKey:
         self.public, self._secret = bindings.crypto_sign_seed_keypair(seed)
 
     def sign(self, genesis_hash: bytes, domain: Domain, canonical: bytes) -> bytes:
-        """Returns a message's 64-byte signature, which is deterministic (RFC 8032 §5.1.6)."""
+        """Signs the encoded message `canonical` for one network and one kind of message (`domain`).
+        The 64-byte signature is deterministic (RFC 8032 §5.1.6)."""
         return self.sign_raw(payload(genesis_hash, domain, canonical))
 
     def sign_raw(self, message: bytes) -> bytes:

@@ -5,8 +5,8 @@ known. The lineage lists every later change, each signed by the previous validat
 does not trust the node that supplied the proof, and needs no clock or network.
 
 Former validators still have their keys, and can sign a history in which they were never replaced.
-Only a `Checkpoint` from a trusted source exposes such a history. Only a checkpoint can also vouch
-for a `Recovery`, after which the chain continues without a quorum of the previous validators.
+Only a checkpoint from a trusted source exposes such a history. A checkpoint is also needed to trust
+a recovery statement, after which the chain continues without a quorum of the previous validators.
 """
 
 from bisect import bisect_left
@@ -55,9 +55,9 @@ class Recovery(Record, frozen=True):
     approvals: Annotated[tuple[Approval, ...], Meta(max_length=VALIDATORS_MAX)]
 
     def is_signed(self, genesis_hash: bytes) -> bool:
-        """Returns whether the statement has one valid signature per survivor.
+        """Returns whether the recovery statement has one valid signature per survivor.
 
-        The ledger checks separately that the keys belong to the survivors' administrators.
+        The ledger checks separately that the signing keys belong to the survivors' administrators.
         """
         signed = payload(genesis_hash, Domain.RECOVERY, self.header.hash)
         return len(self.approvals) == len(self.survivors) and all(
@@ -98,8 +98,8 @@ class Checkpoint(Record, frozen=True):
 
     def check_recoveries(self) -> None:
         """Raises `InvalidMessage` unless each of this checkpoint's recovery statements belongs to
-        its lineage. Otherwise, a statement from a fork could make blocks valid that only half of
-        the validators signed and that the network never accepted."""
+        its lineage. Otherwise, a statement from a fork could validate blocks that the network never
+        accepted and that only half of the validators signed."""
         steps: list[LineageStep | Checkpoint] = [*self.lineage, self]
         signed = [each.header for each in steps if each.certificate.is_recovery]
         # The lineage omits a statement whose adopted block has already removed the lost validators.

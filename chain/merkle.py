@@ -65,7 +65,7 @@ def verify_path(leaf: bytes, sides: int, path: Sequence[bytes], root: bytes) -> 
     """Returns whether the audit `path` proves that `leaf` is in the tree with this `root`.
 
     Bit i of `sides` is set if sibling i is on the left. RFC 9162 §2.1.3.2 uses the leaf index and
-    tree size instead, but no signature covers the size, so it could be altered without detection.
+    tree size instead, but the size is not signed, so an attacker could change it undetected.
     """
     if sides >> len(path):
         return False

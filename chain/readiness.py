@@ -27,7 +27,7 @@ class Readiness(Record, frozen=True):
 
 
 class SignedReadiness(Record, frozen=True):
-    """A `Readiness` with the signature of its `consensus_key` over the canonical encoding."""
+    """A readiness statement and its signature, made with the consensus key that it names."""
 
     readiness: Readiness
     signature: Signature

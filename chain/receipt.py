@@ -22,8 +22,8 @@ Path = Annotated[tuple[Hash, ...], Meta(max_length=32)]
 
 
 class Receipt(Record, frozen=True):
-    """Proof that a transaction was committed with `result`. In the Merkle paths of both the
-    transaction and its result, the bit mask `sides` says which siblings are on the left."""
+    """Proof that a transaction was committed with `result`. The transaction and the result each
+    have a Merkle path. The bit mask `sides` marks the left-hand siblings in both paths."""
 
     transaction: Annotated[bytes, Meta(max_length=TRANSACTION_BYTES_MAX + 128)]
     result: Result
@@ -41,8 +41,8 @@ RECEIPT: Final = Codec[Receipt](Receipt, name="receipt", bytes_max=PROOF_BYTES_M
 class Verified(Record, frozen=True):
     """The facts that a valid receipt proves.
 
-    `replaced` says whether the validator set that signed the block was changed between `height` and
-    the verifier's checkpoint. It is None (unknown) without a checkpoint at or after `height`.
+    `replaced` says whether the validator set that signed the block changed between that block and
+    the verifier's checkpoint. It is None if there is no checkpoint at or after the block.
     """
 
     transaction_id: Hash
@@ -108,4 +108,6 @@ def _check_trusted(receipt: Receipt, trusted: tuple[int, bytes] | None) -> None:
             "the receipt contains no block at the trusted height; use the receipt's own height",
         )
     if shown[height] != block_hash:
-        raise InvalidMessage("receipt.other_history", "trusted", "the trusted block's hash differs")
+        raise InvalidMessage(
+            "receipt.other_history", "trusted", "the receipt contradicts the trusted block"
+        )

@@ -2,8 +2,8 @@
 
 In the notation of RFC 8032, an Ed25519 signature (R, S) under the key A is valid if S < L, R is a
 point on the curve, and 8·(S·B − k·A − R) = 0 (ZIP 215). Because of the factor 8, a batch and a
-single check always agree. Keys must have passed `check_public_key`. All other signatures use
-`chain.keys.verify`.
+single check always agree. Public keys must already have been validated. Signatures other than a
+sender's are verified in `chain.keys`.
 """
 
 from collections.abc import Callable, Sequence

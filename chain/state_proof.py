@@ -69,8 +69,8 @@ def verify_state_proof(proof: StateProof, key: bytes, root: bytes) -> bytes | No
 def _pairs(bucket: bytes, key_digest: bytes, levels: int) -> dict[bytes, bytes]:
     """Parses a state bucket into (key digest, value digest) pairs.
 
-    The pairs must be complete, sorted and in the right bucket, so that a forged state tree cannot
-    hide a key.
+    So that a forged state tree cannot hide a key, the pairs must be complete and sorted, and must
+    belong in the same bucket as `key_digest` in a tree with `levels` levels.
     """
     if len(bucket) % PAIR_BYTES:
         raise InvalidMessage("state_proof.pairs", "bucket", "the last key-value pair is incomplete")

@@ -1,7 +1,7 @@
 """Transactions: one or more ledger actions, signed once by a principal.
 
 The ID is SHA-256 of the signed bytes and excludes the signature, so that a copy with a bad
-signature can never mark someone else's transaction as seen. Actions are opaque bytes that only the
+signature cannot get the genuine one dropped as a duplicate. Actions are opaque bytes that only the
 ledger decodes. Attachments are referenced by hash and size, and are stored separately.
 """
 
@@ -20,7 +20,7 @@ TRANSACTION_BYTES_MAX: Final = 1 << 20
 ACTIONS_MAX: Final = 4_096
 ATTACHMENTS_MAX: Final = 4_096
 INLINE_ATTACHMENT_BYTES_MAX: Final = 256 << 10
-"""The maximum total size of a transaction's inline attachments. Others are uploaded first."""
+"""The size limit for all inline attachments of a transaction. Larger ones are uploaded first."""
 APPROVALS_MAX: Final = 16
 ACTION_BYTES_MAX: Final = 1 << 16
 

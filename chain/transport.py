@@ -58,7 +58,7 @@ def sign_transport_owner(key: SigningKey, genesis_hash: bytes, member: str) -> b
 def is_transport_owner(
     certificate: bytes, signature: bytes, genesis_hash: bytes, member: str
 ) -> bool:
-    """Returns whether the certificate's key made `signature` with `sign_transport_owner`."""
+    """Returns whether `signature` proves that the TLS certificate's key belongs to `member`."""
     message = payload(genesis_hash, Domain.TRANSPORT_OWNER, msgpack.encode((member,)))
     return verify(transport_key(certificate), signature, message)
 

@@ -1,4 +1,4 @@
-"""Field types for `Record` data structures, with their limits and their JSON representation."""
+"""Field types for stored and transmitted data, with their limits and their JSON representation."""
 
 from typing import Annotated, Final, Literal
 

@@ -64,7 +64,7 @@ def require(
 
 
 def proof_file(command: Callable[..., R]) -> Callable[..., R]:
-    """Adds FILE and the options for verifying it offline, such as `--genesis`, to `command`. The
+    """Adds to `command` a FILE argument for a proof, and the options for verifying it offline. The
     command receives the loaded genesis file and checkpoint as `genesis` and `checkpoint`."""
 
     @click.argument("file", type=EXISTING_FILE)
@@ -161,7 +161,9 @@ def check_peer_address(text: str) -> None:
     except InvalidMessage as error:
         raise InvalidArgument(f"invalid --address {text}: {error.cause}") from None
     if split_address(text)[0] in {"0.0.0.0", "::"}:  # noqa: S104 - rejected here
-        raise InvalidArgument(f"peers cannot connect to {text}", fix="pass --address HOST:PORT")
+        raise InvalidArgument(
+            f"peers cannot connect to the wildcard address {text}", fix="pass --address HOST:PORT"
+        )
 
 
 def hex_id(size: int) -> Callable[[str], bytes]:

@@ -68,7 +68,7 @@ class Address:
     tls: ssl.SSLContext | None
     timeout_s: float
     public_url: str | None = None
-    """The node's public URL, if it differs from `base`. Sign-in assertions must name this URL."""
+    """The node's public URL, if not the one used to connect. Sign-in assertions must name it."""
 
     def elsewhere(self, base: str) -> "Address":
         """Returns an `Address` for the API at the URL `base`, with the same timeout. It keeps this
@@ -140,7 +140,8 @@ timeout_option = click.option(
 def connection_options(
     command: Callable[..., R], default_wallet: OwnWallet | None = "service"
 ) -> Callable[..., R]:
-    """Adds the node and wallet options, which the command receives as `ConnectionOptions`."""
+    """Adds the node and wallet options, which `command` receives together as `options`. Without
+    `--as`, it uses the node directory's `default_wallet`. If that is None, `--as` is required."""
 
     @functools.wraps(command)
     def wrapped(**given: Any) -> R:
@@ -186,15 +187,16 @@ def resolve(options: ConnectionOptions) -> Endpoint:
 
 
 def resolve_member(options: ConnectionOptions) -> Endpoint:
-    """Finds the node and unlocks the wallet that `options` select. Unlike `resolve`, it raises an
-    error if they name no wallet or node directory, instead of using a test network's default."""
+    """Finds the node and unlocks the wallet that `options` select. Raises an error if they name no
+    wallet or node directory, rather than falling back to a test network's default."""
     if options.wallet is None and _node_directory(options, find_testnet(options)) is None:
         raise _no_wallet(options.default_wallet)
     return resolve(options)
 
 
 def resolve_optional_wallet(options: ConnectionOptions) -> tuple[Address, Wallet | None]:
-    """Finds the node that `options` select, and unlocks a wallet only if they identify one."""
+    """Returns the node's address and the unlocked wallet that `options` select. The wallet is None
+    if `options` name none and there is no default wallet."""
     directory = _node_directory(options, find_testnet(options))
     if directory is None:
         has_default = options.api is None
@@ -240,9 +242,9 @@ def _unlock(
 
 
 def _unlock_in_directory(path: Path) -> UnlockedWallet | None:
-    """Decrypts the wallet at `path` with a node's passphrase, if it is in that node's keys/ folder.
+    """Decrypts the wallet at `path`, in a node's keys/ folder, with that node's passphrase.
 
-    Returns None if it is elsewhere or has its own passphrase, as an administrator's wallet may.
+    Returns None if the wallet is elsewhere or has its own passphrase, as an administrator's may.
     """
     home = Directory(path.absolute().parent.parent)
     if path.absolute().parent != home.keys_path or not home.config_path.is_file():

@@ -49,7 +49,7 @@ _WHY: Final = {
     "passphrase.too_long": "a file this large is probably not a passphrase file",
     "passphrase.differs": "a typo would make the wallet unusable",
 }
-"""Replacements for an error's default "why" text, by error code."""
+"""Explanations that replace the default "why" line of a printed error, by error code."""
 
 _MEMBERS: Final = "Check the ID; medlock consortium organization list shows the members."
 _LOCATE: Final = "Run medlock supply locate ITEM to see where the item is."

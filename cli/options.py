@@ -54,7 +54,7 @@ def timestamp(text: str) -> int:
 
 
 def end_timestamp(text: str) -> int:
-    """Parses like `timestamp`, except that a date without a time means the end of that day."""
+    """Parses an ISO 8601 date or time to UTC milliseconds. A date means the end of that day."""
     return timestamp(text) + (DAY_MS if len(text) == len("2026-12-31") else 0)
 
 
@@ -115,7 +115,7 @@ def note_option(command: Callable[..., R], prompt: str | None = None) -> Callabl
 
 
 def until_options(command: Callable[..., R]) -> Callable[..., R]:
-    """Adds `--until` and `--days`, and passes the end time, if any, as `until_ms`."""
+    """Adds `--until` and `--days`, two ways to give an expiry. `command` gets it as `until_ms`."""
 
     @click.option("--until", type=end_timestamp, help="The last day (2026-12-31, UTC) or end time.")
     @click.option("--days", type=click.IntRange(1, DAYS_MAX), help="Duration in days.")
@@ -179,7 +179,8 @@ async def decrypt_note(session: Session, patient: bytes, note: bytes | None) -> 
 
 
 async def decrypt_with_wallet(session: Session, owner: bytes, note: bytes | None) -> str | None:
-    """Decrypts a note with the wallet's own keys. Returns None if it is unreadable or erased."""
+    """Decrypts the note with the hash `note`, about the patient or organization `owner`, using only
+    the wallet's keys. Returns None if there is no note, or if it is unreadable or erased."""
 
     async def read(digest: bytes) -> str:
         raw = await session.api.attachment(digest)

@@ -160,7 +160,7 @@ async def reinstate(session: Session, name: str) -> None:
 async def prefixes(session: Session, name: str, gs1_prefixes: tuple[str, ...]) -> None:
     """Propose to replace all GS1 company prefixes of ORG.
 
-    Requires an administrator of any member. Voters should check with GS1 that they belong to ORG.
+    Requires an administrator of any member. Voters should ask GS1 whether ORG owns the prefixes.
     """
     await propose(session, OrganizationPrefixes(name, gs1_prefixes))
 
@@ -256,8 +256,8 @@ async def _check_has_keys(
     session: Session, subject: OrganizationRelease, current: EncryptionKey
 ) -> None:
     """Checks before a handover that the wallet has every encryption key that the departing
-    organization has had, except those that the proposal declares lost. Raises `InvalidArgument` if
-    not."""
+    organization has had, up to its `current` one, except those that the removal proposal `subject`
+    declares lost. Raises `InvalidArgument` if not."""
 
     async def number_of(key: EncryptionKey) -> int:
         state_key = ORGANIZATION_KEY.key(subject.organization, key.hash)

@@ -190,8 +190,9 @@ async def recount(
 async def _readiness_for(
     session: Session, proposal: bytes, given: list[SignedReadiness], nodes: Sequence[str]
 ) -> tuple[SignedReadiness, ...]:
-    """Returns the readiness statements to include in a vote on `proposal`. `given` has those read
-    from files. Running nodes are also asked for theirs if `nodes` is set or `given` is empty."""
+    """Returns the readiness statements to include in a vote on `proposal`. `given` has the
+    statements that the user supplied as files. More are fetched from running nodes if the user
+    listed API URLs in `nodes`, or if `given` is empty."""
     subject = (await session.api.get(endpoints.PROPOSAL, proposal)).entry.subject
     required_keys = (await session.api.get(endpoints.MEMBERS)).readiness_keys(subject)
     if required_keys and (nodes or not given):
@@ -276,7 +277,8 @@ def _shown(subject: Subject) -> dict[str, Any]:
 async def _fetch_statements(
     session: Session, required_keys: Mapping[str, bytes], nodes: Sequence[str]
 ) -> list[SignedReadiness]:
-    """Fetches readiness statements from nodes.
+    """Fetches readiness statements from the API URLs in `nodes`. By default, asks the test network
+    nodes of the members in `required_keys`, or else the session's node.
 
     Nodes that are unreachable or not ready are reported and skipped, because the ledger decides
     whether the remaining statements are enough.

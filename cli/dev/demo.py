@@ -32,7 +32,8 @@ NEEDLE_BYTES: Final = 64
 def run_patient_demo(
     network: Testnet, samples: Path, report: Callable[[StepResult], None]
 ) -> list[StepResult]:
-    """Runs the demo and returns the step results, up to and including the first failure."""
+    """Runs the demo with the FHIR files in the folder `samples`, until a step fails. Passes each
+    step's result to `report`, and returns all of the results."""
     with tempfile.TemporaryDirectory() as folder:
         runner = DemoRunner(network, Path(folder), report)
         with contextlib.suppress(StepFailed):

@@ -99,7 +99,8 @@ class DemoRunner:
         until: Callable[[Any], bool],
         outcome: Callable[[Any], str],
     ) -> Any:
-        """Repeats a command until its output satisfies `until`, for at most `TIMEOUT_S`."""
+        """Repeats a `medlock` command until its JSON output satisfies `until`, and returns that
+        output. `outcome` turns it into the demo step's summary. The step fails on a timeout."""
         deadline_s = time.monotonic() + TIMEOUT_S
         while True:
             result = self.run(*arguments)

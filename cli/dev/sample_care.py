@@ -22,8 +22,8 @@ from testnet.patients import PEOPLE, Person, bundle, history_at, records_of
 async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, bytes]:
     """Commits the sample patients with their records, consents and requests.
 
-    `enrolled` is the task that enrolls the sample staff, which is awaited before they act. Returns
-    two pseudonyms: the web app's demo patient, and a patient who is registered twice.
+    The sample staff in `users` act only after `enrolled`, the task that enrolls them, is done.
+    Returns two pseudonyms: the web app's demo patient, and a patient who is registered twice.
     """
     has_other = any(node.name == OTHER for node in users.network.nodes)
     # Some patients have no keys yet, so that the demo's front desk can connect their phones.
@@ -53,8 +53,8 @@ async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, b
 async def _register(
     users: Users, people: Sequence[Person], *, with_keys: bool = False
 ) -> list[dict[str, Any]]:
-    """Registers sample patients of one hospital by storing their records. Returns each record's ID,
-    patient and resource type."""
+    """Registers sample patients of one hospital by storing their records. If `with_keys` is true,
+    they get demo wallets. Returns each record's ID, patient and resource type."""
     if not people:
         return []
     now, hospital = dt.datetime.now(dt.UTC), people[0].hospital

@@ -28,7 +28,7 @@ STOCK_PRODUCTS: Final = (
     replace(_VIALS, gtin=_EQUIVALENT, name="Ceftriaxone 1 g injection, box of 10", units=10),
 )
 CASES: Final = (names.sscc(999_999_002), names.sscc(999_999_003))
-"""The cases that are on their way to hospital A."""
+"""The SSCCs of the sample cases of medicine that are in transit to hospital A."""
 _SURPLUS: Final = names.lot(_EQUIVALENT, "T88")
 _LOTS: Final = (
     # The hospital, its lot, the days until expiry, and the packs received and used.

@@ -1,4 +1,4 @@
-"""The demo users of a test network, and their connections while the sample data is loaded."""
+"""The sample users of a test network, and the API sessions in which they load the sample data."""
 
 import os
 from contextlib import AsyncExitStack
@@ -40,7 +40,7 @@ _DEVELOPER_URI: Final = "http://localhost:3000/"
 
 @dataclass(frozen=True, slots=True)
 class Users:
-    """Signs sample users in to a test network. Their sessions stay open until `stack` is closed."""
+    """Signs sample users in to a test network. Closing the exit `stack` ends their sessions."""
 
     network: Testnet
     stack: AsyncExitStack
@@ -62,8 +62,8 @@ class Users:
         return wallet
 
     def enroll_staff(self, builder: TransactionBuilder, member: str) -> None:
-        """Adds actions to `builder` that enroll a hospital's sample `STAFF`, and gives their names
-        to its gateway."""
+        """Adds actions to `builder` that enroll the sample staff of the hospital `member`, and
+        gives their names to its gateway."""
         lines = []
         for file, (kind, name) in STAFF[member].items():
             wallet = self.new_wallet(file, kind, member)

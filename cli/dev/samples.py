@@ -77,11 +77,11 @@ PRODUCTS: Final = (
         group="311041",
     ),
 )
-"""The sample products. Their groups are RxNorm clinical drugs."""
+"""The sample products. Each `group` of interchangeable products is an RxNorm drug code."""
 _CASE: Final = names.sscc(999_999_001)
 _LOGGER: Final = names.asset(999_999_001)
 _CELSIUS: Final = (4.6, 5.2, 7.4, 10.9, 12.3, 6.2, 4.8)
-"""The logger's hourly readings on the way to hospital A. The permitted range is 2 to 8 °C."""
+"""The hourly temperatures of a sample shipment to hospital A. The permitted range is 2 to 8 °C."""
 _DISTANT_EXPIRY: Final = dt.date(2039, 12, 31)
 
 
@@ -112,9 +112,9 @@ PACKS: Final = {
     "dispensed": SamplePack("1005", "K17"),
     "warm": SamplePack("2001", "C05", product=_CHILLED),
 }
-"""The packs that hospital A has received, by their condition."""
+"""The sample packs that hospital A has received, by condition, such as "recalled"."""
 _ELSEWHERE: Final = tuple(SamplePack(str(serial), "K17") for serial in range(1101, 1108))
-"""The rest of the recalled lot, which goes to the wholesaler."""
+"""The packs of the recalled sample lot that go to the wholesaler instead of hospital A."""
 
 
 async def load_samples(network: Testnet) -> None:
@@ -178,8 +178,8 @@ async def _enroll(users: Users, member: str) -> None:
 
 
 async def _load_goods(users: Users, enrolled: Awaitable[object]) -> bytes:
-    """Commissions, ships and recalls the sample packs, once the task `enrolled` has finished.
-    Returns the recall's ID."""
+    """Commissions, ships and recalls the sample packs, and returns the recall's ID. First waits for
+    `enrolled`, the task that enrolls the sample `users`."""
     made, sent, arrived, forwarded, received, given = (
         now_ms() - days * DAY_MS for days in (9, 7, 6, 5, 4, 1)
     )
@@ -261,8 +261,8 @@ def _readings(start_ms: int) -> events.Event:
 async def _submit(
     users: Users, wallet: str, actions: Sequence[Action], *made: events.Event
 ) -> None:
-    """Commits `actions`, followed by any EPCIS events passed as further arguments, in one
-    transaction that is signed by the demo wallet named `wallet`."""
+    """Commits `actions` and then the EPCIS events in `*made`, in one transaction. `wallet` names
+    the demo wallet, one of the sample `users`, that signs it."""
     session = await users.session(wallet)
     builder = session.builder()
     for action in actions:

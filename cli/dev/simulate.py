@@ -63,7 +63,7 @@ class _Simulate(click.Command):
 
 def _with_report(arguments: Sequence[str]) -> list[str]:
     """Rewrites `--json FILE` in the command line to `--report FILE`, so that both spellings save a
-    report. Does nothing if FILE is an input: a `.toml` scenario, or any file with `--merge`."""
+    report. Does nothing if FILE is an input, because it ends in `.toml` or `--merge` is given."""
     rewritten = list(arguments)
     if "--merge" in rewritten:
         return rewritten

@@ -241,7 +241,7 @@ def partition(groups: str, path: Path) -> None:
 @testnet_directory
 @json_option
 def heal(path: Path) -> None:
-    """Restore all links that were cut."""
+    """Reconnect the nodes that `medlock testnet partition` separated."""
     asyncio.run(heal_links(load_testnet(path)))
     print_document({"healed": True}, "healed")
 
@@ -309,7 +309,8 @@ def _highest_block(network: Testnet) -> int:
 def _run_in_foreground(
     network: Testnet, started: "dict[str, subprocess.Popen[bytes]]", statuses: list[NodeStatus]
 ) -> None:
-    """Prints the network's details, and runs it until Ctrl-C, SIGTERM or `testnet down`."""
+    """Prints how to use the network, and runs it until Ctrl-C, SIGTERM or `testnet down`. `started`
+    has the node processes by name; any that exit are reported."""
 
     def interrupt(_: int, __: FrameType | None) -> None:
         raise KeyboardInterrupt
@@ -332,7 +333,7 @@ def _run_in_foreground(
 
 
 def _show(network: Testnet, statuses: list[NodeStatus]) -> None:
-    """Prints the web app's address and what to do next."""
+    """Prints the web app's address and what to do next or, with `--json`, the nodes' `statuses`."""
     program = f"{_program_name()} testnet"
     directory = "" if network.path == DEFAULT_DIRECTORY else f" --dir {network.path}"
     if network.directory(HOSPITAL).demo_path.exists():

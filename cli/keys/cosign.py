@@ -40,10 +40,10 @@ from node.operator.errors import InvalidArgument, VerificationFailed
 @passphrase_option
 @json_option
 def cosign(*, link: str, file: Path, yes: bool, passphrase_fd: int | None) -> None:
-    """Create your keys on this machine and co-sign a request with them.
+    """Create your keys on this machine, and co-sign the transaction that registers them.
 
-    LINK is the link from your hospital, or from the patient who is appointing you. FILE is where
-    your new wallet is saved. A proxy can also use a wallet that they already have.
+    LINK comes from your hospital, or from the patient who is appointing you as their proxy. FILE is
+    where your new wallet is saved. A proxy can also use a wallet that they already have.
     """
     app, _, query = link.partition(JOIN_PAGE)
     named = dict(parse_qsl(query))
@@ -68,7 +68,8 @@ async def sign_draft(
     remote: CosigningApi, opened: Cosigning, wallet: Wallet, *, confirm: bool
 ) -> int:
     """Runs the invited device's side of the co-signing session `opened`: sends the wallet's public
-    keys, then checks and signs the transaction that the inviting device drafts with them. Returns
+    keys, then checks and signs the transaction that the inviting device drafts with them. `remote`
+    is the API client for that session. If `confirm` is true, asks the user before signing. Returns
     the time, in UTC milliseconds, at which the keys take effect."""
     own = card(wallet)
     await remote.post("card", own)
@@ -92,8 +93,8 @@ async def sign_draft(
 
 
 def _wallet(opened: Cosigning, file: Path, passphrase_fd: int | None) -> Wallet:
-    """Returns the wallet to co-sign with: a new one, which is saved to `file` before its public
-    keys are shared, or the existing one in `file` if the user is being appointed as a proxy."""
+    """Returns the wallet for the co-signing session `opened`. A new wallet is saved to `file`
+    before its public keys are shared. A future proxy may reuse an existing `file`."""
     is_proxy = opened.purpose == "proxy.appoint"
     if file.exists() and not is_proxy:
         raise InvalidArgument(f"{file} already exists", fix="choose a new file for the new keys")

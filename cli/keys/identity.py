@@ -82,10 +82,11 @@ async def approve(session: Session, change: bytes) -> None:
 @_change_argument
 @member_command
 async def cancel(session: Session, change: bytes) -> None:
-    """Object to a change (patient or guardian), or withdraw it (proposer or privacy officer).
+    """Object to an identity change, or withdraw it.
 
-    To revoke a patient's provisional keys, a privacy officer and a clinician or administrator of
-    the hospital must each run this command.
+    The patient, or a proxy appointed with --guardian, can object. The proposer or a privacy officer
+    can withdraw. To revoke a patient's provisional keys, a privacy officer and a clinician or
+    administrator of the hospital must each run this command.
     """
     made = await session.submit(IdentityCancel(change), change=change)
     changes = session.api.items(endpoints.IDENTITY_CHANGES, owner_of(change))
@@ -103,11 +104,11 @@ async def cancel(session: Session, change: bytes) -> None:
 @_change_argument
 @member_command
 async def complete(session: Session, change: bytes) -> None:
-    """Agree to an identity change as the patient, instead of waiting for it to take effect.
+    """Agree to an identity change as the patient, to skip its waiting period.
 
-    The change applies once it is approved and all patients concerned have agreed. The waiting
-    period for a patient's first keys cannot be skipped. At a hospital without a gateway, staff run
-    this to apply a change after its waiting period.
+    The change applies once it is approved and all patients concerned have agreed. A patient's first
+    keys always have to wait. At a hospital without a gateway, staff run this to apply a change
+    after its waiting period.
     """
     await _decide(session, change, IdentityComplete(change))
 
@@ -116,10 +117,10 @@ async def complete(session: Session, change: bytes) -> None:
 @_change_argument
 @personal_command
 async def overrule(session: Session, change: bytes) -> None:
-    """Overrule an objection, such as one made with a stolen device.
+    """Overrule an objection to an identity change, such as one made with a stolen device.
 
-    Requires a privacy officer from outside the hospital who has checked the patient's identity
-    again. The waiting period restarts.
+    Requires a privacy officer from outside the patient's hospital who has checked the patient's
+    identity again. The waiting period restarts.
     """
     await _decide(session, change, IdentityOverrule(change))
 
@@ -136,8 +137,8 @@ async def propose_keys(
     expected: str | None,
 ) -> None:
     """Proposes a patient's first keys or a key recovery, depending on `action`. The patient's
-    device generates the keys in a co-signing session. `expected` is the fingerprint that they must
-    have, if the user has given it."""
+    device generates the keys in a co-signing session. `expected`, if given, is the fingerprint that
+    the keys must have."""
     change, actor = session.builder().new_case(patient), session.wallet.principal
     made = await submit_cosigned(
         session,
@@ -150,6 +151,6 @@ async def propose_keys(
 
 def print_proposal(made: dict[str, Any], details: str = "") -> None:
     """Prints the command that a privacy officer must run to approve a newly proposed identity
-    change, whose ID is `made["change"]`."""
+    change, after the text `details`. `made` is the JSON output, with the ID under "change"."""
     step = "a privacy officer must now run: medlock identity approve"
     print_document(made, f"{details}{step} {made['change']}")

@@ -39,10 +39,11 @@ async def submit_cosigned(
     action_for: Callable[[GenesisPrincipal, bool], CosignedAction],
     expected: str | None,
 ) -> dict[str, Any]:
-    """Invites another device to co-sign an action, and commits the transaction.
+    """Sends another device an `invitation` to co-sign an action, and commits the transaction.
 
     `action_for(card, enrolled)` builds the action from that device's public keys and whether they
-    are on the ledger. Returns the patient, co-signer, transaction ID and height.
+    are on the ledger. `expected`, if given, is the fingerprint that those keys must have. Returns
+    the patient, co-signer, transaction ID and height.
     """
     try:
         opened = await invite(session.api, invitation)

@@ -37,7 +37,8 @@ OVERLAP_S_MAX: Final = 366 * 86_400
 async def replace_own_keys(
     invocation: Invocation, endpoint: Endpoint, overlap_ms: int
 ) -> dict[str, Any]:
-    """Replaces the signing and encryption keys of the command's wallet, and updates its file."""
+    """Replaces the signing and encryption keys of the command's wallet, and updates its file. The
+    old signing key stays valid for `overlap_ms`."""
     endpoint = await _with_accepted_keys(endpoint)
     async with invocation.session(endpoint) as session:
         wallet = session.wallet
@@ -72,7 +73,8 @@ async def replace_own_keys(
 async def replace_by_card(
     session: Session, card: GenesisPrincipal, overlap_ms: int
 ) -> dict[str, Any]:
-    """Replaces a principal's public keys with those in `card`. Requires an administrator."""
+    """Replaces a principal's public keys with those in `card`. Requires an administrator. The old
+    signing key stays valid for `overlap_ms`."""
     check_not_self(session, card.id)
     kind = (await session.api.principal(card.id)).kind
     if kind != card.kind:
@@ -95,7 +97,8 @@ def check_not_self(session: Session, principal: bytes) -> None:
 
 
 async def replace_gateway_keys(session: Session, overlap_ms: int) -> dict[str, Any]:
-    """Asks the gateway to generate new service keys, and registers them on the ledger."""
+    """Asks the gateway to generate new service keys, and registers them on the ledger. The old
+    signing key stays valid for `overlap_ms`."""
     await required_gateway_service(session)
     card = from_document(
         GenesisPrincipal, await session.api.post_json(f"{GATEWAY_KEYS}/service"), "card"
@@ -110,7 +113,8 @@ async def replace_organization_key(
 ) -> dict[str, Any]:
     """Replaces the organization's encryption key.
 
-    The gateway generates the new key. Without a gateway, it is generated in `service_wallet`.
+    The gateway generates the new key. Without a gateway, it is generated in `service_wallet`. For
+    `overlap_ms`, new category keys may still be sealed to the old key.
     """
     member = session.wallet.organization
     if session.wallet.kind != "administrator":

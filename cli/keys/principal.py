@@ -83,7 +83,7 @@ async def show(session: Session, principal: bytes) -> None:
 async def list_command(session: Session) -> None:
     """List your organization's people, devices and services. Requires an administrator."""
     if session.wallet.organization is None:
-        raise NotAuthorized("patients and proxies do not belong to an organization")
+        raise NotAuthorized("a patient or proxy has no organization whose staff could be listed")
     try:
         known = (await session.api.get_json("/v1/gateway/staff-names"))["names"]
     except ApiError as error:
@@ -174,13 +174,13 @@ async def block(session: Session, principal: bytes) -> None:
     """Immediately revoke the signing keys of a person, device or service.
 
     Requires an administrator. Use `rotate-key --card` to restore their access. A blocked
-    clinician's unreviewed emergencies no longer count against your organization's limit. If the
-    person signs in through an identity provider, first disable their account there.
+    clinician's emergency accesses no longer count toward your organization's limit on unreviewed
+    ones. If the person signs in through an identity provider, first disable their account there.
     """
     check_not_self(session, principal)
     if (await session.api.principal(principal)).kind == "app":
         raise InvalidArgument(
-            "blocking would not stop this app, because an app does not use its keys",
+            "an app cannot be blocked by revoking its keys, because it does not use them",
             fix="remove the app from DIR/apps.toml, which stops it at once",
         )
     discarded_key = SigningKey(os.urandom(32)).public

@@ -33,9 +33,10 @@ recovery = click.Group("recovery")
 @passphrase_option
 @json_option
 def sheet(*, named: str, directory: Path | None, passphrase_fd: int | None) -> None:
-    """Print the code for a recovery sheet, a paper backup of a patient's or proxy's wallet.
+    """Print a secret code from which a patient's or proxy's wallet can be restored.
 
-    Keep the code as secret as the wallet and its passphrase. It works until the keys are replaced.
+    Keep the code on paper, as a recovery sheet, and guard it like the wallet and its passphrase.
+    The code works until the wallet's keys are replaced.
     """
     options = ConnectionOptions(directory=directory, wallet=named, passphrase_fd=passphrase_fd)
     wallet = unlock_wallet(options).wallet

@@ -48,7 +48,7 @@ R = TypeVar("R")
 
 
 def _wallet(command: Callable[..., R]) -> Callable[..., R]:
-    """Lets `command` take its wallet, `named`, either as an argument or with `--as`."""
+    """Lets the user name a wallet as an argument or with `--as`, and passes it on as `named`."""
 
     @click.argument("named", metavar="[WALLET]", required=False)
     @click.option("--as", "named_as", help="The wallet (default: the administrator's in --dir).")
@@ -213,7 +213,7 @@ def forget(
     directory: Path | None,
     passphrase_fd: int | None,
 ) -> None:
-    """Delete a patient's keys from an organization's wallet.
+    """Delete the category keys for a patient's records from an organization's wallet.
 
     After an erasure, run this for every wallet that is kept outside the node. Existing copies of
     the wallet are not changed.
@@ -222,7 +222,8 @@ def forget(
     unlocked = unlock_wallet(options)
     if unlocked.wallet.principal == patient:
         raise InvalidArgument(
-            "the selected wallet is the patient's own", fix="delete the wallet file instead"
+            "cannot delete a patient's keys from their own wallet",
+            fix="delete the wallet file instead",
         )
     update_wallet(
         unlocked.path,

@@ -111,7 +111,7 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
     """Fill an empty directory from the backup FILE.
 
     The restored node fetches the chain from the other members, and abstains until voting is safe.
-    Never start the node that the backup was made from again.
+    Never start the original node again.
     """
     found = backups.read_backup(file, find_passphrase(file, passphrase_file))
     directory = Directory(path)

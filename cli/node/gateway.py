@@ -30,9 +30,9 @@ gateway = click.Group("gateway")
 def reindex(options: ConnectionOptions) -> None:
     """Rebuild the gateway's indexes from the chain.
 
-    Covers records that the organization wrote, records owned by organizations, and EPCIS events.
-    Patient records written by others keep their index entries, because decrypting them again would
-    count as an access.
+    This reindexes records that the organization wrote, records owned by organizations, and EPCIS
+    events. Patient records written by others keep their index entries, because decrypting them
+    again would count as an access.
     """
     print_document(resolve(options).call(lambda api: api.post_json("/v1/gateway/reindex")))
 
@@ -72,7 +72,7 @@ def rotate_key(path: Path, *, ids: bool) -> None:
     """Replace the key that encrypts the gateway's database.
 
     First make a backup, stop the node and delete the database. Afterward, restore the backup with
-    `backup restore --gateway-only`. The gateway rebuilds the rest from the chain when it starts.
+    `backup restore --gateway-only`. At startup, the gateway rebuilds its other data from the chain.
     """
     directory = Directory(path)
     config, folder = directory.load_config({}, os.environ).config, path / GATEWAY_FOLDER

@@ -83,9 +83,9 @@ def create(
 def show(file: Path | None, directory: Path | None) -> None:
     """Show a network's fingerprint, founders and initial parameters.
 
-    With --dir, also checks that the file contains your card unchanged. Votes do not change the
-    file, so see `medlock consortium organization list` and `medlock consortium parameters show` for
-    the current state.
+    With --dir, also checks that the genesis file has your member card unchanged. Votes do not
+    change the file, so see `medlock consortium organization list` and `medlock consortium
+    parameters show` for the current state.
     """
     found = read_genesis(genesis_file(file, directory, "FILE"))
     if file is None and directory is not None:
@@ -169,7 +169,7 @@ def _parameter(text: str) -> tuple[str, int]:
     if int(number) == TESTNET_PARAMETERS.get(name):
         raise InvalidArgument(
             f"--parameter {text} is only for test networks",
-            why="it lets a service create a patient's first keys without a privacy officer",
+            why="this value lets a service create a patient's first keys without a privacy officer",
             fix="choose a longer period, or run medlock testnet up",
         )
     return name, int(number)

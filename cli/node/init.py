@@ -140,7 +140,7 @@ def init(  # noqa: PLR0913 - one parameter per option
     restore: bool,
     previous_dir: Path | None,
 ) -> None:
-    """The new node directory also gets a configuration file and an empty vote record.
+    """Besides keys and a member card, `medlock init` writes node.toml and an empty vote record.
 
     \b
     To found a consortium:       --org ORG --role ROLE
@@ -220,6 +220,7 @@ class _Setup:
         self, organization: Organization, passphrase_file: Path | None, previous_dir: Path | None
     ) -> str:
         """Saves a suspended member's new wallets, restore card and keys in the node directory.
+        `previous_dir` is its old node directory, whose keys are needed to read earlier records.
         Returns the text that tells the operator what to do next."""
         assert self.genesis is not None, "a restore has no genesis file"
         previous = None
@@ -239,7 +240,8 @@ class _Setup:
 
     def create_node(self, passphrase_file: Path | None, *, admitted: bool) -> str:
         """Creates the keys and configuration of an existing member's new node, without changing the
-        member's wallets. Returns the text that tells the operator what to do next."""
+        member's wallets. `admitted` says that the member joined after genesis. Returns the text
+        that tells the operator what to do next."""
         directory = self.directory
         if directory.is_member_without_node(self.org):
             config = directory.load_config({}, {}).config
@@ -295,7 +297,8 @@ class _Setup:
         return None if file is None else find_passphrase(self.directory.keys_path, file)
 
     def _complete(self, passphrase_file: Path | None) -> None:
-        """Writes node.toml and, if applicable, the genesis file, address and vote record."""
+        """Writes node.toml, which names the keys' `passphrase_file`, and the genesis file if there
+        is one. For a member with a node, also saves its peer address and an empty vote record."""
         directory, settings = self.directory, dict(self.settings)
         if passphrase_file is not None:
             settings["keys.passphrase_file"] = str(passphrase_file.resolve())

@@ -16,7 +16,7 @@ from node.operator.inspection import STEPS, inspect_directory
 @click.option("--deep", is_flag=True, help="Also read and hash every attachment.")
 @json_option
 def inspect(path: Path, *, deep: bool) -> int:
-    """Exits with code 7 if the node's chain, vote record or attachments are damaged."""
+    """Checks the node's chain, vote record and attachments. Exits with code 7 if any is damaged."""
     directory = Directory(path)
     if (running := directory.running()) is not None:
         raise DirectoryInUse(f"data directory is in use by process {running.pid}")

@@ -76,7 +76,7 @@ def _location(_context: click.Context, _argument: click.Parameter, value: str) -
 @click.argument("location", callback=_location)
 @administrator_command
 async def declare_storage(session: Session, location: bytes | None) -> None:
-    """Declare that no object store other than LOCATION has this node's documents.
+    """Declare that no object store other than LOCATION has this node's attachments.
 
     LOCATION is the value of storage.objects, or "local" if it is not set. First delete the node's
     objects from every other store, because the node relies on this declaration to attest to
@@ -93,8 +93,9 @@ def find_peers(options: ConnectionOptions) -> None:
     """Give the stopped node in --dir the member list and a checkpoint from the node at --api.
 
     A node that is new or far behind knows only the peers and validators in its genesis file or last
-    block. It connects to the saved members until it reaches the checkpoint, and rejects blocks that
-    contradict it. Use a node that you trust, or compare the block hash with other members.
+    block. After this command, it connects to the listed members until it reaches the checkpoint,
+    and rejects blocks that contradict the checkpoint. Use a node that you trust, or compare the
+    checkpoint's block hash with other members.
     """
     if options.directory is None or options.api is None:
         fix = "pass --dir DIR, and --api with the URL of another member's node"
@@ -243,7 +244,7 @@ def announce(
     passphrase_fd: int | None,
     timeout_s: float,
 ) -> None:
-    """Publish the node's newest consensus key, certificate and addresses on the chain.
+    """Publish the node's newest consensus key, TLS certificate and addresses on the chain.
 
     A validator signs with that key from the next block, so its node must already be running with
     it. A node that is not a validator joins the network as an observer.
@@ -326,7 +327,7 @@ class _Announcer:
     async def _readiness(
         self, session: Session, keys: NodeKeys, *, rotates: bool
     ) -> SignedReadiness:
-        """Returns the readiness statement for the node's newest consensus key.
+        """Returns the readiness statement for the newest consensus key in the node's `keys`.
 
         If the node is a validator that `rotates` its key, the running node supplies the statement,
         which proves that it has loaded the key and caught up. Otherwise the node may not be

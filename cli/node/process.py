@@ -43,7 +43,7 @@ RELOAD_S: Final = 10.0
 )
 @json_option
 def run(path: Path, **flags: str | None) -> None:
-    """SIGTERM or Ctrl-C stops the node. SIGHUP reloads its configuration."""
+    """The node runs until it gets SIGTERM or you press Ctrl-C. SIGHUP reloads its configuration."""
     signals.ignore_reload()
     directory = Directory(path)
 
@@ -118,7 +118,7 @@ def reload(path: Path) -> None:
 
 
 def _loop_factory() -> type[asyncio.AbstractEventLoop] | None:
-    """Returns uvloop's event loop class if it is installed."""
+    """Returns uvloop's event loop class, or None if uvloop is not installed."""
     try:
         import uvloop  # noqa: PLC0415 - optional
     except ImportError:

@@ -30,8 +30,8 @@ from node.operator.errors import DownloadInterrupted, InvalidArgument, Verificat
 from storage.unfinished import PARTS
 
 PROGRESS_BYTES: Final = 1 << 16
-"""A download fails unless this many bytes arrive within each timeout. Otherwise, a node could
-stall it forever by sending a byte at a time."""
+"""A chain download fails if receiving this many bytes ever takes longer than `--timeout`.
+Otherwise, a node could drag out the download forever by sending a byte at a time."""
 
 chain = click.Group("chain")
 

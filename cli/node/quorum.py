@@ -46,8 +46,8 @@ def sign(options: ConnectionOptions, file: Path, gone: tuple[str, ...], *, yes: 
     """Sign the recovery statement in FILE as a survivor, and stop the node in --dir.
 
     The first survivor creates FILE by passing --gone for each lost validator. The node must be
-    running, so that it can report which validators it still reaches. Keep it stopped afterward,
-    until the statement is installed.
+    running when you start, to report which validators it still reaches. Afterward, keep the node
+    stopped until the statement is installed.
     """
     directory = _directory(options)
     if bool(gone) == file.exists():
@@ -111,8 +111,8 @@ def _directory(options: ConnectionOptions) -> Directory:
 
 def _seen_by_node(options: ConnectionOptions, directory: Directory) -> dict[str, Any] | None:
     """Returns the consensus status that the node in `directory` reports, including which validators
-    it reaches. Returns None if the node is stopped, or is too far behind to recognize its
-    administrator's wallet."""
+    it reaches. Returns None if the node is stopped, or if sign-in fails because the node is too far
+    behind to know the administrator's keys."""
     if directory.running() is None:
         return None
     try:
@@ -154,8 +154,8 @@ def _opened(directory: Directory, genesis: Genesis) -> Iterator[Survivor]:
 def _confirm(
     statement: MemberList, genesis: Genesis, question: str, *, confirmed: bool
 ) -> dict[str, Any]:
-    """Describes the newest recovery in the checkpoint of `statement`, and asks the operator to
-    confirm unless `confirmed` is true. Returns the statement's details for the JSON output."""
+    """Prints a summary of the recovery `statement`, and asks the operator `question` unless
+    `confirmed` is true. Returns the statement's details for the JSON output."""
     checkpoint, adopted = statement.checkpoint, adopted_by(statement)
     header, survivors = checkpoint.recoveries[-1].header, checkpoint.recoveries[-1].survivors
     steps = [each for each in checkpoint.lineage if each.header.height < header.height]

@@ -55,8 +55,8 @@ class _Network(msgspec.Struct):
 @connection_options
 @json_option
 def status(*, options: ConnectionOptions, wait: bool) -> int:
-    """Without a wallet that the node knows, `medlock status` shows only whether the node is ready
-    and, if not, the reasons. In that short form, it exits with code 1 if the node is not ready."""
+    """The full status requires a wallet that the node knows. Without one, the command shows only
+    whether the node is ready. If it is not, the command says why and exits with code 1."""
     address, wallet = resolve_optional_wallet(options)
     if wait:
         asyncio.run(_await_ready(address))
@@ -231,7 +231,8 @@ def _tables(document: dict[str, Any]) -> list[str]:
 
 
 def _keys(keys: dict[str, Any]) -> str:
-    """Describes the gateway's keys and the progress of an organization key rotation."""
+    """Summarizes `keys`, the gateway's key status: whether its service key or organization key
+    needs repair, or else how far the last organization key rotation has progressed."""
     if not keys["has_service_key"]:
         return "the ledger rejects the service key: run `medlock principal rotate-key --gateway`"
     if not keys["has_organization_key"]:

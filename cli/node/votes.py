@@ -95,7 +95,8 @@ def _tip_height(directory: Directory) -> int | None:
 
 
 def _confirm(override: VoteOverride, *, confirmed: bool) -> None:
-    """Explains the risk of voting without a vote record, and asks the operator to confirm."""
+    """Explains the risk of `override`, which lets a node vote without its vote record, and asks the
+    operator to confirm unless `confirmed` is true."""
     upto = (
         "any height, because its blocks are also lost"
         if override.risky_to is None

@@ -23,8 +23,8 @@ from web.files import static_site
 def web_app(
     output: Path, nodes: tuple[str, ...], genesis: Path | None, directory: Path | None
 ) -> None:
-    """Writes the web app's files to the new folder OUTPUT. This copy of the app can contact only
-    the nodes given with --node. The first of them is its default."""
+    """Writes the web app's files to the new folder OUTPUT. The exported app can contact only the
+    nodes given with --node, and uses the first one by default."""
     network = read_genesis(genesis_file(genesis, directory, "--genesis FILE"))
     if output.exists():
         raise AlreadyExists(f"{output} already exists", fix="choose a new folder")

@@ -133,8 +133,8 @@ async def decide(  # noqa: PLR0913 - one parameter per option
 ) -> None:
     """Permit or deny an access request.
 
-    --permit grants a consent in the same transaction. Its purposes, categories and end default to
-    those of the request.
+    --permit grants a consent in the same transaction. The consent's purposes, categories and expiry
+    default to those of the request.
     """
     entry = (await session.find(endpoints.REQUESTS, request, "request")).entry
     patient, builder, granted = owner_of(request), session.builder(), None
@@ -196,7 +196,7 @@ async def log(
 @access.command()
 @personal_command
 async def disputes(session: Session) -> None:
-    """List the disputes that your organization must resolve, as an auditor."""
+    """List the disputed reads that your organization must resolve. Requires an auditor."""
     if session.wallet.organization is None:
         raise InvalidArgument("only an organization's auditors can list disputes")
     found = session.api.items(endpoints.OPEN_DISPUTES, session.wallet.organization)
@@ -224,7 +224,7 @@ async def dispute(session: Session, access: bytes, note: str | None) -> None:
 @note_option
 @personal_command
 async def resolve(session: Session, access: bytes, outcome: Outcome, note: str | None) -> None:
-    """Resolve a dispute, as an auditor of the patient's hospital or of a regulator."""
+    """Resolve a disputed read, as an auditor of the patient's hospital or of a regulator."""
     builder = session.builder()
     builder.add(AccessResolve(access, outcome, await session.note(builder, note, owner_of(access))))
     made = await session.submit(builder, access=access, outcome=outcome)

@@ -40,12 +40,13 @@ from node.operator.errors import CommitTimeout, Exit, OperatorError, WrongGatewa
 EPOCH_CODES: Final = "category.epoch_"
 """The prefix of the rejection codes that mean that a transaction used an outdated category key."""
 VALIDITY_MS: Final = 30 * 60 * 1_000
-"""How long a new transaction is valid: half the default maximum, to tolerate clock skew."""
+"""How long a new transaction is valid: half of what the ledger allows by default, in case the local
+clock is ahead."""
 VALIDITY_MS_MAX: Final = 2 * VALIDITY_MS
-"""The longest that a transaction may be valid under the default parameters. A saved transaction
-with more time left was dated by a wrong clock, so it is signed again with an earlier expiry."""
+"""The longest that a transaction may be valid under the default parameters. If one in an intent
+file expires even later, the clock was wrong, so it is signed again with an earlier expiry."""
 RENEWAL_MS: Final = 60 * 1_000
-"""A saved transaction that expires sooner than this is signed again with a later expiry."""
+"""An intent's transaction that expires within this time is signed again with a later expiry."""
 DISCARDED_STATUSES: Final = frozenset(
     {
         HTTPStatus.BAD_REQUEST,
@@ -87,10 +88,10 @@ class Destination:
 
 @contextmanager
 def idempotency_key(unlocked: UnlockedWallet, raw: bytes, patient: bytes | None) -> Iterator[str]:
-    """Yields a random idempotency key, which ensures that the file `raw` is stored only once.
+    """Yields a random idempotency key, so that the file `raw` is stored only once for `patient`.
 
-    The key is saved next to the wallet until the outcome is known, so a command that is repeated
-    after a timeout or a crash gets the same key.
+    The key is saved next to the `unlocked` wallet's file until the outcome is known, so a command
+    that is repeated after a timeout or a crash gets the same key.
     """
     name = hmac.digest(unlocked.wallet.signing_seed, (patient or bytes(16)) + raw, "sha256")
     path = unlocked.path.with_name(f".{unlocked.path.name}.put-{name.hex()[:32]}")
@@ -187,9 +188,9 @@ def _address(resource: dict[str, Value], destination: Destination) -> None:
 
 @dataclass(frozen=True, slots=True)
 class _Outcomes:
-    """What became of the copies of a transaction, which is signed again each time that it expires.
-    `taken` is the copy that succeeded, if any. `undecided` has the IDs of the copies that are
-    neither committed nor expired."""
+    """The status of a transaction's copies. Whenever it expires, a copy with a later expiry is
+    signed. `taken` is the copy that succeeded, if any. `undecided` has the IDs of the copies that
+    are neither committed nor expired."""
 
     taken: Submitted | None
     undecided: tuple[bytes, ...]
@@ -197,8 +198,8 @@ class _Outcomes:
 
 @dataclass(frozen=True, slots=True)
 class BundleSubmitter:
-    """Commits one wallet's EPCIS capture transactions, which are first saved to intent files, and
-    finishes those that an interrupted command left behind."""
+    """Commits a wallet's transactions of EPCIS events, saving each to an intent file first. Also
+    commits the transactions that interrupted commands left in such files."""
 
     endpoint: Endpoint
     api: Client
@@ -212,8 +213,9 @@ class BundleSubmitter:
         return BundleSubmitter(endpoint, api, endpoint.unlocked.path, network)
 
     async def finish_earlier(self, digest: bytes) -> dict[str, Any] | None:
-        """Commits the transactions that interrupted commands left in the wallet's intent files. If
-        one of those commands submitted the file whose hash is `digest`, returns its JSON output."""
+        """Commits the transactions that interrupted commands left in the wallet's intent files.
+        Returns the JSON output of the command that submitted the input with the hash `digest`, or
+        None if there was no such command."""
         done: dict[str, Any] | None = None
         for file in IntentFile.all_of(self.path, self.endpoint.unlocked.passphrase):
             intent = file.load()
@@ -236,7 +238,7 @@ class BundleSubmitter:
         """Commits the transaction in `intent`, updates the wallet and returns the command's output.
 
         `sent_before` says whether an earlier command may have sent the transaction. After an error,
-        the intent's `file` is kept only if the transaction may still be committed.
+        `file`, where the intent is saved, is kept only if the transaction may still be committed.
         """
         taken = (await self._outcomes(intent)).taken if sent_before else None
         if taken is None:
@@ -259,8 +261,9 @@ class BundleSubmitter:
         return intent if is_valid(intent) else file.renew(os.urandom, is_valid, renewed)
 
     async def _submit(self, file: IntentFile, intent: Intent, *, sent_before: bool) -> Submitted:
-        """Sends the transaction saved in `intent`, which has one signed copy for each expiry time
-        that was tried. Only the newest is sent. Returns the result of whichever copy succeeded."""
+        """Sends the newest signed copy of the transaction in `intent`, which is saved in `file`.
+        There is one copy for each expiry time that was tried, and `sent_before` says whether an
+        earlier command may have sent any. Returns the result of whichever copy succeeded."""
         newest = intent.transactions[0].id
         try:
             submitted = await self.api.submit(intent.attempts[-1], intent.attachments)
@@ -292,8 +295,9 @@ class BundleSubmitter:
     async def _after_timeout(
         self, intent: Intent, newest: bytes, *, sent_before: bool
     ) -> Submitted:
-        """Handles a timeout of the `newest` signed copy of a transaction. Returns the result of an
-        earlier copy if one was committed, and otherwise raises `CommitTimeout`.
+        """Handles a timeout of `newest`, the ID of the last signed copy of `intent`'s transaction.
+        If an earlier command sent a copy (`sent_before`) that was committed, returns its result.
+        Otherwise, raises `CommitTimeout`.
 
         Once one copy is committed, the others time out, because the same attachments cannot be
         committed twice.
@@ -304,8 +308,8 @@ class BundleSubmitter:
         return taken
 
     async def _outcomes(self, intent: Intent) -> _Outcomes:
-        """Fetches the status of each signed copy of `intent`'s transaction. The block time is read
-        first, so a copy that is found both expired and uncommitted can never be committed."""
+        """Fetches the status of each signed copy of `intent`'s transaction (one per expiry time).
+        The block time is read first, so a copy found expired and uncommitted stays that way."""
         chain_ms = await self.api.time_ms()
         undecided = []
         for signed in intent.transactions:

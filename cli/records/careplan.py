@@ -1,7 +1,7 @@
 """`medlock careplan`: clinicians propose care plans, and patients respond to them.
 
-A plan is an ordinary record that the gateway writes. A second transaction references it by a keyed
-hash, so only those who can decrypt the record can tell which record contains the plan.
+A plan is an ordinary record that the gateway writes. The plan's proposal on the ledger refers to
+that record by a keyed hash, so only those who can decrypt the record can link the two.
 """
 
 import json
@@ -43,7 +43,7 @@ from node.operator.errors import RecordDenied
 CANDIDATES_MAX: Final = 1_024
 """The maximum number of records to check when looking for a care plan's content."""
 LOGGED_CANDIDATES_MAX: Final = 4
-"""The maximum number of records to check for a care plan if each check is logged as a read."""
+"""The most records that a clinician opens to find a care plan, since each is a logged read."""
 _ANSWERS: Final[dict[Answer, str]] = {
     "accept": "accepted",
     "decline": "declined",
@@ -58,7 +58,7 @@ _CATEGORY = click.option(
 
 
 def _read_plan(_context: click.Context, _argument: click.Parameter, file: Path) -> bytes:
-    """Returns the canonical bytes of the single CarePlan in a file."""
+    """Returns the only CarePlan in `file` as canonical JSON. This is a click callback."""
     resources = [each for _, each in read_entries(read_bounded(file, DOCUMENT_BYTES_MAX))]
     if [each["resourceType"] for each in resources] != ["CarePlan"]:
         raise InvalidMessage("careplan.no_plan", "resourceType", "expected one CarePlan resource")
@@ -158,7 +158,7 @@ async def respond(
 @patient_option
 @member_command
 async def list_command(session: Session, patient: bytes | None) -> None:
-    """List a patient's care plans and their responses."""
+    """List a patient's care plans and the patient's response to each."""
     plans = session.api.items(endpoints.CARE_PLANS, session.patient(patient))
     found = [entry_document(each) async for each in plans]
     columns = {"organization": "organization", "version": "version", "proposed": "proposed_ms"}
@@ -180,8 +180,8 @@ async def _put(
 async def _content(
     session: Session, patient: bytes, plan: CarePlanEntry
 ) -> tuple[bytes, bytes] | tuple[None, None]:
-    """Finds the record that the ledger entry `plan` refers to, and returns its ID and decrypted
-    content. Both are None if it is not found, or if the session's wallet may not read it."""
+    """Returns the ID and decrypted content of the record that holds the care plan `plan`. Both are
+    None if the record is not found, or if the session's wallet may not read it."""
     authored = [
         each
         async for each in session.api.items(endpoints.RECORDS, patient)
@@ -216,8 +216,8 @@ async def _content(
 async def _matches_reference(
     session: Session, reader: RecordReader, listed: ListedRecord, reference: bytes
 ) -> bool:
-    """Returns whether the record `listed` contains a given care plan. The ledger identifies the
-    plan's record only by the hash `reference`, which only the record's key can reproduce."""
+    """Returns whether `listed` is the record that a care plan's ledger entry refers to by the keyed
+    hash `reference`. Computing that hash requires the record's key."""
     content = listed.entry.content
     assert content is not None, "a retracted version has no content to open"
     try:

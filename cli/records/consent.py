@@ -77,9 +77,9 @@ async def grant(  # noqa: PLR0913 - one parameter per option
     """Permit or deny access to an organization (by name) or a clinician (by ID).
 
     The consent covers all purposes and categories unless you limit it, but a permission covers
-    research only with --purpose HRESCH, and restricted records only with --category restricted. It
-    must be signed by the patient, or by a proxy whose appointment covers it. A denial revokes the
-    grantee's earlier permissions that it covers.
+    research only with --purpose HRESCH, and restricted records only with --category restricted.
+    Requires the patient, or a proxy whose appointment allows this consent. A denial also revokes
+    the grantee's earlier permissions within its scope.
     """
     owner, builder = session.patient(patient), session.builder()
     covered = await session.categories(owner, categories)
@@ -226,8 +226,8 @@ async def add_grant(
     *,
     standing: bool,
 ) -> bytes:
-    """Adds a consent to the transaction in `builder` and returns its ID. If `standing` is true,
-    also gives the grantee the current keys of the categories that the consent covers."""
+    """Adds a consent with the terms in `provision` to the transaction in `builder`, and returns its
+    ID. If `standing` is true, also gives the grantee the current keys of the covered categories."""
     if not standing:
         return builder.grant_consent(patient, grantee, provision)
     if provision.effect == "deny":
@@ -250,8 +250,8 @@ async def _organization(session: Session, grantee: bytes) -> Recipient:
 async def _standing_keys(
     session: Session, patient: bytes, provision: Provision, reader: bytes
 ) -> tuple[CategoryKey, ...]:
-    """Returns the patient's current category keys that the consent terms in `provision` cover,
-    except those that the organization `reader` already has."""
+    """Returns the current keys of the patient's categories that a consent's terms (`provision`)
+    cover. Omits the keys that `reader`, the grantee organization, already has."""
     given = {
         (each.category, each.author, each.epoch)
         async for each in session.api.items(endpoints.KEY_GRANTS, patient)
@@ -283,8 +283,8 @@ def _grantee(consent_id: bytes, names: dict[bytes, str]) -> str:
 
 
 def _named_parts(considered: Considered) -> list[str]:
-    """Lists which of the clinician, category, purpose and data period the consent `considered`
-    specifies, for the output of `consent explain`."""
+    """Lists what a consent (`considered`) is limited to, for the output of `consent explain`: any
+    of a clinician, a category, a purpose and a data period."""
     specific = considered.specificity
     parts = {
         "the clinician": specific.clinician,

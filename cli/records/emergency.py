@@ -92,8 +92,8 @@ async def review(session: Session, emergency: bytes, outcome: Outcome, note: str
 async def list_command(session: Session, *, patient: bytes | None, opened: bool) -> None:
     """List emergency accesses to a patient's records, with reasons and reviews.
 
-    For an auditor who omits --patient, lists those that their organization must review, most urgent
-    first.
+    For an auditor who omits --patient, lists those that their organization must review, earliest
+    deadline first.
     """
     at_ms, organization = await ledger_ms(session.api), session.wallet.organization
     if patient is None and session.wallet.kind == "auditor" and organization is not None:

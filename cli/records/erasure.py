@@ -18,7 +18,7 @@ from ledger.ids import owner_of
 from ledger.schema.care import ErasureApprove
 
 UNFINISHED: Final = ("examining", "burying")
-"""The statuses of a partly completed erasure. Each approval erases only a batch of records."""
+"""The statuses of a partly completed erasure. One transaction erases only some of the records."""
 
 erasure = click.Group("erasure")
 
@@ -105,14 +105,15 @@ def _attested(document: dict[str, Any]) -> str:
 
 
 def _forget_command(document: dict[str, Any], wallet: str | Path) -> str:
-    """Returns the command that deletes from `wallet` the keys for the erasure `document`."""
+    """Returns the command line that deletes the keys of erased records from `wallet`. `document`
+    describes the erasure in JSON."""
     category = f" --category {document['category']}" if document["category"] else ""
     return f"medlock wallet forget {document['patient']}{category} --as {wallet}"
 
 
 def _keys_left(wallet: Wallet, each: ListedErasure) -> int:
-    """Counts the category keys that `wallet` should delete after the erasure `each`. Returns 0 if
-    the erasure is unfinished or covers a single record, or if the wallet is the patient's own."""
+    """Counts the category keys in `wallet` that an erasure (`each`) covers. Returns 0 if the
+    erasure is unfinished or covers a single record, or if the wallet is the patient's own."""
     patient, entry = owner_of(each.id), each.entry
     if entry.status != "erased" or entry.record is not None or wallet.principal == patient:
         return 0

@@ -77,8 +77,8 @@ def _journal(session: Session, secret: bytes, path: Path) -> Iterator[BinaryIO]:
     """Yields the progress file of an import, which lists the transactions that are committed so
     far. The file is kept next to the wallet until the import ends.
 
-    It starts with a hash of the sizes and modification times of the input files at `path`, and is
-    emptied if they change.
+    It starts with an HMAC, keyed with `secret`, of the sizes and modification times of the input
+    files at `path`. If those files change, the progress file is emptied.
     """
     files = [
         (it, it.stat().st_size, it.stat().st_mtime_ns) for it in data_files(path) if it.exists()

@@ -40,9 +40,9 @@ async def activate(session: Session, patient: bytes, expected: str | None) -> No
 async def duplicates(session: Session, patient: bytes | None) -> None:
     """List your hospital's patients who may be the same person.
 
-    They share a record number, or a family name, birth date and sex. Corrections that changed
-    several details of a patient are listed too. Check that each corrected record still describes
-    the same person.
+    Such patients share a patient number, or a family name, birth date and sex. Also lists patients
+    whose record had several personal details changed at once. Check that each of these records
+    still describes the same person.
     """
     query = {} if patient is None else {"patient": patient.hex()}
     found = await session.api.get_json(f"{_ROUTES}/duplicates", query)
@@ -86,9 +86,9 @@ async def merge(session: Session, patient: bytes, into: bytes) -> None:
 async def join(session: Session, patient: bytes, into: bytes) -> None:
     """Propose to join your hospital's patient to their record at another hospital.
 
-    The patient must have no keys at your hospital, and must permit you to read their records at the
-    other. Your hospital's records and patient number then move to the pseudonym that they have
-    there.
+    The patient must have no keys at your hospital, and must permit you to read their records from
+    the other hospital. Your hospital's records and patient number then move to the patient's
+    pseudonym at the other hospital.
     """
     pair = {"patient": patient.hex(), "into": into.hex()}
     print_proposal(await session.api.post_json(f"{_ROUTES}/join", pair))

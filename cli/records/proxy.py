@@ -71,7 +71,7 @@ async def appoint(
 @patient_option
 @personal_command
 async def revoke(session: Session, proxy: bytes, patient: bytes | None) -> None:
-    """Revoke an appointment, as the patient or the proxy."""
+    """Revoke a proxy's appointment, as the patient or the proxy."""
     made = await session.submit(ProxyRevoke(session.patient(patient), proxy), proxy=proxy)
     print_document(made, f"proxy revoked at height {made['height']}")
 

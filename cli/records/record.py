@@ -56,8 +56,9 @@ async def put(
     """Store a FHIR bundle or resource in one transaction.
 
     Staff and services write through their organization's gateway, which decides whose record each
-    resource is. Patients encrypt their own reports. A restricting security label overrides
-    --category. After a timeout, run the same command again: nothing is stored twice.
+    resource is. With a patient's wallet, the command encrypts the resources itself. A restricting
+    security label overrides --category. After a timeout, run the same command again: nothing is
+    stored twice.
     """
     raw = read_bounded(file, DOCUMENT_BYTES_MAX)
     with idempotency_key(session.endpoint.unlocked, raw, patient) as key:

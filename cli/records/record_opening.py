@@ -49,7 +49,8 @@ class Claim:
 async def open_record(session: Session, record: bytes, version: int | None, claim: Claim) -> bytes:
     """Returns the content of `record` at `version`, or at its current version if that is None.
 
-    Raises `RecordDenied`, `WrongGateway`, `KeyGrantTimeout`, or the errors of `RecordReader.open`.
+    `claim` says who is reading, for what purpose, and how long to wait for a key grant. Raises
+    `RecordDenied`, `WrongGateway`, `KeyGrantTimeout`, or the errors of `RecordReader.open`.
     """
     if session.wallet.kind == "clinician":
         return await _read_by_gateway(session, record, version, claim)
@@ -90,7 +91,8 @@ async def _read_by_gateway(
 
 
 async def _is_logged(session: Session, listed: ListedRecord) -> bool:
-    """Returns whether to log reading `listed`. Reads of a patient's records by others are logged.
+    """Returns whether reading a record (`listed`) must be logged: true if it has content and
+    belongs to a patient other than the reader.
 
     Even the author's reads are logged, because the patient may have denied the author access.
     """
@@ -132,7 +134,7 @@ async def _log(session: Session, record: bytes, claim: Claim, found: ExplainedDe
 
 
 async def _await_key(reader: RecordReader, listed: ListedRecord, wait_s: float) -> None:
-    """Waits until the author of the record `listed` has granted its key to `reader`."""
+    """Waits until `reader` has been granted the category key for a record (`listed`)."""
     content = listed.entry.content
     assert content is not None, "a retracted version has no content to open"
     name = category_name(listed.id, listed.entry, content)

@@ -168,7 +168,7 @@ def _text(done: dict[str, Any]) -> str:
 async def capture_file(
     endpoint: Endpoint, raw: bytes, capture_options: CaptureOptions
 ) -> dict[str, Any]:
-    """Captures the document `raw`, waits for the commit, and returns the command's output.
+    """Captures the EPCIS document `raw`, waits for the commit, and returns the command's output.
 
     Events that are already on the chain are skipped and reported with `captured` set to false.
     """
@@ -224,8 +224,8 @@ async def _commit(submitter: BundleSubmitter, events: Sequence[PlannedEvent]) ->
 
 
 async def _record(submitter: BundleSubmitter, events: Sequence[PlannedEvent], code: str) -> bool:
-    """Captures substitutes (see `planning.recordings`) for the `events` that the ledger rejected
-    with `code` but that must not be lost, such as dispensings. Returns whether there were any."""
+    """Records those `events` that must not be lost, such as dispensings, after the ledger rejected
+    them with `code`. They no longer change custody. Returns whether any event was recorded."""
     recorded = False
     context = await load_context(submitter.api, [each.parsed() for each in events])
     for event in events:
@@ -323,8 +323,8 @@ async def _capture(
     digest: bytes,
     done: dict[str, Any] | None,
 ) -> dict[str, Any]:
-    """Captures the events that are not on the chain yet. `done` is the result of an earlier,
-    interrupted capture of the same file that has just been completed."""
+    """Captures the events that are not on the chain yet. `digest` is a hash that identifies this
+    capture. If an interrupted run of it has just been completed, `done` is that run's output."""
     keys = await _keys_for(submitter, events)
     existing = await _find_captured(submitter, keys, events)
     new = set() if done is None else {each["key"] for each in done["events"]}
@@ -347,7 +347,8 @@ async def _is_captured(submitter: BundleSubmitter, event: PlannedEvent) -> bool:
 async def _find_captured(
     submitter: BundleSubmitter, keys: "EventKeys", events: Sequence[PlannedEvent]
 ) -> dict[PlannedEvent, str]:
-    """Returns the ledger keys of the events that are already on the chain.
+    """Maps each of the `events` that is already on the chain to its ledger key. `keys` supplies the
+    category keys to find and decrypt them.
 
     Raises `TransactionRejected` if a different event on the chain has the same ID.
     """
@@ -454,7 +455,8 @@ def add_capture(
     context: LedgerContext,
     corrects: bytes | None = None,
 ) -> CapturedEvent:
-    """Adds an action that records one EPCIS event to the transaction in `builder`."""
+    """Adds an action to `builder` that captures `event`, encrypted under the category `key`. For an
+    error declaration, `corrects` is the ledger key of the event that it declares wrong."""
 
     def facts(named: bytes, content: EventContent) -> SupplyCapture:
         return event.action(event.parsed(), named, content, context.parties, context.hidden)
@@ -463,7 +465,8 @@ def add_capture(
 
 
 class EventKeys:
-    """Finds and caches the category keys that encrypt a wallet's events, one per set of readers."""
+    """Finds and caches the category keys with which a wallet encrypts EPCIS events. There is one
+    key for each set of members that may read an event."""
 
     def __init__(
         self,
@@ -494,7 +497,8 @@ class EventKeys:
         """Returns the category key to encrypt `event` with. If `event` is None, returns a key that
         only the wallet's organization has.
 
-        If no existing key is sealed to all of the event's readers, adds a new one to `builder`.
+        `visibility` says whether all members may read the event, or only those involved in it. If
+        no existing key is sealed to all of these readers, adds a new one to `builder`.
         """
         readers = self._readers(event, visibility)
         category = readers_category(visibility, [each.id for each in readers])
@@ -542,8 +546,8 @@ class EventKeys:
 
 
 async def load_context(api: Client, events: Sequence[Event]) -> LedgerContext:
-    """Looks up the members, and the owners of the GLNs and GTINs that `events` name. The result has
-    no product keys."""
+    """Returns the ledger data needed to capture `events`: the list of members, and the owners of
+    the GLNs and GTINs in the events. The caller must add any product keys."""
     parties: dict[str, str] = {}
     manufacturers: dict[str, str] = {}
     for gln in sorted({each for event in events for each in parties_named(event)}):

@@ -36,7 +36,8 @@ HOUR_MS: Final = 3_600_000
 def run_supply_demo(
     network: Testnet, samples: Path, report: Callable[[StepResult], None]
 ) -> list[StepResult]:
-    """Runs the demo and returns the step results, up to and including the first failure."""
+    """Runs the demo with the EPCIS files in the folder `samples`, until a step fails. Passes each
+    step's result to `report`, and returns all of the results."""
     with tempfile.TemporaryDirectory() as folder:
         runner = DemoRunner(network, Path(folder), report)
         with contextlib.suppress(StepFailed):
@@ -129,7 +130,8 @@ class _SupplyDemo:
     def _try(
         self, description: str, name: str, event: events.Event, member: str, code: str
     ) -> None:
-        """Submits a fraudulent EPCIS event, which the ledger must reject with the error `code`."""
+        """Saves a fraudulent EPCIS event under the file name `name`, and captures it as `member`.
+        The ledger must reject it with the error `code`."""
         more = ("--patient", PATIENT) if event["bizStep"] == "dispensing" else ()
         arguments = ("supply", "capture", self._event(name, event), *more, "--as", member)
         self.runner.expect_error(description, *arguments, code=code)

@@ -1,4 +1,4 @@
-"""Decrypts and summarizes event documents: locations, temperatures and certificates."""
+"""Decrypts and summarizes event documents: locations, temperatures and product certifications."""
 
 from typing import Any, Final
 
@@ -19,12 +19,12 @@ from ledger.schema.goods import EventEntry
 _GONE: Final = frozenset({404, 410})
 _PAGES_MAX: Final = 16
 _DOCUMENTS_MAX: Final = 32
-"""The most pages of a trace, and the most documents, that are read to find an item's location."""
+"""The limit on both trace pages and event documents to read when looking for an item's location."""
 
 
 async def add_documents(session: Session, trace: dict[str, Any]) -> None:
-    """Adds the decrypted EPCIS event to each step of an item's history, as `document`. The value is
-    None if this wallet cannot decrypt it."""
+    """Adds a `document` field to each step of `trace`, an item's history. The field has the step's
+    decrypted EPCIS event, or None if this wallet cannot decrypt the event."""
     reader, parties, products = session.reader(), Parties(session), session.products()
     for step in (each for leg in trace["legs"] for each in leg["steps"]):
         entry: EventEntry = from_document(EventEntry, step["event"], "event")
@@ -68,7 +68,7 @@ class Parties:
         self._known: dict[str, str | None] = {}
 
     async def of(self, event: Event) -> dict[str, str]:
-        """Returns the member that owns each registered GLN in `event`."""
+        """Maps each registered GLN in `event` to the member that owns it."""
         for gln in parties_named(event):
             if gln not in self._known:
                 try:

@@ -88,9 +88,9 @@ async def registered(session: Session, gtin: str) -> ProductEntry | None:
 
 
 async def print_goods(session: Session, document: dict[str, Any], text: str) -> None:
-    """Prints `text`, or `document` with `--json`, and adds the product name of each GTIN in it.
+    """Prints `text` (or `document`, if `--json` was given), plus the product name of each GTIN.
 
-    Manufacturers choose the names, so each gets its own line, where it cannot fake other output.
+    Manufacturers choose the names, so each gets its own line and cannot mimic other output.
     """
     names = dict(document.get("product_names", {}))
     # A transaction may already be committed, so a failed lookup must not fail the command.
@@ -102,15 +102,15 @@ async def print_goods(session: Session, document: dict[str, Any], text: str) -> 
 
 
 def print_named(document: dict[str, Any], text: str, names: dict[str, str]) -> None:
-    """Prints `text`, or `document` with `--json`, and adds `names`, the product names by GTIN."""
+    """Prints `text` (or `document` under `--json`), plus the product `names` of its GTINs."""
     shown = [each for each in dict.fromkeys(_GTIN.findall(text)) if each in names]
     lines = [text, *(f"product {each}: {one_line(names[each])}" for each in shown)]
     print_document(document | {"product_names": names}, "\n".join(lines))
 
 
 def revealed(response: dict[str, Any], hidden: str, shown: str) -> dict[str, Any]:
-    """Returns an API `response` about an item with a hidden serial number, with the hashed
-    identifier from the ledger, `hidden`, replaced by the one on the item's label, `shown`."""
+    """Returns a copy of an API `response` in which an item's hashed identifier (`hidden`) is
+    replaced by the identifier on its label (`shown`)."""
     return {name: _revealed(each, hidden, shown) for name, each in response.items()}
 
 

@@ -58,9 +58,10 @@ _GONE: Final = frozenset({404, 410})
 )
 @member_command
 async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> None:
-    """Find the patients who received recalled goods from your site.
+    """Find the patients who received recalled goods from your organization.
 
-    Also prints the counts to report with `medlock supply recall acknowledge`.
+    Also prints the quantities held and dispensed and the number of patients found, which you can
+    report with `medlock supply recall acknowledge`.
     """
     member, keys = session.wallet.organization, tag_keys(session.wallet)
     if member is None or not keys:
@@ -117,8 +118,8 @@ def read_patients(file: Path) -> tuple[str, ...]:
 
 @dataclass(slots=True)
 class _Search:
-    """Finds the patient of each dispensing event, by computing the patient tag for each of the
-    site's patient identifiers (`names`) until one matches the event's tag."""
+    """Finds the patient of each dispensing event. It computes the patient tag for each of the
+    dispenser's own patient identifiers, listed in `names`, until one matches the event's tag."""
 
     session: Session
     reader: RecordReader
@@ -149,8 +150,8 @@ class _Search:
         }
 
     async def _patient(self, result: dict[str, Any]) -> tuple[str | None, str | None]:
-        """Returns the patient who received the goods in a dispensing event, and an error code if
-        the event cannot be read."""
+        """Returns (patient identifier, error code) for the dispensing event in `result`. The
+        identifier is None if none matches. The code is None unless the event cannot be read."""
         entry: EventEntry = from_document(EventEntry, result, "event")
         assert entry.tag is not None, "a dispensing event must have a patient tag"
         try:
@@ -194,7 +195,7 @@ def _text(result: dict[str, Any]) -> str:
 
 
 def _goods(given: dict[str, Any]) -> list[str]:
-    """Lists the goods in the dispensing `given`: serialized items, and any amount from a lot."""
+    """Lists the serialized items and any amount of a lot in a dispensing event (`given`)."""
     if given["amount"] is None:
         return list(given["items"])
     return [*given["items"], f"{format_amount(given['amount'])} of {given['lot']}"]

@@ -118,9 +118,9 @@ async def open_command(
 async def _confirm_reach(
     session: Session, scope: tuple[str, ...], *, outcomes: bool | None, yes: bool
 ) -> bool:
-    """Shows the lots and products in a planned recall's `scope`, and asks for confirmation if they
-    have no goods. Returns whether to also recall the lots made from them: `outcomes`, or the user's
-    answer if that is None."""
+    """Shows the lots and products in a planned recall's `scope`, and returns whether to also recall
+    the lots made from them. `outcomes` gives that answer, or is None to ask the user. If the recall
+    would affect no goods, asks for confirmation unless `yes` is true."""
     named, derived, truncated = [], dict[str, dict[str, Any]](), False
     for each in scope:
         try:
@@ -422,7 +422,7 @@ async def request(session: Session, item: Scanned, lot: str | None, expiry: int 
 async def respond(
     session: Session, verification: bytes, verdict: Verdict, note: str | None
 ) -> None:
-    """Respond to a verification request, as the manufacturer.
+    """Answer a request to verify that a pack is genuine, as its manufacturer.
 
     `suspect` and `counterfeit` block the pack; `genuine` unblocks it.
     """
@@ -435,7 +435,7 @@ async def respond(
 @verification.command("list")
 @member_command
 async def verifications_command(session: Session) -> None:
-    """List verification requests and their verdicts."""
+    """List the requests to verify that a pack is genuine, with the manufacturers' verdicts."""
     found = [to_document(each) async for each in session.api.items(endpoints.VERIFICATIONS)]
     text = column_table(
         [each | each["verification"] for each in found],

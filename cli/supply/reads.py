@@ -46,7 +46,7 @@ ALERTS: Final = {
 }
 MILLI: Final = 1_000
 ITEMS_SHOWN_MAX: Final = 3
-"""The number of items printed for each rejected transaction. The JSON output has all of them."""
+"""The most items that `supply alerts` prints per rejected transaction. `--json` lists them all."""
 NOT_OPENED: Final = "this wallet cannot decrypt the document, or it was erased"
 UNKNOWN_CODES: Final = frozenset({"item.unknown", "lot.unknown"})
 
@@ -112,10 +112,10 @@ async def trace(session: Session, *, subject: Scanned, documents: bool, after: i
 @click.option("--of", "organization", help="Show this organization's alerts (default: your own).")
 @member_command
 async def alerts(session: Session, since: int | None, organization: str | None) -> None:
-    """Show your organization's alerts and all members' rejected attempts.
+    """Show your organization's alerts and all members' rejected supply chain transactions.
 
-    Alerts cover recalls, overdue shipments, expiry, temperature excursions, suspect goods and open
-    verification requests.
+    Alerts cover recalls, overdue shipments, expiry, temperature excursions, suspect goods and
+    unanswered requests to verify a pack.
     """
     if organization is not None:
         await session.organization(organization, former_too=True)
@@ -275,8 +275,8 @@ def _format_content(each: dict[str, Any]) -> str:
 
 
 def _trace_lines(found: dict[str, Any], number: int, indent: str) -> Iterator[str]:
-    """Yields text lines for the item or lot at index `number` of the trace `found`: first what it
-    was made of, then its own history, and then the goods that were made from it."""
+    """Yields text lines for one item or lot: what it was made of, its own history, and the goods
+    made from it. `found` is a trace in JSON, and `number` is the item's or lot's index in it."""
     leg = found["legs"][number]
     yield f"{indent}{leg['subject']}"
     yield from _branch_lines(found, number, "origin", f"{indent}├ made of", indent)

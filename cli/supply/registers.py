@@ -29,13 +29,13 @@ DAY_MS: Final = 24 * HOUR_MS
 MILLI: Final = 1_000
 GLN_DIGITS: Final = 13
 _UNITS_MS: Final = {"excursion_ms_max": HOUR_MS, "gap_ms_max": HOUR_MS, "shelf_life_ms": DAY_MS}
-"""The milliseconds in one command-line unit (hour or day), for each of a product's durations."""
+"""Factors that convert the duration options of `product register`, in hours or days, to ms."""
 _CORRECTABLE: Final = frozenset(ProductRegister.__struct_fields__) - {"seals"}
 
 
 def _text(shape: Any, expected: str) -> Callable[[str], str]:
-    """Returns a click type that validates text against the msgspec type `shape`. Its error message
-    says that `expected` was expected."""
+    """Returns a click type that validates text against the msgspec type `shape`. `expected`
+    describes valid input, for the error message."""
 
     def text(given: str) -> str:
         try:
@@ -158,8 +158,8 @@ def product() -> None:
 async def register(session: Session, *, gtin: str, hidden: bool, reset: bool, **given: Any) -> None:
     """Register a GTIN as your product, or correct its registration, as a manufacturer.
 
-    If the GTIN is already registered, omitted options keep their values. New limits apply to
-    events that are captured afterwards.
+    If the GTIN is already registered, omitted options keep their values. New temperature and time
+    limits apply only to events that are captured afterward.
     """
     action = ProductRegister(gtin, None, 0, None, True, None, None)
     if not reset and (known := await registered(session, gtin)) is not None:
@@ -176,7 +176,8 @@ async def register(session: Session, *, gtin: str, hidden: bool, reset: bool, **
 
 
 def _changes(*, no_expiry: bool, intake: bool, **given: Any) -> dict[str, Any]:
-    """Converts the options of `supply product register` to the fields of its ledger action."""
+    """Converts the options of `supply product register`, such as `--no-expiry` and
+    `--allow-intake`, to fields of its ledger action. Options that were not given are omitted."""
     given |= {"packs_expire": False if no_expiry else None, "intake": intake or None}
     return {
         name: round(value * _UNITS_MS[name]) if name in _UNITS_MS else value
@@ -248,7 +249,7 @@ async def _assign(session: Session, key: str, member: str) -> None:
 @click.argument("gtin", type=_gtin)
 @member_command
 async def show_product(session: Session, gtin: str) -> None:
-    """Show a product's name, manufacturer, limits and recalls, and who has its product key."""
+    """Show a product's name, manufacturer, storage conditions, recalls and product key holders."""
     print_document(to_document(await session.api.get(endpoints.PRODUCT, gtin)))
 
 

@@ -92,7 +92,7 @@ async def stock(session: Session, *, expiring: int | None, as_csv: bool) -> None
 
 
 def group_text(found: GroupStock) -> str:
-    """Formats each member's stock of a group of interchangeable products, and related notices."""
+    """Formats `found`: each member's stock of a group of interchangeable products, and notices."""
     rows = [(row.organization, row.id, *_figures(row)) for row in found.rows if row.id != row.group]
     holders = table(("who", "product", *_FIGURES), rows, empty="no member has any stock")
     return f"{holders}\n{_notices_text(found.notices)}"
@@ -137,8 +137,9 @@ def count(invocation: Invocation, lot: str, quantity: tuple[int, str]) -> None:
 def _correction(
     found: LotHolders, member: str | None, counted: int, unit: str
 ) -> tuple[dict[str, Any] | None, float]:
-    """Returns an EPCIS event that corrects the member's stock of a lot to the `counted` quantity,
-    and the difference from the ledger's quantity. The event is None if the two agree."""
+    """Returns an EPCIS event that corrects the member's stock of a lot to the `counted` quantity
+    (in millionths of `unit`), and the size of the correction. `found` has the lot's holdings on the
+    ledger. The event is None if no correction is needed."""
     lot = found.id
     if found.lot is None or found.lot.amount is None:
         raise InvalidArgument(
