@@ -18,4 +18,4 @@ CHUNK_BYTES: Final = 1 << 16
 CHUNK_S_MAX: Final = 30.0
 """The timeout for sending or receiving one chunk of a streamed Binary."""
 GZIP_BYTES_MIN: Final = 1_024
-"""The smallest response that is worth compressing."""
+"""The smallest response, in bytes, that is worth compressing."""

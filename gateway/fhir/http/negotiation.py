@@ -28,9 +28,9 @@ ReturnPreference = Literal["minimal", "representation", "OperationOutcome"]
 
 @dataclass(frozen=True, slots=True)
 class Prefer:
-    """The parsed `Prefer` header. `returns` is None if unspecified. `lenient` ignores unknown
-    search parameters. If `demo_wallet` is false, even a test network creates no keys for patients.
-    """
+    """The parsed `Prefer` header. `returns` is what the response to a write should contain, or None
+    if unspecified. If `lenient` is true, searches ignore unknown parameters. If `demo_wallet` is
+    false, even a test network creates no keys for patients."""
 
     returns: ReturnPreference | None
     lenient: bool
@@ -139,7 +139,7 @@ def if_none_match(request: web.Request) -> tuple[int, ...]:
 
 
 def version_in(text: str, expression: str) -> int:
-    """Returns the version in an ETag. Raises `FhirProblem` (400) if the ETag is malformed."""
+    """Returns the version in the ETag `text`. Raises `FhirProblem` (400) if it is malformed."""
     found = to_etag(text.strip())
     if found is None:
         raise _wrong_etag(expression)

@@ -44,7 +44,7 @@ async def metadata(call: Call) -> web.Response:
 def _statement(
     base: str, token_endpoint: str, authorization_endpoint: str, version: str, *, cors: bool
 ) -> tuple[bytes, bytes]:
-    """Returns the CapabilityStatement as JSON and gzipped JSON. Cached, since it needs no login."""
+    """Returns the CapabilityStatement as (JSON, gzipped JSON), cached since anyone can fetch it."""
     parameters = {name: _parameters(name) for name in SUPPORTED}
     includes = {
         name: [f"{name}:{each.name}" for each in found if each.kind == "reference"]

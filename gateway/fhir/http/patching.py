@@ -26,8 +26,8 @@ from gateway.records.reading import Opened
 
 
 async def as_updates(context: RequestContext, entries: Sequence[Entry]) -> Sequence[Entry]:
-    """Applies each PATCH entry to its stored resource, and replaces the entry with a PUT of the
-    result. Raises `FhirProblem` or `ReadError`."""
+    """Replaces each PATCH entry with a PUT of the patched resource. Raises `ReadError` if the
+    stored resource cannot be read, or `FhirProblem` if the patch fails."""
     patches = [
         (each, each.request) for each in entries if each.request and each.request.method == "PATCH"
     ]

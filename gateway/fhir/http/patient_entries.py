@@ -1,7 +1,7 @@
 """Assigns pseudonyms to the Patients in a transaction, and checks their identities.
 
-Writes that would mix two people's records are rejected with 409: a known patient number with
-another person's details, or an update or conditional create that matches another person's Patient.
+A write is rejected with 409 if it would mix two people's records: if it pairs a known patient
+number with another person's details, or its update or condition matches another person's Patient.
 """
 
 from collections.abc import Collection, Hashable, Mapping, Sequence
@@ -56,8 +56,8 @@ _MATCHED_ANOTHER: Final = (
 
 
 class PatientEntries:
-    """Matches the Patients in one transaction to known patients, and assigns their pseudonyms.
-    Implements `ownership.People`. `new` lists the patients that must be registered."""
+    """Matches the Patients in one transaction to known patients, assigns their pseudonyms, and
+    looks them up to decide who owns each resource. `new` lists the patients to register."""
 
     def __init__(self, context: Caller, entries: Sequence[Entry]) -> None:
         self.new: list[NewPatient] = []
@@ -180,7 +180,7 @@ class PatientEntries:
         return patient
 
     def pseudonym(self, index: int) -> bytes:
-        """Returns the pseudonym that `assign` chose for the bundle entry at `index`."""
+        """Returns the pseudonym already assigned to the Patient in the bundle entry at `index`."""
         return self._pseudonyms[index]
 
     def is_new(self, patient: bytes) -> bool:
@@ -188,7 +188,8 @@ class PatientEntries:
         return patient in self._new
 
     def check_update(self, step: Step, record: bytes, version: int) -> None:
-        """Raises `FhirProblem` (409) if an update would turn a Patient into a different person."""
+        """Raises `FhirProblem` (409) if the update `step` would turn the Patient stored in
+        `version` of `record` into a different person."""
         person = self._people.get(step.entry.index)
         if person is None:
             return
@@ -262,8 +263,8 @@ class PatientEntries:
         earlier.add(person)
 
     def check_references(self, entry: Entry, found: Mapping[Lookup, Sequence[str]]) -> None:
-        """Raises `FhirProblem` (412) if the entry refers to its patient by a search on anything but
-        an identifying patient number. `found` maps each search to the ids that it matched."""
+        """Raises `FhirProblem` (412) if `entry` refers to its patient by a search on anything but a
+        patient number, such as a name. `found` maps each search to the ids that it matched."""
         for each in subjects(entry.resource or {}):
             condition = conditional(each.reference)
             matches = () if condition is None else found.get(Lookup(*condition), ())
@@ -287,8 +288,8 @@ class PatientEntries:
 
 def with_corrections(context: Caller, entries: Sequence[Entry]) -> Sequence[Entry]:
     """Marks a request's Patient updates as deliberate corrections of the person's details, if its
-    correction header is `true`. Only updates that select the Patient by id or patient number are
-    marked. Raises `FhirProblem` (400) if the header is invalid. Blocking."""
+    `Medlock-Correction` header is `true`. Only updates that select the Patient by id or patient
+    number are marked. Raises `FhirProblem` (400) if the header is invalid. Blocking."""
     declared = context.headers.get(CORRECTION_HEADER, "false")
     if declared not in {"true", "false"}:
         text, where = f"{CORRECTION_HEADER} must be true or false", "http.medlock-correction"

@@ -2,9 +2,9 @@
 
 Even an empty result or a count reveals content. A human user's search, with its chains and
 includes, therefore covers only the patients whom it names. The exception is looking up a Patient by
-name, birth date or number alone. The node's log records who searched, the resource types, the
-parameter names (never values) and the number of matches. A service may search everything that it
-may read, and an access is logged for each patient whom it names by id or number.
+name, birth date or number alone. The node's log records each human search: its user, resource
+types, parameter names (never values) and match count. A service may search all that it may read,
+and an access is logged for each patient whom it names by id or number.
 """
 
 import logging
@@ -52,17 +52,17 @@ _NAMING: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
 _NAMING_MODIFIERS: Final = frozenset({"", "exact"})
 _NUMBER: Final = parameters_of("Patient")["identifier"]
 _SELECTING: Final = ("_has:", ID.name)
-"""The search parameters with a leading underscore that filter results, and so are logged."""
+"""The search parameters starting with `_` that filter results. The node's log omits the others."""
 _DAY_MS_MAX: Final = 2 * 86_400_000
-"""The longest date range that counts as a single day. A day can have 25 hours."""
+"""The longest date range that counts as one day. It exceeds 24 hours to allow for clock changes."""
 _LETTERS_MIN: Final = 2
 NAMED_PATIENTS_MAX: Final = 50
-"""The most patients that a user's search may identify. `name=mr` would match almost everyone."""
+"""The most patients that a human user's search may identify, since a short name can match many."""
 
 
 async def named(context: RequestContext, searches: Sequence[Query]) -> set[bytes]:
-    """Returns the patients whom `searches` name. Pass them to `context.logged`, and run the
-    searches in the context that it returns.
+    """Returns the patients whom `searches` name. The caller must log an access to their records
+    with `context.logged`, and run the searches in the context that this call returns.
 
     Raises `FhirProblem` (403) if a human user names too many patients, or names none in a search of
     a clinical resource type.
@@ -92,7 +92,7 @@ def follows_references(query: Query) -> bool:
 
 
 def note_unopened(context: RequestContext, view: View, query: Query, opened: set[bytes]) -> None:
-    """Warns that a search by patient details, such as a name, may be incomplete. Blocking.
+    """Warns in the response that a search by patient details may be incomplete. Blocking.
 
     A search finds only indexed records. The warning is added if the details match nobody, too many
     patients, or a patient with unindexed records. Patients in `opened` were just indexed.
@@ -167,8 +167,8 @@ def _patients(context: RequestContext, view: View, query: Query) -> set[bytes]:
 
 
 def _lists_shared(query: Query) -> bool:
-    """Returns whether `_revinclude` can lead from one organization-owned record to others, as from
-    a hospital to all of its staff."""
+    """Returns whether the `_revinclude` in `query` can list organization-owned records that refer
+    to another such record, for example all PractitionerRoles at a hospital."""
     return any(
         (query.type in SHAREABLE_TYPES or each.iterate) and each.source in {"", *SHAREABLE_TYPES}
         for each in query.revincludes
@@ -198,7 +198,7 @@ def may_search(context: RequestContext, view: View, query: Query) -> bool:
 
 
 def check_names_patient(context: RequestContext, view: View, query: Query) -> None:
-    """Raises `FhirProblem` (403) if a human user searches a clinical type without a patient."""
+    """Raises `FhirProblem` (403) if a human user searches clinical data but names no patient."""
     if not may_search(context, view, query):
         _check_administrative(context, query)
 
@@ -261,9 +261,9 @@ def _names_patient(state: DecodedState, query: Query) -> bool:
 
 
 def _named(view: View, query: Query, *, is_person: bool) -> set[bytes]:
-    """Returns the patients whom a search names by id or, failing that, by details such as a name.
-    Other criteria must not narrow the result, or `Condition?patient.name=mr&code=…` could list
-    everyone with a rare diagnosis."""
+    """Returns the patients whom a search names by id or, failing that, by details such as a name
+    (only by number if the caller is not a person). Other criteria must not narrow the result, or
+    `Condition?patient.name=mr&code=…` could list everyone with a rare diagnosis."""
     ids: list[Operand] = []
     by_types: defaultdict[tuple[str, ...], list[tuple[Filter, ...]]] = defaultdict(list)
     for criterion in query.criteria:
@@ -323,7 +323,7 @@ def _relevant_branches(chain: Chain) -> list[tuple[str, Criterion]]:
 
 
 def _names(state: DecodedState, resource_type: str, criterion: Criterion) -> bool:
-    """Returns whether `criterion` can only match resources about specific patients."""
+    """Returns whether `criterion` limits a search to specific patients, such as by id or name."""
     match criterion:
         case Filter():
             return _filter_names(state, resource_type, criterion)

@@ -14,7 +14,7 @@ class ReadInteraction:
     """A read-only interaction at `path`, relative to the FHIR base.
 
     `permissions` lists the SMART permissions (such as `rs`) needed on `resource_type`, which
-    defaults to the type in the path. If it is empty, the handler `work` checks scopes itself.
+    defaults to the type in the path. If none are listed, the handler `work` checks scopes itself.
     """
 
     path: str

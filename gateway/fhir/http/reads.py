@@ -100,7 +100,8 @@ def version_in_path(context: RequestContext) -> int | None:
 async def read_version(
     context: RequestContext, resource_type: str, fhir_id: str, number: int | None
 ) -> FoundVersion:
-    """Reads version `number`, or the current version if it is None. May raise `ReadError`."""
+    """Reads version `number`, or the current version if it is None. Raises `ReadError` if the
+    record is unknown, erased, unavailable or denied to the caller."""
     if is_ledger_id(resource_type, fhir_id):
         built = await ledger_resources.read(context, resource_type, fhir_id)
         if number is not None and number != built.version:
@@ -145,7 +146,8 @@ async def resolve_record(
 
 async def patient_record(context: RequestContext, owner: bytes, *, own: bool = False) -> bytes:
     """Returns the id of the newest Patient record for the pseudonym `owner`, or with `own` the
-    newest that this organization wrote. Raises `Unknown`, `Erased` or `Denied`."""
+    newest that this organization wrote. Raises `ReadError` if the patient is unknown or erased, or
+    the caller may read none of their records."""
     context = context.fresh()
     await open_missing(context, owner)
     record_index = context.gateway.record_index

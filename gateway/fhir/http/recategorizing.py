@@ -1,4 +1,4 @@
-"""Moves stored records into the category that a write chooses (`model.categories`).
+"""Moves stored records to another category when a write, such as adding a label, requires it.
 
 A record changes its category with a new version. When it becomes restricted, its earlier versions
 are resealed too, because other hospitals may already hold the keys that open them.
@@ -34,7 +34,8 @@ _FOLLOWERS: Final = (
     ("Provenance", "entity"),
     ("AuditEvent", "entity"),
 )
-"""(type, search parameter) pairs. Such a resource is restricted along with the record it names."""
+"""The resources that are restricted along with a record that they refer to, as (resource type,
+search parameter for that reference)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +46,7 @@ class StoredRecords:
     gateway: Gateway
     state: DecodedState
     earlier: Mapping[client_ids.Name, list[bytes]] = field(default_factory=dict)
-    """The deleted records that had the client-assigned ids of new resources."""
+    """Maps each new resource's (type, client-assigned id) to the deleted records that had it."""
 
     def category(self, record: bytes) -> bytes | None:
         target = target_of(self.state, record)
@@ -77,7 +78,7 @@ class StoredRecords:
                     yield record, each.version
 
     def followers_of(self, records: Collection[bytes]) -> Iterator[tuple[bytes, bytes]]:
-        """Yields (follower, record) for each stored resource (follower) that must become restricted
+        """Yields (dependent record, record) for each stored resource that must become restricted
         along with one of `records`: a Binary whose securityContext is the record, or a Provenance
         or AuditEvent about it. If a resource has too many references to index, it is assumed to
         refer to every one of `records`."""

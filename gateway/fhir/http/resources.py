@@ -109,8 +109,8 @@ def to_response_resource(gateway: Gateway, opened: Opened) -> Resource:
 def _proposal(
     gateway: Gateway, opened: Opened, resource: Resource
 ) -> tuple[bytes, CarePlanEntry] | None:
-    """Returns the id and entry of the care plan on the ledger whose document is the CarePlan
-    `resource`, or None if there is none."""
+    """Returns (id, ledger entry) of the care plan whose document is `resource`, the CarePlan in the
+    decrypted record `opened`, or None if the ledger has no such plan."""
     with gateway.submitter.backend.store.snapshot() as state:
         plans = CARE_PLAN.page(state, owner_of(opened.record), CARE_PLANS_MAX)
         named, carried = document_reference(gateway, opened) if plans else None, citations(resource)
@@ -126,7 +126,7 @@ def _proposal(
 
 
 def still_cited(gateway: Gateway, opened: Opened, content: bytes) -> bytes:
-    """Returns `content`, the new version of the record `opened`, ready to be stored. Blocking.
+    """Returns `content`, an update of the record `opened`, keeping a patient's response. Blocking.
 
     The ledger stores a patient's response to a CarePlan under the hash of one version. If only the
     plan's metadata changes, that hash is added to `content`, so that the response still applies.

@@ -46,8 +46,8 @@ ATTEMPTS_MAX: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The owners and records that a query refers to by id. Their records are decrypted and indexed
-    before the search runs."""
+    """The owners and records that a query refers to by id. These records, and all records of these
+    owners, are decrypted and indexed before the search runs."""
 
     owners: tuple[bytes, ...]
     records: tuple[bytes, ...]
@@ -125,7 +125,7 @@ def check_patient_ids(context: RequestContext, criteria: Iterable[Criterion]) ->
 
 def check_not_separated(context: RequestContext, patient_id: str) -> None:
     """Raises `Erased` if a separation has moved the Patient with this id. The id still starts with
-    its old pseudonym, so it would list another person's records. Blocking."""
+    the old pseudonym, so a search by it would find another person's records. Blocking."""
     record, state = to_record(patient_id), decoded(context.call.backend.store.state)
     if record is None or (tombstone := ERASED_RECORD.get(state, record)) is None:
         return
@@ -151,13 +151,14 @@ async def with_merged(context: RequestContext, query: Query) -> Query:
 
 async def open_missing(context: RequestContext, owner: bytes) -> dict[bytes, Opened]:
     """Decrypts and indexes the visible records of `owner` that are not indexed yet, logging the
-    reads. Raises `Unknown`, `Erased`, or `Denied` if there are records but none is visible."""
+    reads. Raises `ReadError` if the owner is unknown or erased, or has only hidden records."""
     missing = await context.in_search_thread(partial(context.missing, owner))
     return await open_and_index(context, missing)
 
 
 async def open_and_index(context: RequestContext, records: Sequence[bytes]) -> dict[bytes, Opened]:
-    """Decrypts and indexes the visible `records`. Failures are recorded in `context.omitted`."""
+    """Decrypts and indexes the visible `records`. Those that cannot be decrypted are noted in
+    `context`, so that the response can warn about them."""
     found: dict[bytes, Opened] = {}
     while records:
         outcomes = await context.gateway.reader.outcomes(context.requester, records)
@@ -183,8 +184,8 @@ async def index_opened(context: RequestContext, opened: Sequence[Opened]) -> boo
 
 
 def index_batch(context: RequestContext, part: Sequence[Opened]) -> bool:
-    """Adds a few decrypted records to the record index. Returns False if all were already indexed.
-    Blocking."""
+    """Adds `part`, a small batch of decrypted records, to the record index. Returns False if all
+    were already indexed. Blocking."""
     record_index = context.gateway.record_index
     known = record_index.known([each.record for each in part])
     items = [
@@ -197,7 +198,7 @@ def index_batch(context: RequestContext, part: Sequence[Opened]) -> bool:
 
 
 async def find(context: RequestContext, query: Query, position: Position | None) -> Page:
-    """Runs a search, then logs and decrypts the page of results after the cursor `position`."""
+    """Runs a search, then logs the read of the page after `position` and decrypts that page."""
     scope = scope_of(query)
     if not (scope.owners or scope.records):  # Without an id, missing records stay missing.
         await context.gateway.index_status.wait_until_resumed()
@@ -226,8 +227,8 @@ async def find(context: RequestContext, query: Query, position: Position | None)
 async def opened_for(
     context: RequestContext, scope: Scope
 ) -> tuple[dict[bytes, Opened], tuple[Decision, ...]]:
-    """Decrypts and indexes the records in `scope` that are not indexed yet. Returns them by id, and
-    the reason for each denial of access to a patient's records."""
+    """Decrypts and indexes the unindexed records among those that a search names (`scope`). Returns
+    them by id, and the reason for each denial of access to a patient's records."""
     opened: dict[bytes, Opened] = {}
     denials: list[Decision] = []
     for owner in await context.pseudonyms(scope.owners):
@@ -266,9 +267,9 @@ async def read_page(
 ) -> dict[bytes, Opened] | None:
     """Logs and decrypts a page of search results. Returns None if a record changed meanwhile.
 
-    Records in `opened` are already decrypted. Records in `context.omitted` are skipped. Set
-    `is_continued` if an access to the records' whole categories was already logged, as for
-    `$everything`. Oversized records are then omitted instead of causing an error.
+    Records in `opened` are already decrypted. Those that this request has already failed to read
+    are skipped. Set `is_continued` if an access to the records' whole categories was already
+    logged, as for `$everything`. Oversized records are then omitted instead of causing an error.
     """
     omitted, reader = context.omitted, context.gateway.reader
     read = reader.continue_groups if is_continued else reader.outcomes

@@ -117,7 +117,7 @@ def _query(
 async def search(
     context: RequestContext, types: Sequence[str], pairs: Iterable[tuple[str, str]]
 ) -> Resource:
-    """Runs a search and returns one page as a searchset Bundle."""
+    """Runs the search in `pairs` of (parameter, value), and returns one page as a Bundle."""
     now_ms = context.gateway.submitter.clock.wall_ms()
     query = await context.in_search_thread(lambda: _query(context, types, pairs))
     position = _position(context, query, now_ms)

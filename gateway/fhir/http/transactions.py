@@ -53,8 +53,8 @@ from node.backend import Busy
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 LOST_RACE: Final = frozenset({VERSION_CONFLICT, "record.exists", "principal.exists"})
-"""The ledger's codes for a write that lost a race with another one, which may be an earlier request
-with the same idempotency key."""
+"""The ledger's error codes for a write that lost a race. The winning write may be an earlier
+request with the same idempotency key."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -108,7 +108,7 @@ class TransactionWriter:
 
     @property
     def _request(self) -> RequestContext:
-        """The HTTP request being served. The HL7 v2 intake has none, and must not use this."""
+        """The HTTP request being served. It must not be used for writes from HL7 v2 messages."""
         assert isinstance(self._exchange, RequestContext), "this entry must come from a request"
         return self._exchange
 
@@ -124,7 +124,8 @@ class TransactionWriter:
     async def execute(self) -> list[StepResult]:
         """Commits the entries and returns their results in bundle order.
 
-        Raises `FhirProblem` (nothing written), `Rejected`, `InvalidMessage`, `Busy` or `NoQuorum`.
+        Raises `FhirProblem` (nothing is written) or `InvalidMessage` for an invalid request,
+        `Rejected` if it violates a ledger rule, and `Busy` or `NoQuorum` if it must be retried.
         """
         conditions = await self._exchange.in_thread(lambda: lookups(self._entries))
         names = client_ids.new_names(self._entries)
@@ -190,7 +191,6 @@ class TransactionWriter:
         return change if is_unchanged else replace(change, content=content)
 
     async def _no_op_results(self, changes: Sequence[_Change]) -> dict[int, StepResult]:
-        """Returns the results of updates that change nothing and so need no new version."""
         updates = [each for each in changes if each.step.action == "update" and not each.moves]
         same = await unchanged_records(
             self._exchange, {each.record: (each.step.type, each.content) for each in updates}
@@ -236,7 +236,7 @@ class TransactionWriter:
         return composed
 
     def _assign(self, entry: Entry, owner: Owner) -> str:
-        """Returns the record id for a new resource, which starts with its owner's id. If an earlier
+        """Returns a new resource's record id, whose prefix is the id of `owner`. If an earlier
         request with the same idempotency key has stored the resource, returns the existing id."""
         chosen = self._owner(entry, owner)
         new = self._new_record(entry, chosen)
@@ -452,8 +452,8 @@ class TransactionWriter:
     ) -> dict[int, StepResult]:
         """Commits `changes`, the access requests in `drafts` and any `mark` (which records an HL7
         v2 message as accepted) as one ledger transaction. Returns the results by entry index. Set
-        `is_guarded` if a retry of the request would search for these records. The gateway then
-        tracks the transaction until its outcome is known."""
+        `is_guarded` if the write depends on what is already stored, as a conditional create does.
+        Later such writes then wait for its outcome, so that a retry creates no duplicates."""
         if not changes and not drafts and mark is None:
             return {}
         gateway = self._gateway
@@ -602,7 +602,7 @@ def _written_result(change: _Change, updated_ms: int) -> StepResult:
 
 def _unwritten_result(step: Step) -> StepResult:
     """Returns the result of a bundle entry that writes nothing: a conditional create that found a
-    match, a repeated create or delete, or a read, which is executed elsewhere."""
+    match, a create or delete that has already happened, or a read, which is executed elsewhere."""
     return StepResult(step, 204 if step.action == "delete" else 200, step.id)
 
 

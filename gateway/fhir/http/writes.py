@@ -96,7 +96,7 @@ def _request(context: RequestContext, method: Method, interaction: Interaction) 
 async def execute(context: RequestContext, entries: Sequence[Entry]) -> list[StepResult]:
     """Commits `entries` as one transaction. Raises the errors of `TransactionWriter.execute`.
 
-    If a concurrent write wins, the transaction is retried, and a patch applies to the new version.
+    If a concurrent write wins, it retries, applying any patch to the newer version.
     """
 
     async def attempt() -> list[StepResult]:

@@ -134,8 +134,8 @@ def _parsed(raw: bytes) -> Parsed:
 
 def _entries(stream: BufferedIOBase, envelope: bytearray) -> Iterator[bytes]:
     """Yields the raw JSON of each object in a Bundle's `entry` array, and appends the rest of the
-    Bundle's text to `envelope`. Entries and envelope are cut off soon after
-    `RESOURCE_BYTES_MAX`."""
+    Bundle's text to `envelope`. To bound memory use, an entry or envelope is truncated once it
+    exceeds the size limit for a resource."""
     depth, is_in_entries, entry, open_string = 0, False, bytearray(), b""
     while chunk := stream.read(CHUNK_BYTES):
         skip, text, open_string = len(open_string), open_string + chunk, b""

@@ -195,7 +195,8 @@ class Sender:
         return entry | {"fullUrl": row.name} if row.type == "Binary" else entry
 
     def _fail(self, row: Row, cycle: list[Row], code: str, problem: str) -> None:
-        """Removes a rejected resource from the import, along with those that depend on it."""
+        """Removes the rejected resource `row` from the import, along with those that depend on it,
+        such as the others in its `cycle` of references. `code` and `problem` describe the error."""
         is_erased = code.endswith(".erased")
         if not self._spool.queued([row]):
             return
@@ -241,7 +242,8 @@ def _code(issue: Any) -> str:
 
 
 def _issues(outcome: Any, status: int) -> list[Any]:
-    """Returns the errors in an OperationOutcome. Raises `ApiError` unless resources caused them."""
+    """Returns the errors in an OperationOutcome. Raises `ApiError` instead if the failure is not
+    specific to the resources sent, such as a failed sign-in."""
     issues = [each for each in outcome.get("issue", ()) if each["severity"] == "error"]
     if not issues or _code(issues[0]).startswith(_FATAL):
         code = _code(issues[0]) if issues else f"http.{status}"

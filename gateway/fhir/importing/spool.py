@@ -42,7 +42,7 @@ from gateway.fhir.model.references import relative, type_of
 from gateway.fhir.model.supported import SUPPORTED
 
 ORGANIZATION: Final = ""
-"""The `owner` of the organization's own resources. Any other owner stands for a patient."""
+"""The owner recorded for the organization's own resources. Other owners are patients."""
 Report = Callable[[str, str], None]
 """A function that receives a rejected resource's input location, and the error's code and text."""
 # `load` has already validated the input, so this decoder need not be strict.
@@ -126,8 +126,8 @@ class Row(NamedTuple):
 
 
 class Spool:
-    """A temporary database with the resources of one import from `source`. Methods raise
-    `apsw.Error` if the disk is full."""
+    """A temporary database with the resources of one import. `source` names the system that they
+    come from. Methods raise `apsw.Error` if the disk is full."""
 
     def __init__(self, source: str, report: Report) -> None:
         self.counts = Counter(dict.fromkeys(("created", "existing", "deleted", "erased"), 0))
@@ -154,8 +154,8 @@ class Spool:
         self._report(place, problem)
 
     def load(self, root: Path, advance: Callable[[], None]) -> None:
-        """Reads the files under `root` and determines the owner of each resource. If a resource
-        occurs twice, the later one counts. Calls `advance` after each one."""
+        """Reads the files under `root` and determines the owner of each resource, calling the
+        progress callback `advance` after each. If a resource occurs twice, the later one counts."""
         for path, name in data_files(root).items():
             for item in items(path, name):
                 try:
@@ -208,9 +208,8 @@ class Spool:
                 raise InvalidMessage("fhir.not_a_resource", "", "expected a FHIR R4 resource")
 
     def _is_reused(self, name: str, patient: Resource) -> bool:
-        """Returns whether the import already has a Patient with the id `name` who seems to be
-        another person, because more than one detail, such as birth date or patient number,
-        differs."""
+        """Returns whether the import already uses the id `name` for someone other than `patient`.
+        That is assumed if more than one detail, such as birth date or patient number, differs."""
         for (body,) in self.run("SELECT json FROM body WHERE name = ? AND length(json)", name):
             one, other = (
                 demographics_of(it, 0) for it in (patient, _DECODER.decode(body.decode()))
@@ -221,8 +220,8 @@ class Spool:
         return False
 
     def _identify(self, item: Item, entry: Resource, resource: Resource, kind: str) -> str:
-        """Returns the `Type/id` under which a resource will be imported. Also stores the other ways
-        in which the input can refer to it, such as its fullUrl and identifiers."""
+        """Returns the `Type/id` under which `resource`, of type `kind`, will be imported. Also
+        stores its aliases in the input, such as the fullUrl of its Bundle `entry`."""
         fhir_id, url = resource.get("id"), entry.get("fullUrl")
         method = it.get("method") if isinstance(it := entry.get("request"), dict) else None
         # Such an id need not be unique beyond its Bundle, unless its fullUrl confirms it.
@@ -303,7 +302,7 @@ class Spool:
 
     def move(self, name: str, before: str, after: str, problem: str | None = None) -> bool:
         """Changes the import state of the resource `name`, such as from `new` to `queued`. Returns
-        False if its state is not `before`."""
+        False if its state is not `before`. `problem` is an error message to store with it."""
         update = "UPDATE resource SET state = ?, problem = ? WHERE name = ? AND +state = ?"
         return bool(self.run(f"{update} RETURNING 1", after, problem, name, before))
 
@@ -315,8 +314,8 @@ class Spool:
         return [each for each in rows if each.name in found]
 
     def of_owner(self, owner: str) -> Iterator[Row]:
-        """Yields the unsent resources of `owner`. The caller must change each one's state with
-        `move`, or it is yielded again."""
+        """Yields the unsent resources of `owner`. The caller must change each one's import state
+        from queued to something else, or that resource is yielded again."""
         select = f"{_ROWS} WHERE state IN ('new', 'queued') AND owner = ? LIMIT 1"
         while found := self.run(select, owner):
             self.move(found[0][0], "new", "queued")
@@ -324,7 +323,8 @@ class Spool:
 
     def resource(self, row: Row) -> Resource:
         """Returns the resource for `row`, ready to send. Its id and references use the ids that the
-        import has assigned, and a Device or Medication may be tagged as private or public."""
+        import has assigned, and a Device or Medication may be tagged `private` (owned by one
+        patient) or `public` (readable by every member)."""
         ((body,),) = self.run("SELECT json FROM body WHERE name = ?", row.name)
         resource: Resource = _DECODER.decode(body.decode())
         links = {text: found for text, *found in self.run(_LINKS, row.name)}
@@ -343,9 +343,9 @@ class Spool:
         return resource | {"id": row.name.partition("/")[2]}
 
     def _is_public(self, row: Row, resource: Resource) -> bool:
-        """Returns whether a Device or Medication may be stored for every member to read, because
-        the import uses it for several patients or for none. An unused one does not qualify if some
-        input was unreadable, because its only patient may be in that input."""
+        """Returns whether a Device or Medication may be stored for every member to read. It may if
+        the import uses it for several patients or for none. However, if some input was unreadable,
+        an unused one stays private, because that input may have named its only patient."""
         if not is_revealing(resource):
             return False
         ((first, last),) = self.run(_USERS, row.name)

@@ -1,6 +1,6 @@
 """Writes the search index, and looks up individual records without checking permissions.
 
-The index has the current version of each record. All methods run in the caller's transaction.
+The index has each record's current version. Methods run in the caller's database transaction.
 """
 
 import zlib
@@ -58,7 +58,7 @@ class PastVersion(NamedTuple):
 
 class Index:
     """The FHIR search index of one organization. It stores codes and references as keyed hashes.
-    `keyed` is the hash function, which defaults to that of `database`."""
+    `keyed` computes those hashes. By default, the keyed hash function of `database` does."""
 
     def __init__(self, database: Database, organization: bytes, keyed: Hash | None = None) -> None:
         database.declare(SCHEMA)
@@ -95,8 +95,8 @@ class Index:
         return [record for (record,) in rows.all(select, (*suffixes, self._organization))]
 
     def with_identifier(self, rows: Rows, probe: Entry, owner: bytes) -> list[bytes]:
-        """Returns this organization's records that match the resource type and the sole identifier
-        of the index entry `probe`. A nonempty `owner` limits them to that owner."""
+        """Returns this organization's records with the same type and identifier as the index entry
+        `probe`, which must have one identifier. A nonempty `owner` limits them to that owner."""
         ((system, value),) = probe.tokens["identifier"]
         term = (self.keys.value(probe.type, "identifier", value), self.keys.word(system))
         found = rows.all(
@@ -171,8 +171,7 @@ class Index:
             _insert(rows, table, values)
 
     def _numbered(self, rows: Rows, listings: Iterable[SearchItem]) -> dict[int, SearchItem]:
-        """Assigns an unused row id to each record to be indexed, and returns the records by row
-        id."""
+        """Assigns an unused row id to each record in `listings`, and returns them by row id."""
         numbered: dict[int, SearchItem] = {}
         wanted = [(self.keys.place(each.record, each.updated_ms), each) for each in listings]
         while wanted:
@@ -187,8 +186,8 @@ class Index:
         return dict(sorted(numbered.items()))
 
     def withdraw(self, rows: Rows, known: IndexedRecord) -> None:
-        """Removes the record `known` from search results. Its main row stays, to show that the
-        record was indexed."""
+        """Removes the record `known` from search results. Its row in the `resource` table stays, to
+        show that the record was indexed."""
         if not known.searchable:
             return
         rows.many("DELETE FROM terms WHERE key = ? AND id = ?", self._terms(rows, known.id))

@@ -26,8 +26,8 @@ PROBED_ROWS_MAX: Final = 10_000
 SHORT_ROWS: Final = 200
 """A criterion with at most this many matches is selective enough to start a search from."""
 SORTED_ENTRIES_MAX: Final = 10_000
-"""The most matches that a search sorts in memory. SQL cannot sort by hashed values such as
-codes."""
+"""The most matches that a search sorts in memory, which it must do for sort keys that the index
+stores only as hashes, such as codes."""
 _ENTRIES_PER_STATEMENT: Final = 200
 
 
@@ -40,7 +40,7 @@ class _Plan(NamedTuple):
 
 
 class Matches:
-    """The resources that match `query` and that the reader may see. On later pages (`position`),
+    """The resources that match `query` and that the reader may see. If `position` is given,
     resources written since the first page are excluded, except for copies made by a join or
     separation."""
 
@@ -114,7 +114,7 @@ class Matches:
         return self._walk(1, None, descending=True)[0] >> TIME_SHIFT
 
     def page(self, count: int) -> list[int]:
-        """Returns the row ids of the next `count` matches after the paging cursor. Raises
+        """Returns the row ids of the next `count` matches after the previous page. Raises
         `SearchProblem` if there are too many to sort."""
         after = None if self._position is None else id_at(self._sql, self._position)
         if all(each.parameter is LAST_UPDATED for each in self._sort):
@@ -157,8 +157,8 @@ class Matches:
         return [each for (each,) in found]
 
     def _with_keys(self, only: int | None = None) -> str:
-        """Returns SQL that selects each match's row id and sort keys, or just those of row
-        `only`."""
+        """Returns SQL that selects each match's row id and sort keys. If `only` is given, it
+        selects just the match with that row id."""
         selects = []
         for resource_type, (select, number) in self._whole.items():
             keys = ", ".join(
@@ -232,7 +232,8 @@ class Matches:
 
 def id_at(sql: Statements, position: Position) -> int:
     """Returns the row id of the previous page's last resource, even if it has since been removed.
-    Page tokens omit row ids, because an id collision could reveal a hidden resource."""
+    Page tokens omit row ids, because an id that was changed to avoid a collision would reveal that
+    another, hidden resource exists."""
     found = sql.all(f"SELECT id FROM resource WHERE record = {sql.bind(position.after)}")
     if found and found[0][0] >> TIME_SHIFT == position.after_ms:
         return int(found[0][0])

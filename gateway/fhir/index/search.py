@@ -40,20 +40,20 @@ SEARCH_S_MAX: Final = 10.0
 TOTAL_MAX: Final = 10_000
 """The most matches counted unless the query asks for an accurate total."""
 STAMPED_MAX: Final = 10_000
-"""The most recently changed resources that are checked for matches missing from earlier pages."""
+"""The limit on how many changed resources are checked for matches missing from earlier pages."""
 ITERATIONS_MAX: Final = 3
 """The most times that `_include:iterate` or `_revinclude:iterate` is applied."""
 _FIRST_TYPES: Final = ("Patient", "AllergyIntolerance", "MedicationRequest", "MedicationStatement")
 """The types listed first among a patient's records, so that the first page can give a summary."""
 _SUMMED_BITS: Final = (1 << 32) - 1
-"""The mask applied to each value in a paging checksum, so that the sum cannot overflow."""
+"""The mask for each timestamp in the checksum of search results, so the sum cannot overflow."""
 _CHECKSUM: Final = f"COALESCE(sum((id >> {TIME_SHIFT}) & {_SUMMED_BITS}), 0)"
 
 
 class Compartment(NamedTuple):
-    """The records to list for one person, whose pseudonyms are `owners`. Records last updated
-    before `since_ms` are left out, as are those that match their type's criterion in `without`. A
-    record's type must be in `types`, if any are given, and pass the function `allows`."""
+    """The records to list for one person, whose pseudonyms are `owners`. It excludes records last
+    updated before `since_ms`, and those that match the criterion `without[type]` for their resource
+    type. The type must be in `types`, if any are given, and `allows(type)` must be true."""
 
     owners: Sequence[bytes]
     since_ms: int | None = None
@@ -70,7 +70,8 @@ class _Resource(NamedTuple):
 
 class Search:
     """Searches the index as one reader. Methods raise `SearchProblem` if a query is too costly.
-    `tip_ms` is the time of the latest block. Later pages of a search omit newer versions."""
+    `tip_ms` is the time of the latest block. A search's later pages omit the versions that were
+    written after its first page."""
 
     def __init__(self, index: Index, rows: Rows, visible: ReaderFilter, tip_ms: int = 0) -> None:
         self._statements = partial(Statements, index, rows, visible)
@@ -78,7 +79,7 @@ class Search:
         self._tip_ms = tip_ms
 
     def find(self, query: Query, position: Position | None = None) -> SearchResult:
-        """Returns the page of results after the cursor `position`, or the first page if None."""
+        """Returns the page of results after `position`, or the first page if None."""
         sql = self._statements()
         matches = Matches(sql, query, position)
         if query.summary == "count":
@@ -108,13 +109,13 @@ class Search:
         return SearchResult(records, total, included, truncated, following, changed)
 
     def _stamp(self, position: Position | None, *, changed: bool) -> int:
-        """Returns the index change number to put in the next page's cursor, normally the latest. If
-        the results have `changed`, keeps the one in `position`, so that later pages also warn."""
+        """Returns the stamp for the next page token, normally the latest one. If the results have
+        `changed`, keeps the stamp in `position`, so that later pages also report the change."""
         return position.stamp if position is not None and changed else latest_stamp(self._rows)
 
     def _has_gained(self, query: Query, position: Position) -> bool:
-        """Returns whether a match may have appeared or been updated since the previous page. Later
-        pages ignore versions newer than the first page, so they would miss an updated match."""
+        """Returns whether a match may have appeared or changed since the page at `position`. Later
+        pages would miss it, because they ignore versions written after the first page."""
         existed = f"r.version > 1 OR r.moved = 1 OR r.id + 0 < {first_id(position.bound_ms + 1)}"
         wanted = [(each, query.criteria, existed) for each in query.types or (query.type,)]
         # A change in a resource that a chain passes through can make older resources match.
@@ -141,11 +142,11 @@ class Search:
     def compartment(
         self, wanted: Compartment, count: int, position: Position | None = None
     ) -> SearchResult:
-        """Returns the next `count` of a patient's visible records after the cursor `position`.
+        """Returns the next `count` of a patient's visible records after `position`.
 
         Records are sorted by rank, and then newest first. Patient resources rank first, with those
-        by organizations ahead, then allergies and medications, then the rest. The cursor's `offset`
-        is the rank at which the previous page ended.
+        by organizations ahead, then allergies and medications, then the rest. `position.offset` is
+        the rank at which the previous page ended.
         """
         sql = self._statements()
         conditions, ranges = Conditions(sql), map(records_of, wanted.owners)
@@ -188,8 +189,8 @@ class Search:
     def history(
         self, types: Collection[str], since_ms: int | None, count: int, position: Position | None
     ) -> History:
-        """Returns one page of `count` record versions written since `since_ms`, newest first. In
-        the cursor `position`, `offset` is the version number of the previous page's last entry."""
+        """Returns one page of `count` record versions written since `since_ms`, newest first.
+        `position.offset` is the version number of the previous page's last entry."""
         sql = self._statements()
         # Visibility depends on a record's last version, which may be its deletion.
         last_version = (
@@ -236,8 +237,9 @@ class Search:
 def find_among(
     listings: Sequence[SearchItem], query: Query, position: Position | None, tip_ms: int = 0
 ) -> SearchResult:
-    """Searches resources that were built for one request, using a temporary in-memory index. Raises
-    `SearchProblem` or `TooCostly`."""
+    """Searches `listings`, resources that were built for one request, in a temporary in-memory
+    index. `tip_ms` is the time of the latest block. Raises `SearchProblem` if the query is too
+    complex, or `TooCostly` if it takes too long."""
     with closing(in_memory()) as database:
         index = Index(database, b"", _unkeyed)
         with database.writing() as rows:
@@ -247,7 +249,8 @@ def find_among(
 
 
 def _unkeyed(*parts: bytes | str) -> int:
-    """Hashes a value for a temporary index, without a key, so that row order is repeatable."""
+    """Hashes `parts` for a temporary in-memory search index. It uses no secret key, so that row
+    ids, and thus the order of results, are the same for every request."""
     return int.from_bytes(blake2b(ascii(parts).encode(), digest_size=8).digest(), "big") >> 1
 
 
@@ -257,7 +260,7 @@ def _time(number: int) -> int:
 
 def _counted(sql: Statements, matches: Matches) -> tuple[int, int]:
     """Returns the number of search matches, and a checksum by which later pages detect a change in
-    them. If there are more than `TOTAL_MAX`, counting stops, and the checksum is computed from the
+    them. Above 10,000 matches (`TOTAL_MAX`), counting stops, and the checksum is computed from the
     references that the search looks for instead of from its matches."""
     limited = f"({matches.select} LIMIT {TOTAL_MAX + 1}) counted"
     ((count, checksum),) = sql.all(f"SELECT count(*), {_CHECKSUM} FROM {limited}")
@@ -281,8 +284,8 @@ def _any_stamped(
     sql: Statements, position: Position, types: Iterable[str], relevant: str, fits: str
 ) -> bool:
     """Returns whether a visible resource of `types` has changed since the page at `position`, and
-    meets both SQL conditions, `relevant` and `fits`. They use the table alias `r`. If more than
-    `STAMPED_MAX` changed resources meet `relevant`, returns True without checking `fits`."""
+    meets both SQL conditions, `relevant` and `fits`. They use the table alias `r`. If too many
+    changed resources meet `relevant`, returns True without checking `fits`."""
     in_group = "r.record BETWEEN g.low AND g.high AND r.category = g.category"
     sources = (
         f"resource r WHERE r.stamp > {position.stamp}",
@@ -318,8 +321,8 @@ def _resources(sql: Statements, numbers: Sequence[int]) -> list[_Resource]:
 def _newest(
     sql: Statements, versions: str, resource_type: str, count: int
 ) -> list[tuple[int, Version]]:
-    """Returns (time in Unix ms, version) for the `count` newest record versions in `versions`,
-    which is the SQL of a FROM and WHERE clause."""
+    """Returns (time in Unix ms, version) for the `count` newest record versions. `versions` is the
+    SQL text after FROM that selects the candidates, and `sql` runs the query."""
     newest = sql.all(f"SELECT id FROM {versions} ORDER BY id DESC LIMIT {count}")
     if not newest:
         return []
@@ -340,7 +343,7 @@ def _included(
     revincludes: Iterable[Include],
 ) -> tuple[tuple[bytes, ...], bool]:
     """Returns the records that `_include` and `_revinclude` add to `page`, and whether the list was
-    truncated. With `:iterate`, included records can bring in further ones."""
+    truncated. With `:iterate`, included records can add more. `sql` runs the queries."""
     steps = [
         (include, cache(partial(statement, sql, include)))
         for statement, wanted in ((_targets, includes), (_referrers, revincludes))
@@ -380,7 +383,8 @@ def _round(
 
 
 def _targets(sql: Statements, include: Include, resource_type: str) -> str | None:
-    """Returns SQL that lists what `_include` adds for one resource. It takes the row id as `?`."""
+    """Returns a query for the records that `_include` adds for one resource, or None if it cannot
+    add any. The query's `?` placeholder takes that resource's row id."""
     parameters = _parameters(sql, include, include.target)
     if resource_type != include.source or not parameters:
         return None
@@ -395,7 +399,8 @@ def _targets(sql: Statements, include: Include, resource_type: str) -> str | Non
 
 
 def _referrers(sql: Statements, include: Include, resource_type: str) -> str | None:
-    """Returns SQL that lists what `_revinclude` adds for a resource, given its row id as `?`."""
+    """Returns a query for the records that `_revinclude` adds for one resource, or None if it
+    cannot add any. The query's `?` placeholder takes that resource's row id."""
     parameters = _parameters(sql, include, resource_type)
     if include.target not in {"", resource_type} or not parameters:
         return None

@@ -13,14 +13,14 @@ from gateway.fhir.model.search.index import Group
 
 
 def latest_stamp(rows: Rows) -> int:
-    """Returns the number of the latest change to the index. Clients must not see it, because it
+    """Returns the stamp of the latest change to the index. Clients must not see it, because it
     would reveal activity in records that they may not read."""
     tables = ("resource", "stamped_group")
     return max(rows.value(f"SELECT max(stamp) FROM {each}") or 0 for each in tables)
 
 
 def next_stamp(rows: Rows) -> int:
-    """Returns the number for a new change to the index. It is based on the clock, so that it keeps
+    """Returns the stamp for a new change to the index. It is based on the clock, so that it keeps
     increasing even after rows are deleted or a backup is restored."""
     return max(latest_stamp(rows) + 1, time.time_ns() // 1_000)
 

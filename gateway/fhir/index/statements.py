@@ -20,7 +20,7 @@ PARTS_MAX: Final = 20_000
 """The complexity limit for one search's SQL, where each value counts as 1. It is needed because
 neither SQLite nor PostgreSQL can be interrupted promptly while parsing."""
 PARTS_OF_TABLE: Final = 10
-"""How much one subquery counts toward the complexity limit of a search."""
+"""The number of values that one subquery counts as toward a search's complexity limit."""
 _BOUND: Final = re.compile(r"\$(\d+)")
 
 
@@ -45,7 +45,7 @@ EVERYTHING: Final = ReaderFilter(lambda _: "1 = 1")
 
 
 class Statements:
-    """Builds and runs one search's SQL. Raises `SearchProblem` if it exceeds `PARTS_MAX`."""
+    """Builds and runs one search's SQL. Raises `SearchProblem` if the search is too complex."""
 
     def __init__(self, index: Index, rows: Rows, visible: ReaderFilter) -> None:
         self.index = index
@@ -81,7 +81,7 @@ class Statements:
 
     def spend(self, parts: int) -> None:
         """Counts `parts` more values or chained parameters toward the search's complexity limit.
-        Raises `SearchProblem` once the total exceeds `PARTS_MAX`."""
+        Raises `SearchProblem` once the total exceeds that limit."""
         self._parts += parts
         if self._parts > PARTS_MAX:
             cause = (

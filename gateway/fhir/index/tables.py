@@ -20,7 +20,7 @@ from gateway.fhir.model.search.text import TEXT_CHARACTERS_MAX, fold, name_endin
 from ledger.ids import OWNER_BYTES
 
 SUFFIX_BYTES: Final = 12
-"""The length of the record id suffix that is used to look up client-assigned ids."""
+"""The number of bytes at the end of a record id that are derived from its client-assigned id."""
 SUFFIX: Final = f"substr(record, {RECORD_BYTES - SUFFIX_BYTES + 1})"
 SCHEMA: Final = Schema(
     "search",
@@ -112,7 +112,8 @@ TIME_MS_MAX: Final = (1 << 43) - 2
 LAST_CHARACTER: Final = "\U0010ffff"
 """A character that sorts after every character in stored text."""
 LATER_WORD: Final = " "
-"""Marks an indexed ending of a name, such as "Berg" of "van der Berg". Sorting ignores these."""
+"""The prefix of an indexed name that omits leading words, such as "Berg" for "van der Berg".
+Sorting ignores such values."""
 _UNSTORABLE: Final = re.compile(f"[\0\ud800-\udfff{LAST_CHARACTER}]")
 _BELOW_ALL_NUMBERS: Final = ""
 _ABOVE_ALL_NUMBERS: Final = "3"
@@ -218,7 +219,8 @@ def sortable(number: Decimal) -> str:
 @lru_cache(maxsize=256)
 def places(resource_type: str) -> Mapping[str, int]:
     """Numbers the search parameters of a resource type alphabetically, from 1. The number is the
-    parameter's position in the string of digits that `has` returns."""
+    parameter's position in the `has` column, a string with one digit per parameter that says
+    whether a resource has a value for it."""
     return {name: place for place, name in enumerate(sorted(parameters_of(resource_type)), 1)}
 
 
@@ -315,8 +317,8 @@ def _names(keys: Keys, resource: Indexed) -> Iterator[int]:
 def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
     """Yields an index row for each possible target of each reference in `resource`.
 
-    A client-assigned id matches only resources by the author of `resource`, so that no other member
-    can hijack a reference by reusing the id. A UUID may also match this organization's resources.
+    A client-assigned id matches only resources by the author of `resource`, so no other member can
+    hijack a reference by reusing the id. A `urn:uuid:` also matches this organization's resources.
     """
     record, author, _, entry, organization, public = resource
     owner = record[:OWNER_BYTES]

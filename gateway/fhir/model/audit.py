@@ -49,10 +49,11 @@ def audit_event(
     dispute: DisputeEntry | None = None,
     type_of: TypeOf = lambda _: None,
 ) -> Resource:
-    """Returns the AuditEvent for an access log entry. `actor` is the person or service that read.
+    """Returns the AuditEvent for the access log `entry` with the id `access`.
 
-    `observer` is the actor's organization, or this node's if a patient read their own records.
-    `signer` is listed too if it signed on behalf of `actor`.
+    `actor` is the person or service that read. `observer` is the actor's organization, or this
+    node's if a patient read their own records. `signer` is listed too if it signed on behalf of
+    `actor`. `dispute` is any complaint about the read, and `type_of` looks up a record's type.
     """
     at_ms = logged_ms(access)
     found: Resource = {
@@ -91,8 +92,8 @@ def audit_event(
 def _agents(
     entry: AccessEntry, actor: Party, observer: Member, signer: Party | None
 ) -> tuple[Resource, ...]:
-    """Returns the AuditEvent agents: the reader, their organization, and the principal who signed
-    for them."""
+    """Returns the AuditEvent agents: the reader (`actor`), their organization (`observer`), and the
+    principal who signed for them (`signer`)."""
     reason: list[Value] = [concept(ACT_REASON, entry.purpose)]
     agents: list[Resource] = [
         {"who": reference_to(actor), "requestor": True, "purposeOfUse": reason}
@@ -124,7 +125,8 @@ def _patient_entity(access: bytes, entry: AccessEntry) -> Resource:
 
 
 def _entities(entry: AccessEntry, type_of: TypeOf) -> tuple[Resource, ...]:
-    """Returns the AuditEvent entities: one per record read, or else one per category and author."""
+    """Returns the AuditEvent entities for the access log `entry`: one per record that it lists or,
+    if it lists none, one per category and author."""
     kind, role = coding(_ENTITY_TYPE, "2", "System Object"), coding(_OBJECT_ROLE, "4")
     if entry.records:
         return tuple(

@@ -33,7 +33,8 @@ class Request:
     `query` is the text after `?`. `own_id` is the target's client-assigned id. `if_match` is the
     version that the client expects. For a patch, `based_on` is the version that it was applied to,
     and `matched` is true if a search selected `id`. For a conditional update, `claimed_id` is the
-    body's `id` as a ledger id. `correction` marks a deliberate change of a Patient's details.
+    resource's `id` field, as a ledger id. `correction` marks a deliberate change of a Patient's
+    details.
     """
 
     method: Method
@@ -72,7 +73,7 @@ class Request:
 class Entry:
     """One entry of a bundle.
 
-    `problem` is set if a batch entry is invalid; an invalid transaction is rejected as a whole.
+    `problem` is the error of an invalid entry in a batch. (A transaction is rejected as a whole.)
     `patch` is the body of a standalone PATCH request. `bundle_meta` is the bundle's `meta`, whose
     security labels apply to every entry.
     """
@@ -163,8 +164,8 @@ class EntryResponse:
 def read_bundle(value: Resource) -> BundleRequest:
     """Parses a FHIR transaction or batch bundle.
 
-    Raises `FhirProblem` for any other resource, for more than `ENTRIES_MAX` entries (413), or with
-    all the issues of an invalid transaction (400, or 422 if only its resources are invalid).
+    Raises `FhirProblem` for any other resource, for too many entries (413), or with all the issues
+    of an invalid transaction (400, or 422 if only its resources are invalid).
     """
     if value.get("resourceType") != "Bundle":
         raise problem(400, "bundle.expected", "expected a Bundle", "resourceType")

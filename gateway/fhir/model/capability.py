@@ -20,7 +20,7 @@ _VALIDATE: Final = "http://hl7.org/fhir/OperationDefinition/Resource-validate"
 
 
 class SearchParameter(Protocol):
-    """A search parameter as listed in the CapabilityStatement. `kind` is its search-param-type."""
+    """A search parameter in the CapabilityStatement. `kind` is its type, such as token or date."""
 
     @property
     def name(self) -> str: ...

@@ -23,8 +23,8 @@ _DOCUMENT: Final = "document"
 def with_answer(
     resource: Resource, plan: bytes, entry: CarePlanEntry, answered_by: Party | None
 ) -> Resource:
-    """Returns the CarePlan `resource` with an extension for its ledger `entry`: the ledger id
-    `plan`, the version, and the patient's response, if any."""
+    """Returns the CarePlan `resource` with an extension that shows its ledger `entry`: the plan's
+    id (`plan`) and version, any response from the patient, and who gave it (`answered_by`)."""
     parts = [
         part("plan", valueId=case_id(plan)),
         part("version", valuePositiveInt=Number(str(entry.version))),
@@ -40,8 +40,8 @@ def with_answer(
 
 
 def with_citation(resource: Resource, document: bytes) -> Resource:
-    """Returns the CarePlan with the hash `document` added in an extension. The ledger stores the
-    patient's response under this hash, which comes from an earlier version of the same plan."""
+    """Returns the CarePlan with an extension that cites `document`, the hash of an earlier version
+    of the same plan. The ledger stores the patient's response under this hash."""
     return _with_parts(resource, part(_DOCUMENT, valueString=document.hex()))
 
 

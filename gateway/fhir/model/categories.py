@@ -1,7 +1,7 @@
 """Chooses which of its owner's categories a resource is sealed in.
 
 In order of precedence, the choice depends on a restricting security label, a tag set by the writer,
-and whether the type belongs in the emergency summary. None stands for the general category.
+and whether the type belongs in the emergency summary. The general category is given as None.
 """
 
 import re
@@ -30,8 +30,8 @@ _DRUG_CODINGS: Final = ("medicationCodeableConcept.coding", "code.coding", "cont
 
 @dataclass(frozen=True, slots=True)
 class CategoryRules:
-    """The `[gateway]` settings that affect the choice of a category, under the same names. Codes
-    have the form `system|code`."""
+    """The settings in the `[gateway]` section of `node.toml` that affect the choice of a category.
+    Each field is named after its setting. Codes have the form `system|code`."""
 
     emergency_types: tuple[str, ...] = EMERGENCY_TYPES
     sensitive_drugs: tuple[str, ...] = ()
@@ -39,7 +39,7 @@ class CategoryRules:
 
 
 class Stored(Protocol):
-    """The facts about stored records that the choice of a category depends on."""
+    """An interface for the lookups in stored records that are needed to choose a category."""
 
     def category(self, record: bytes) -> bytes | None:
         """Returns the current category of `record`."""
@@ -62,8 +62,8 @@ class Stored(Protocol):
 
 
 def tagged_category(owner: bytes, resource: Resource) -> bytes | None:
-    """Returns the id of the category that a `meta.tag` of `resource` selects by name or by hex id,
-    or None if there is no such tag."""
+    """Returns the id of the category of `owner` that a `meta.tag` of `resource` selects by name or
+    by hex id, or None if there is no such tag."""
     found = (derived_categories(owner).get(code, to_pseudonym(code)) for code in _tags(resource))
     return next(filter(None, found), None)
 
@@ -74,9 +74,9 @@ def _tags(resource: Resource) -> list[str]:
 
 
 def parts_of(content: bytes) -> dict[bytes, str]:
-    """Maps the record id of each Binary and Medication that the JSON `content` mentions to its
-    type. It searches the raw text, because a link can use any of the server's host names or be in a
-    narrative."""
+    """Returns {record id: resource type} for each Binary and Medication that the JSON `content`
+    mentions. It searches the raw text, because a link can use any of the server's host names or be
+    in a narrative."""
     if any(f'"{each}"'.encode() in content for each in TRAILS):
         with suppress(InvalidMessage):
             if isinstance(it := parse(content), dict) and str(it.get("resourceType")) in TRAILS:
@@ -89,10 +89,10 @@ def categories(
 ) -> dict[bytes, bytes | None]:
     """Returns the category for each record that a transaction creates or updates (`written`).
 
-    A Binary or Medication is restricted if a restricted resource mentions it. Otherwise, a new,
-    untagged Binary takes the category of its securityContext, or else of the resources that attach
-    it (422 if they differ). A Medication goes into the emergency summary if a resource there refers
-    to it. Otherwise, a new one takes the category of the resources that refer to it, if they agree.
+    A Binary or Medication is restricted if a restricted resource mentions it. Otherwise, a new
+    Binary with no category tag follows its securityContext, or else the resources that attach it
+    (422 if they differ). A Medication goes into the emergency summary if a resource there refers to
+    it. Otherwise, a new one takes the category of the resources that refer to it, if they agree.
     """
     found = {record: _own_category(record, written, rules, stored) for record in written}
     parts = [
@@ -148,7 +148,8 @@ def _trail_category(
 ) -> bytes | None:
     """Chooses the category of a Provenance or AuditEvent so that it does not reveal the records
     that it reports on to anyone who may not know of them. Records in the emergency summary count as
-    being in the general category, because their existence is no secret."""
+    being in the general category, because their existence is no secret. `found` has the categories
+    chosen so far for this transaction's records."""
     restricted, theirs = restricted_category(owner_of(record)), set[bytes | None]()
     for each in (*_records(step.resource, "target"), *_records(step.resource, "entity.what")):
         category = found[each] if each in found else stored.category(each)

@@ -1,8 +1,8 @@
 """Converts between the ledger's consents and access requests and FHIR Consent (R4 §6.2).
 
-A ledger consent is one provision for one grantee. A Consent that expresses more is rejected rather
-than partly stored. An `active` Consent is granted by the patient. A `proposed` or `draft` one is
-posted by someone else to request consent (access.request).
+A ledger consent is one permission or denial for one grantee. A Consent that expresses more is
+rejected rather than partly stored. An `active` Consent is granted by the patient. A `proposed` or
+`draft` one is posted by someone else, and becomes an access request.
 """
 
 import re
@@ -74,8 +74,8 @@ _ACCEPTED: Final = frozenset(
         "verification",
     }
 )
-"""The elements allowed in a posted Consent. The ledger supplies its own performer, verifier and
-date."""
+"""The elements allowed in a posted Consent. Its performer, verifier and date are ignored, because
+the gateway derives them from the ledger."""
 _PROVISION_ACCEPTED: Final = frozenset(
     {"actor", "dataPeriod", "id", "period", "purpose", "securityLabel", "type"}
 )
@@ -104,8 +104,8 @@ class Draft:
 def consent_resource(
     consent: bytes, entry: ConsentEntry, grantee: Party, granted_by: Party, at_ms: int
 ) -> Resource:
-    """Returns the Consent as of block time `at_ms`. It is `inactive` if revoked or expired, and
-    revoking it creates version 2."""
+    """Returns the FHIR Consent for the ledger `entry` with the id `consent`, as of block time
+    `at_ms`. It is `inactive` if revoked or expired, and revoking it creates version 2."""
     patient = owner_of(consent)
     ended = entry.valid_until_ms is not None and entry.valid_until_ms <= at_ms
     changed_ms = entry.granted_ms if entry.revoked_ms is None else entry.revoked_ms
@@ -138,8 +138,8 @@ def consent_resource(
 
 
 def request_resource(request: bytes, entry: RequestEntry, organization: Member) -> Resource:
-    """Returns the Consent for an access request. It is `proposed` until the patient responds, then
-    `rejected`, or `inactive` with a link to the granted consent."""
+    """Returns the FHIR Consent for an access request's ledger `entry`. It is `proposed` until the
+    patient responds, then `rejected`, or `inactive` with a link to the granted consent."""
     patient = owner_of(request)
     status = {None: "proposed", "deny": "rejected", "permit": "inactive"}[entry.effect]
     changed_ms = entry.requested_ms if entry.decided_ms is None else entry.decided_ms
@@ -162,8 +162,8 @@ def request_resource(request: bytes, entry: RequestEntry, organization: Member) 
 
 
 def to_grant(resource: Resource, zone: tzinfo = UTC) -> Grant:
-    """Converts a validated `active` Consent to a `Grant`. Raises `FhirProblem` (422) listing every
-    element that a ledger consent cannot represent."""
+    """Parses a validated `active` Consent into the consent to grant. Dates without a time are in
+    `zone`. Raises `FhirProblem` (422) listing every element that the ledger cannot represent."""
     reader = _ConsentReader(resource, zone)
     reader.expect_status("active")
     reader.frame()
@@ -177,8 +177,8 @@ def to_grant(resource: Resource, zone: tzinfo = UTC) -> Grant:
 
 
 def to_draft(resource: Resource, organization: str, zone: tzinfo = UTC) -> Draft:
-    """Parses a valid `proposed` or `draft` Consent posted by `organization`. Raises `FhirProblem`
-    (422) listing everything that an access request cannot express."""
+    """Parses a valid `proposed` or `draft` Consent from `organization` into an access request, with
+    dates in the time `zone`. Raises `FhirProblem` (422) listing what a request cannot express."""
     reader = _ConsentReader(resource, zone)
     reader.expect_status("proposed", "draft")
     reader.frame()
@@ -419,8 +419,8 @@ def _text(value: Value, name: str) -> str | None:
 
 
 def period(start_ms: int | None, end_ms: int | None) -> Resource:
-    """Returns a FHIR Period for [`start_ms`, `end_ms`), omitting None, 0 and `FOREVER_MS`
-    bounds."""
+    """Returns a FHIR Period for [`start_ms`, `end_ms`). It omits a bound that is None, a start of
+    0, and an end after the year 9999."""
     found: Resource = {}
     if start_ms:
         found["start"] = instant(start_ms)
@@ -430,13 +430,13 @@ def period(start_ms: int | None, end_ms: int | None) -> Resource:
 
 
 def start_of(value: Value, zone: tzinfo = UTC) -> int | None:
-    """Returns the first millisecond of a valid Period, or None if it has no start."""
+    """Returns the start of the valid Period `value` in Unix ms, if any. Dates are in `zone`."""
     text = value.get("start") if isinstance(value, dict) else None
     return _range(text, zone).low if isinstance(text, str) else None
 
 
 def end_of(value: Value, zone: tzinfo = UTC) -> int | None:
-    """Returns the first millisecond after a valid Period, or None if it has no end."""
+    """Returns the exclusive end of a valid Period in Unix ms, if any. Dates are in `zone`."""
     text = value.get("end") if isinstance(value, dict) else None
     if not isinstance(text, str) or text.startswith("9999"):
         return None

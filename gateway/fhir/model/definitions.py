@@ -12,7 +12,7 @@ from gateway.fhir.model import r4
 
 
 class Element(Struct, frozen=True):
-    """One JSON field of a FHIR type. `kind` is the field's own FHIR type.
+    """One JSON field in the definition of a FHIR type. `kind` is the FHIR type of its value.
 
     For a choice element such as value[x], `choice` is the base name (`value`). `targets` are the
     types that a Reference may point to; empty means any.
@@ -33,7 +33,7 @@ class Element(Struct, frozen=True):
 
 
 class Definition(Struct, frozen=True, dict=True):
-    """The elements of a FHIR type. `required_choices` names its mandatory [x] elements."""
+    """A FHIR type's elements. `required_choices` names the mandatory choices, such as value[x]."""
 
     name: str
     members: tuple[Element, ...]
@@ -66,8 +66,8 @@ def type_definition(name: str) -> Definition:
 def objects_in(
     value: dict[str, Value], path: str, kind: str = "Resource"
 ) -> Iterator[tuple[str, dict[str, Value], Element]]:
-    """Yields (FHIRPath, object, its element) for each object in a validated resource, at any depth,
-    including extensions and inner resources."""
+    """Yields (FHIRPath, object, element definition) for each JSON object at any depth of `value`,
+    even in inner resources. `value` must be valid, is at `path`, and has the FHIR type `kind`."""
     elements = type_definition(str(value["resourceType"]) if kind == "Resource" else kind).elements
     for name in value:
         if (element := elements.get(name.removeprefix("_"))) is not None:

@@ -1,8 +1,8 @@
 """Decides whether two Patient resources describe the same person, for every kind of write.
 
-The only proof is a patient number: an identifier whose system the operator has configured, or one
-of type MR or PI (HL7 v2-0203) from a configured assigner. Birth date, sex and names can only
-contradict it. Other identifiers, such as an insurance policy that a family shares, prove nothing.
+The only proof of a match is a patient number: an identifier whose system the operator has
+configured, or one of type MR or PI (HL7 v2-0203) from a configured assigner. Birth date, sex and
+names can only rule out a match. Other identifiers, such as a family's policy number, prove nothing.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -20,7 +20,7 @@ NUMBERS_MAX: Final = 64
 NUMBER_CHARACTERS_MAX: Final = 512
 NAMES_MAX: Final = 16
 DETAILS: Final = ("birthDate", "gender", "name", "name.given")
-"""The Patient elements that are compared. `name` stands for the family name."""
+"""The Patient elements that are compared to tell people apart. `name` is the family name."""
 _BOOKKEEPING: Final = frozenset({"active", "id", "link", "meta", "resourceType", "text"})
 _CHOICES: Final = R4.resources["Patient"].choices
 _NUMBER_TYPES: Final = frozenset({"MR", "PI"})
@@ -47,13 +47,13 @@ class Demographics(Redacted, frozen=True):
     elements: tuple[str, ...] = ()
 
     def values(self, detail: str) -> tuple[str, ...]:
-        """Returns this person's known values for `detail`, such as `birthDate` (see `DETAILS`)."""
+        """Returns this person's known values for the Patient element `detail`, such as `gender`."""
         values = ((self.birth_date,), (self.sex,), self.families, self.givens)
         return tuple(filter(None, values[DETAILS.index(detail)]))
 
     def similarity_keys(self) -> tuple[str, ...]:
         """Returns one "family name|birth date" string per family name, for finding patients who may
-        be the same person. Returns none if the full birth date is unknown."""
+        be the same person. The result is empty if the full birth date is unknown."""
         if len(self.birth_date) < len("1970-01-01"):
             return ()
         return tuple(f"{each}|{self.birth_date}" for each in self.families)
@@ -84,7 +84,7 @@ def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | No
 
 def contradictions(one: Demographics, *others: Demographics) -> tuple[str, ...]:
     """Returns the details, such as `birthDate`, in which the person `one` differs from a second
-    person. `*others` are descriptions of that second person, each of which may lack details."""
+    person. `*others` are that second person's possibly incomplete details from several sources."""
 
     def differs(detail: str) -> bool:
         ours = one.values(detail)
@@ -118,7 +118,8 @@ def losses(current: Demographics, new: Demographics) -> tuple[str, ...]:
 def says_less(current: Demographics, new: Demographics, systems: Collection[str]) -> bool:
     """Returns whether replacing a Patient's `current` demographics with `new` would lose
     information: a detail, a name, a patient number or a whole element. A lost element does not
-    count if `new` gives a name to a previously unnamed patient."""
+    count if `new` gives a name to a previously unnamed patient. A patient number from one of the
+    identifier `systems` counts as lost even if another one replaces it."""
     before, after = (*current.numbers, *current.former), (*new.numbers, *new.former)
     is_named_now = bool(new.families) and not current.families
     return (
@@ -150,9 +151,9 @@ def proof_of(resource: dict[str, Value]) -> tuple[frozenset[tuple[str, str]], st
 
 
 def unproven(one: dict[str, Value], other: dict[str, Value], at_ms: int) -> tuple[str, ...]:
-    """Returns the elements that fail to show that two hospitals' Patients are the same person.
-    Hospitals share no patient number, so besides having no contradiction, both Patients must have
-    the same full name and birth date."""
+    """Returns the elements, such as `birthDate`, that prevent two hospitals' Patients from being
+    accepted as the same person at `at_ms`. Hospitals share no patient number, so besides having no
+    contradiction, both Patients must have the same full name and birth date."""
     (names, born), (other_names, other_born) = proof_of(one), proof_of(other)
     first, second = demographics_of(one, at_ms), demographics_of(other, at_ms)
     found = set(contradictions(first, second) if first and second else ())
@@ -171,10 +172,12 @@ def issued_by(numbers: Iterable[str], systems: Collection[str]) -> frozenset[str
 def identity_conflicts(
     current: Demographics, new: Demographics, systems: Collection[str], *, changes_max: int
 ) -> tuple[str, ...]:
-    """Returns the Patient elements whose change from `current` to `new` suggests another person, or
-    nothing if the update is plausible. If both have patient numbers from `systems`, they must share
-    one, even a former one. At most `changes_max` details may change, and losing the last number
-    counts as one. An update may never change all of the name, birth date and sex at once."""
+    """Returns the Patient elements whose change from `current` to `new` suggests another person.
+
+    The result is empty if the update is plausible. If both versions have patient numbers from the
+    identifier `systems`, they must share one, even a former one. At most `changes_max` details may
+    change, and losing the last number counts as one. Name, birth date and sex may not all change.
+    """
     found = changes(current, new)
     before = issued_by(current.numbers, systems)
     if before and before.isdisjoint((*new.numbers, *new.former)):

@@ -13,7 +13,8 @@ from gateway.fhir.model.references import stated_type
 _SUBJECT: Final = "entry[0].resource.subject"
 
 Mentions = Callable[[Resource], Iterable[tuple[str, Resource, bool]]]
-"""A function that yields (path, Reference, is_subject) for each element that may name a patient."""
+"""A function that yields (path, Reference, whether it is the resource's subject) for each element
+of a resource that may name a patient."""
 Numbered = Callable[[Resource], bool]
 """A function that returns whether a Reference's identifier is a patient number."""
 
@@ -23,7 +24,8 @@ def subject_of(
 ) -> tuple[Resource, list[Resource]]:
     """Returns the Patient that a validated document Bundle is about, and the References to that
     patient. The Patient is `{}` if the document gives only an identifier. Raises `FhirProblem`
-    unless `bundle` is a document about exactly one patient."""
+    unless `bundle` is a document about exactly one patient. `mentions` lists a resource's possible
+    references to a patient, and `is_numbered` tells whether one has a patient number."""
     if bundle.get("type") != "document":
         text, fix = "only documents are stored", "post a transaction or batch to the base URL"
         raise problem(400, "bundle.unsupported_type", text, f"{where}.type", fix=fix)
@@ -58,7 +60,8 @@ def subject_of(
 
 
 def _resolver(bundle: Resource) -> Callable[[Resource], Resource | str]:
-    """Returns a function from a Reference to the entry that it points to, or else to its text."""
+    """Returns a function that resolves a Reference to a resource in `bundle`. If there is no such
+    resource, the function returns the reference's URL."""
     named = {
         name: each
         for _, entry in objects_at(bundle, ("entry",))

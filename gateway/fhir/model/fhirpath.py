@@ -1,8 +1,8 @@
-"""Evaluates the subset of FHIRPath (N1) that the generated invariants use.
+"""Evaluates the subset of FHIRPath (normative release 1) that HL7's FHIR invariants use.
 
 Expressions come already parsed from `gateway.fhir.model.r4`, never from a client. Every result is a
-list, and an empty list means "unknown". No operation leaves its starting object, so the time is
-linear in that object's size. The JSON may be invalid; incomparable values yield unknown.
+list, and an empty list means "unknown". An expression reads only inside its input, so it takes time
+linear in the input's size. The JSON may be invalid; incomparable values yield unknown.
 """
 
 from collections.abc import Callable, Mapping

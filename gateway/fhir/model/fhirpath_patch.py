@@ -34,17 +34,17 @@ _STEP: Final = re.compile(
 
 
 def malformed(text: str) -> FhirProblem:
-    """Returns the error for a syntactically invalid patch."""
+    """Returns the error for a syntactically invalid patch, with the message `text`."""
     return problem(400, "patch.malformed", text, code="structure")
 
 
 def not_applicable(text: str) -> FhirProblem:
-    """Returns the error for a patch that cannot be applied to the resource."""
+    """Returns the error for a patch that does not fit the resource, with the message `text`."""
     return problem(422, "patch.not_applicable", text)
 
 
 def too_costly(text: str) -> FhirProblem:
-    """Returns the error for a patch that exceeds a limit."""
+    """Returns the error for a patch that exceeds a limit, with the message `text`."""
     return problem(413, "patch.too_costly", text, code="too-costly", fix="use PUT instead")
 
 
@@ -78,7 +78,8 @@ class _Node:
         return list(zip_longest(values, extras))
 
     def store(self, element: Element, items: list[tuple[Value, Value]]) -> None:
-        """Replaces a child element's content. Each item is (value, its id and extensions)."""
+        """Replaces the values of the child `element`. Each item is a pair: a value, and the object
+        with a primitive value's id and extensions."""
         assert isinstance(self.value, dict), "only a JSON object has child elements"
         for column, name in enumerate((element.name, f"_{element.name}")):
             values = [each[column] for each in items]
@@ -104,7 +105,8 @@ class FhirPathPatch:
         self._visits = 0
 
     def apply(self, operation: Value) -> None:
-        """Applies one item of Parameters.parameter. Raises `FhirProblem` (400, 413, 422)."""
+        """Applies one operation, an item of Parameters.parameter. Raises `FhirProblem` if it is
+        malformed (400), exceeds a limit (413) or does not fit the resource (422)."""
         if not isinstance(operation, dict) or operation.get("name") != "operation":
             raise malformed("each parameter must be named operation")
         parts = dict(_parts(operation))
@@ -233,7 +235,8 @@ def _list_of(nodes: list[_Node]) -> tuple[_Node, Element, list[tuple[Value, Valu
 
 
 def _value(elements: list[Element], part: Resource) -> tuple[Element, Value]:
-    """Returns (element, value): the value in a patch's `part`, and the element that accepts it."""
+    """Parses the value in a patch operation's `part`. Returns (element, value), where the element
+    is the one among `elements` that accepts the value's type."""
     kind, value = _typed(part)
     fitting = [each for each in elements if len(elements) == 1 or each.kind.lower() == kind.lower()]
     if not fitting:
@@ -242,7 +245,7 @@ def _value(elements: list[Element], part: Resource) -> tuple[Element, Value]:
     if value is not None:
         return element, value
     if "part" not in part:
-        raise malformed("the value part is missing")
+        raise malformed("the operation needs a part named value")
     built = _Node({}, element.kind)
     for name, inner in _parts(part):
         _add(built, name, inner)

@@ -20,10 +20,11 @@ CONSENT_BYTES: Final = 48
 ACCESS_BYTES: Final = 40
 
 FOREVER_MS: Final = 253_402_300_800_000
-"""The start of the year 10000, which FHIR cannot express."""
+"""The start of the year 10000 in Unix ms. FHIR cannot express this or any later time."""
 
 PATIENT_ALIAS: Final = "alias-of-patient-"
-"""A Basic resource whose id is this prefix plus X makes `Patient/X` an alias of its patient."""
+"""The id prefix of a Basic resource that gives a patient another id. With the id
+`alias-of-patient-X`, it makes `Patient/X` resolve to the patient that it is about."""
 ID: Final = re.compile(r"[A-Za-z0-9\-.]{1,64}\Z")
 _HEX: Final = re.compile(r"(?:[0-9a-f]{2})+\Z")
 _VERSION: Final = re.compile(r"[1-9][0-9]{0,9}\Z")
@@ -67,7 +68,7 @@ def to_consent(text: str) -> bytes | None:
 
 
 def case_id(case: bytes) -> str:
-    """Returns the 43-character FHIR id of a request, care plan, emergency or erasure."""
+    """Returns the 43-character FHIR id of an access request, care plan, emergency or erasure."""
     assert len(case) == CASE_BYTES
     return _to_base64(case)
 

@@ -1,8 +1,8 @@
 """Checks the FHIR R4 invariants of severity `error`, and reports them under their IDs in the
 standard, such as `dom-3`.
 
-Most are generated. Those that look outside their own element are written by hand here, because
-HL7's expressions for them would take quadratic time.
+Most are evaluated from HL7's FHIRPath expressions. Those that look outside their own element are
+written by hand here, because HL7's expressions for them would take quadratic time.
 """
 
 import re
@@ -25,13 +25,12 @@ _LOCAL_LINK: Final = re.compile(r"""["'](#[A-Za-z0-9\-.]{1,64})["']""")
 
 
 def has_invariants(kind: str) -> bool:
-    """Returns whether `violations` has anything to check for the FHIR type `kind`."""
     return kind in _WRITTEN or bool(_generated(kind))
 
 
 def violations(kind: str, value: Resource, path: str) -> Iterator[Issue]:
     """Yields an issue for each invariant of the FHIR type `kind` that `value` violates. Skips those
-    that cannot be evaluated, such as the order of a range from grams to ounces."""
+    that cannot be evaluated, such as low <= high for a Range with two different units."""
     for invariant, evaluate in _generated(kind):
         if evaluate(value) == [False]:
             where = f"{path}.{invariant.element}" if invariant.element else path
@@ -41,7 +40,8 @@ def violations(kind: str, value: Resource, path: str) -> Iterator[Issue]:
 
 
 def unused_contained(resource: Resource, path: str) -> Iterator[Issue]:
-    """Checks dom-3: a contained resource must be referenced, or must refer to its container."""
+    """Yields an issue for each contained resource that is neither referenced nor refers to its
+    container (FHIR invariant dom-3)."""
     contained = _objects(resource.get("contained"))
     used = set(_local_references(resource)) if contained else set()
     for index, each in enumerate(contained):

@@ -13,8 +13,9 @@ _HARMLESS: Final = {
         "AOD AUDIT AUDTR ENCRYPT ENCRYPTR ENCRYPTT HIPAANOPP MINEC NOREUSE PERSISTLABEL"
     ),
 }
-"""The security labels that do not restrict, for HL7's Confidentiality and ActCode systems. All
-their other codes restrict, so new codes are safe. A code without a system is a Confidentiality."""
+"""The security labels in HL7's Confidentiality and ActCode code systems that do not restrict a
+record. All other codes in those systems do, including future ones. A code without a system is
+treated as a Confidentiality code."""
 
 
 def is_labeled(value: Value, more: Collection[str]) -> bool:

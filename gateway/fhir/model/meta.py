@@ -43,7 +43,7 @@ def without_server_elements(resource: Resource) -> Resource:
 
 
 def with_origin(resource: Resource) -> Resource:
-    """Tags a Consent or AuditEvent that a client wrote as not enforced, to distinguish it from
+    """Adds the `not-enforced` tag to a client-written Consent or AuditEvent, to distinguish it from
     those built from the ledger. Other resources are returned unchanged. The tag is put first,
     because only a limited number of tags are indexed."""
     if resource.get("resourceType") not in ("AuditEvent", "Consent"):
@@ -77,8 +77,8 @@ def _without_server_meta(resource: Resource) -> Resource:
 def with_server_elements(
     resource: Resource, fhir_id: str, version: int, at_ms: int, source: str
 ) -> Resource:
-    """Returns `resource` with the server's id, version, commit time and `source`. They replace
-    any that were sealed with it, because an author with its own software can seal anything."""
+    """Returns `resource` with the server's id, version, commit time and author URI (`source`).
+    These replace any stored values, which an author with its own software could have forged."""
     ours = {"versionId": version_id(version), "lastUpdated": instant(at_ms), "source": source}
     return {**with_meta(without_server_elements(resource), **ours), "id": fhir_id}
 

@@ -24,7 +24,8 @@ CATEGORY: Final = "urn:medlock:category"
 TRANSACTION: Final = "urn:medlock:transaction"
 """The identifier system for ledger transactions (64 hex digits)."""
 NOT_ENFORCED: Final[Resource] = {"system": "urn:medlock:origin", "code": "not-enforced"}
-"""The tag of a Consent or AuditEvent that a client stored as a record. The ledger ignores those."""
+"""The tag of a Consent or AuditEvent that a client stored as an ordinary record. Such a resource
+has no effect on permissions or the access log."""
 LEDGER_POLICY: Final = "urn:medlock:policy:ledger"
 """The policy URI in every Consent resource. It stands for the ledger's rules."""
 
@@ -65,7 +66,7 @@ _TYPES: Final = {
 
 
 def reference_to(party: Party) -> Resource:
-    """Returns a Reference to `party`: a literal one for a patient, otherwise by identifier."""
+    """Returns a Reference to `party`, by URL for a patient or by identifier for anyone else."""
     match party:
         case Member(member, name):
             reference: Resource = {
@@ -83,7 +84,8 @@ def reference_to(party: Party) -> Resource:
 
 
 def source_of(organization: str | None, principal: bytes) -> str:
-    """Returns the `meta.source` of an author: a member, or else a patient or proxy."""
+    """Returns the URI that names a record's author in `meta.source`. It names `organization` or, if
+    that is None, the patient or proxy `principal`."""
     return f"{PRINCIPAL}:{principal.hex()}" if organization is None else f"{MEMBER}:{organization}"
 
 
@@ -111,5 +113,5 @@ def extensions(name: str, *parts: Resource) -> Resource:
 
 
 def part(name: str, **value: Value) -> Resource:
-    """Returns one nested extension for use inside a complex FHIR extension."""
+    """Returns a part of a complex FHIR extension. Pass its value as a keyword, as in `valueId=`."""
     return {"url": name, **value}

@@ -36,7 +36,7 @@ _ATTRIBUTES: Final = _names(
 _LINKS: Final = frozenset({"cite", "href", "src"})
 _LINK: Final = re.compile(r"(?:(?:https?|mailto|tel|urn):|[^:]*\Z|[^:/?#]*[/?#])", re.IGNORECASE)
 _AMBIGUOUS: Final = re.compile(r"[\x80-\x9f\u2329\u232a]")
-"""Characters whose references (`&#128;`, `&lang;`) mean something else in HTML than in XHTML."""
+"""Characters whose escaped forms (`&#128;`, `&lang;`) mean different things in HTML and XHTML."""
 _IMAGE: Final = re.compile(r"data:image/", re.IGNORECASE)
 _ACTIVE_STYLE: Final = re.compile(
     # Escapes and comments are rejected too, because they could disguise these keywords.
@@ -86,7 +86,7 @@ class _Reader:
 
 
 def fault(div: str) -> tuple[str, str] | None:
-    """Returns (FHIR rule ID, message) if the XHTML in `div` is invalid, or None."""
+    """Returns (FHIR invariant ID, message) if the XHTML in `div` is invalid, and otherwise None."""
     reader = _Reader()
     parser = expat.ParserCreate()
     parser.StartElementHandler = reader.start
@@ -108,8 +108,8 @@ def fault(div: str) -> tuple[str, str] | None:
 
 
 def sanitize(value: Value) -> Value:
-    """Replaces each invalid narrative in `value` with a notice, because the author's software may
-    not have checked it."""
+    """Replaces each invalid narrative in `value` with a text that says it was hidden. The software
+    that wrote the record may not have checked its narratives."""
     match value:
         case {"div": div} if not isinstance(div, str) or fault(div) is not None:
             return {"status": "empty", "div": _HIDDEN}
@@ -131,10 +131,10 @@ def _check_attribute(name: str, value: str) -> None:
     if name not in _ATTRIBUTES:
         raise _Forbidden("the narrative contains a forbidden attribute")
     if name == "xmlns" and value != _XHTML:
-        raise _Forbidden("expected the XHTML namespace")
+        raise _Forbidden("xmlns in the narrative must be the XHTML namespace")
     is_image = name == "src" and _IMAGE.match(value)
     if name in _LINKS and not is_image and not _LINK.match(value.strip()):
-        raise _Forbidden("the narrative contains a forbidden kind of link")
+        raise _Forbidden("the narrative contains a link with a forbidden URL scheme")
     if name in _LINKS and _AMBIGUOUS.search(value):
         raise _Forbidden("the narrative contains a link that browsers may interpret differently")
     if name == "style" and _ACTIVE_STYLE.search(value):

@@ -172,8 +172,8 @@ class FhirProblem(Exception):  # noqa: N818 - named like the API's `Problem`
         return outcome(self.issues)
 
     def inside(self, place: str) -> "FhirProblem":
-        """Returns a copy with its error locations moved under `place`. For example,
-        `Patient.gender` becomes `Bundle.entry[3].resource.gender`."""
+        """Returns a copy whose error locations start with the FHIRPath `place`. For example, with
+        `Bundle.entry[3].resource`, `Patient.gender` becomes `Bundle.entry[3].resource.gender`."""
         issues = (
             replace(each, expression=tuple(_moved(x, place) for x in each.expression) or (place,))
             for each in self.issues
@@ -189,7 +189,8 @@ def problem(
     code: IssueType | None = None,
     fix: str = "",
 ) -> FhirProblem:
-    """Returns an error with one issue. Its FHIR code is derived from `status` unless given."""
+    """Returns an error with one issue. `reason` is Medlock's error code and `text` the message.
+    `code` is FHIR's issue type, which by default is derived from the HTTP `status`."""
     return FhirProblem(status, Issue(code or issue_type(status), reason, text, expression, fix))
 
 
@@ -217,7 +218,8 @@ def issue_type(status: int) -> IssueType:
 
 
 def from_invalid(error: InvalidMessage, root: str = "") -> FhirProblem:
-    """Converts a parsing error to a 400 or 413. `root` is the resource type for its location."""
+    """Converts a parsing error to a `FhirProblem` (400 or 413). `root` is the resource type with
+    which the error location starts, such as `Patient`."""
     status = 413 if error.code in _TOO_LARGE else 400
     explained = INVALID.get(error.code)
     expression = _expression(error.field, root)
@@ -232,7 +234,7 @@ def from_invalid(error: InvalidMessage, root: str = "") -> FhirProblem:
 
 
 def from_rejected(error: Rejected, *expression: str) -> FhirProblem:
-    """Converts a ledger rejection to a `FhirProblem`. `expression` gives the error's location in
+    """Converts a ledger rejection to a `FhirProblem`. `*expression` gives the error's location in
     the FHIR request, because the client never sees the ledger transaction."""
     explained = REJECTIONS.get(error.code)
     status, code = _of_rejection(error.code)

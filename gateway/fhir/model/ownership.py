@@ -114,14 +114,14 @@ class People(Protocol):
         ...
 
     def described(self, patient: Resource, entry: Entry) -> Collection[int | bytes]:
-        """Returns the patients who have the patient numbers of `patient`, a Patient resource nested
-        in `entry`, as bundle entry indexes or pseudonyms. Raises `FhirProblem` (409) if a number
-        belongs to a person with other details."""
+        """Looks up `patient`, a Patient resource nested in `entry`, by its patient numbers. Returns
+        the matching patients as bundle entry indexes or pseudonyms. Raises `FhirProblem` (409) if a
+        number belongs to someone whose name, birth date or sex differs."""
         ...
 
     def duplicate_of(self, entry: Entry) -> tuple[str, bool] | None:
-        """Returns the id of the stored Patient that `entry` would duplicate, if any, and whether
-        the caller may update it."""
+        """Returns (id, whether the caller may update it) for the stored Patient that `entry` would
+        duplicate, or None if there is none."""
         ...
 
 
@@ -151,7 +151,8 @@ def subjects(resource: Resource) -> Iterator[PatientReference]:
 
 
 def mentions(resource: Resource) -> Iterator[tuple[str, Resource, bool]]:
-    """Yields (path, Reference, is_subject) for each element that may refer to the patient."""
+    """Yields (path, Reference, whether it is the subject of `resource`) for each element that may
+    refer to the resource's patient."""
     for path, each in objects_at(resource, SUBJECT_ELEMENTS):
         yield path, each, True
     parties = PARTY_ELEMENTS.get(str(resource.get("resourceType")), ())
@@ -192,9 +193,10 @@ class Ownership:
         locate: Callable[[str, Entry], Referent],
         people: People,
     ) -> None:
-        """`written` maps entry indexes to the bundle's create and update entries. `stored` maps
-        them to owner ids, for resources that already exist. `kept` has the indexes of conditional
-        creates that found a match. `locate` resolves a reference in an entry."""
+        """Prepares to find the owners. `written` maps entry indexes to the bundle's create and
+        update entries. `stored` maps them to owner ids, for resources that already exist. `kept`
+        has the indexes of conditional creates that found a match. `locate` resolves a reference in
+        an entry, and `people` looks up patients."""
         self._kept = kept
         self._persons: set[Owner | None] = set()
         """The people whom the bundle's Patients describe."""
@@ -223,8 +225,9 @@ class Ownership:
         return {index: self._owners[index] for index in self._written if index not in self._stored}
 
     def check_deleted(self, entry: Entry, owner: bytes) -> None:
-        """Raises `FhirProblem` (409) if a bundle has Patients, but its conditional delete matched a
-        resource of some other patient, `owner`. Call `owners` first."""
+        """Raises `FhirProblem` (409) if the conditional delete `entry` matched a resource whose
+        `owner` is not one of the Patients in the bundle. Bundles without Patients and
+        organization-owned resources always pass. The `owners` method must have run first."""
         person = self._person(self._stored_owner(owner))
         if self._persons and person not in {*self._persons, OwnOrganization()}:
             raise _matched_another(entry.request_expression("url"))
@@ -278,8 +281,8 @@ class Ownership:
 
     def _read_nested(self, entry: Entry, resource: Resource, evidence: _Evidence) -> None:
         """Looks inside each Bundle or Parameters that `resource` contains, and adds the known
-        patients mentioned there to `evidence`. Unresolvable references are ignored, because they
-        may point within such a Bundle."""
+        patients mentioned there to `evidence`, the clues to the resource's owner. Unresolvable
+        references are ignored, because they may point within such a Bundle."""
         direct = {id(each) for _, each in objects_at(resource, ("contained",))}
         for inner in (each for each in _contained(resource) if id(each) not in direct):
             found = [*map(_holder, self._people.described(inner, entry))]
@@ -308,7 +311,8 @@ class Ownership:
         evidence.unclear |= any(it["resourceType"] in _PERSON_TYPES for it in _contained(resource))
 
     def _mentioned(self, entry: Entry, mention: Resource, where: str) -> Referent:
-        """Resolves a Reference, using both its literal reference and its identifier."""
+        """Returns the bundle entry or stored record that the Reference `mention` in `entry` points
+        to, using both its URL and its identifier."""
         text, kind = mention.get("reference"), mention.get("type")
         found = Referent(kind if isinstance(kind, str) else None)
         if isinstance(text, str):
@@ -336,7 +340,8 @@ class Ownership:
         return found
 
     def _numbered(self, mention: Resource) -> dict[Owner | None, Referent] | None:
-        """Returns the patients with a Reference's patient number, or None if it has none."""
+        """Returns the patients who have the patient number in the Reference `mention`, or None if
+        its identifier is missing or is not a patient number."""
         match mention.get("identifier"):
             case {"system": str(system), "value": str(value)}:
                 holders = self._people.numbered(system, value)
@@ -347,8 +352,8 @@ class Ownership:
         return {self._person(self._owner(each)): each for each in map(_holder, holders)}
 
     def _follow_references(self) -> None:
-        """Gives each resource without an owner the owner of a record that it is about,
-        transitively."""
+        """Gives each ownerless resource the owner of the record that it names as its subject,
+        following chains of such references."""
         waiting: defaultdict[int | None, list[int]] = defaultdict(list)
         ready = self._open()
         for index in ready:
@@ -387,9 +392,9 @@ class Ownership:
         self._follow_references()
 
     def _guess(self, index: int, only: Owner | None) -> None:
-        """Picks an owner for the bundle entry at `index`, which names no patient. This is `only`,
-        the bundle's single patient if it has one, or else the organization if the type allows
-        that."""
+        """Picks an owner for the bundle entry at `index`, which names no patient. `only` is the
+        bundle's patient, if it has exactly one, and is preferred. Otherwise, the organization
+        becomes the owner if the resource type allows that."""
         entry = self._written[index]
         if self._evidence[index].unclear:
             raise _no_patient(entry.resource_expression)
@@ -447,7 +452,7 @@ class Ownership:
 
     def _check_matches(self, index: int, person: Owner | None) -> None:
         """Raises `FhirProblem` (409) if a conditional request or reference in the entry at `index`
-        matched another patient's resource. References by id are not checked."""
+        matched a resource of a patient other than `person`. References by id are not checked."""
         entry = self._written[index]
         if self._is_bare_match(index) and self._persons and person not in self._persons:
             raise _matched_another(entry.resource_expression)

@@ -19,7 +19,7 @@ JSON_PATCH: Final = "application/json-patch+json"
 MERGE_PATCH: Final = "application/merge-patch+json"
 OPERATIONS_MAX: Final = 256
 COPIED_BYTES_MAX: Final = 65_536
-"""The most that one patch's `copy` operations may add, since each could double the resource."""
+"""The most bytes that a patch's `copy` operations may add, as each could double the resource."""
 
 
 def patch_in(resource: Resource) -> Value:
@@ -83,8 +83,8 @@ def _operations(value: Value) -> list[Value]:
 
 
 def _json_patch(document: Any, operations: list[Any]) -> Value:
-    """Applies a JSON Patch. The library's errors quote the document, so they are never passed
-    on."""
+    """Applies a JSON Patch. Errors from the jsonpatch library are replaced with generic ones,
+    because they quote the document."""
     bytes_left = COPIED_BYTES_MAX
     for number, each in enumerate(operations):
         if not _is_operation(each):

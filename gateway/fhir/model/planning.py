@@ -55,8 +55,8 @@ class ExternalReference:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Step:
-    """The planned action for one bundle entry. `resource` has its references resolved, `owner` is
-    set only for a create, and `id` is the resource's new or existing id."""
+    """The planned action for one bundle entry. `resource` has its references resolved, and `id` is
+    its new or existing id. `owner` is a new resource's owner, and is None for other actions."""
 
     entry: Entry
     action: Action
@@ -132,9 +132,10 @@ def plan(
 ) -> Plan:
     """Plans `entries` as one transaction.
 
-    `found` has the ids that match each of `lookups(entries)`, and `base` is this server's URL.
-    Raises `FhirProblem`: 412 if a condition has several matches or a conditional reference has
-    none, and 400 for unresolvable references and for resources without an owner.
+    `found` has the ids that match each conditional search in `entries`. `assign` chooses the ids of
+    new resources, `people` looks up patients, and `base` is this server's URL. Raises
+    `FhirProblem`: 412 if a condition has several matches or a conditional reference has none, and
+    400 for unresolvable references and for resources without an owner.
     """
     return _Planning(tuple(entries), EntryNames(entries), found, assign, people, base).run()
 
@@ -283,7 +284,7 @@ class _Planning:
 
     def publish(self, ids: Mapping[int, str]) -> None:
         """Records the final `Type/id` of each bundle entry, so that references to it can be
-        rewritten."""
+        rewritten. `ids` has the newly assigned ids by entry index."""
         for name, entry in self.names.entries.items():
             fhir_id = ids.get(entry.index, self.actions[entry.index][1])
             resource = entry.resource
@@ -330,7 +331,7 @@ class _Planning:
         return owners
 
     def locate(self, reference: str, source: Entry) -> Referent:
-        """Resolves a reference in the entry `source` to a bundle entry or a stored record."""
+        """Returns the bundle entry or stored record named by `reference` in the entry `source`."""
         entry = self.names.find(reference, source)
         if entry is not None:
             return Referent(str((entry.resource or {})["resourceType"]), entry.index)
@@ -364,8 +365,8 @@ class _Planning:
         return Step(entry, action, request.type, fhir_id, without_server_elements(written), owner)
 
     def replace(self, text: str, use: Use, path: str, source: Entry) -> Target | Issue | None:
-        """Returns the new value for `text`, a reference, URI or link in the bundle entry `source`.
-        Returns an issue if it is invalid, or None if it stays as it is."""
+        """Returns the new value for the URL `text` at `path` in the bundle entry `source`, an issue
+        if it is invalid, or None to keep it. `use` says whether it is a reference, URI or link."""
         if use != "reference":
             name = split_suffix(text)[0]
             named = self.names.entries.get(name)

@@ -34,10 +34,10 @@ def provenance(
     signer: Party,
     receipt: bytes | None = None,
 ) -> Resource:
-    """Returns the Provenance of one version of `record`, with the encoded `receipt` if given.
+    """Returns the Provenance of the version of `record` that the ledger `entry` describes.
 
     `author` is the organization, or the patient for self-reports. `actor` made the change, and
-    `signer` signed the transaction.
+    `signer` signed the transaction. The encoded `receipt` is embedded if given.
     """
     at = instant(entry.timestamp_ms)
     target = f"{resource_type}/{record_id(record)}/_history/{entry.version}"

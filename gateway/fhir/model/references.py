@@ -29,7 +29,7 @@ _CONDITIONAL: Final = re.compile(r"([A-Z][A-Za-z]{1,63})\?(\S+)\Z")
 
 
 class Form(Enum):
-    """The syntactic form of a literal reference."""
+    """The form of a `Reference.reference` string, such as a relative URL or a URN."""
 
     RELATIVE = "relative"
     ABSOLUTE = "absolute"
@@ -85,8 +85,8 @@ def conditional(reference: str) -> tuple[str, str] | None:
 
 
 def references(value: Value, path: str = "") -> Iterator[tuple[str, str]]:
-    """Yields (path, reference) for every literal reference in `value`. Those in a Bundle are
-    left out, because they resolve only within it."""
+    """Yields (FHIRPath, text) for every `reference` string in `value`, whose own FHIRPath is
+    `path`. Those in a Bundle are left out, because they resolve only within it."""
     match value:
         case {"resourceType": "Bundle"}:
             pass

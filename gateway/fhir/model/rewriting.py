@@ -25,7 +25,7 @@ _SUFFIX: Final = re.compile(r"[#|]")
 _LINK: Final = re.compile(
     r"""(<(?:a\b[^<>]*?\bhref|img\b[^<>]*?\bsrc)\s*=\s*)(["'])([^"'<>]*)\2""", re.IGNORECASE
 )
-"""Matches a link or image URL. It stops at the next tag, so that matching takes linear time."""
+"""Matches a link or image URL in a narrative. It stops at the next tag, to take linear time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,8 @@ class Target:
 
 
 Replace = Callable[[str, Use, str], "Target | Issue | None"]
-"""A callback from (URL, use, FHIRPath) to a replacement, an issue, or None to keep the URL."""
+"""A function that takes a URL, the kind of element that has it, and its FHIRPath. It returns a
+replacement, an issue, or None to keep the URL."""
 
 
 @dataclass(slots=True)
@@ -141,7 +142,7 @@ def rewrite(resource: Resource, path: str, replace: Replace) -> tuple[Resource, 
 
 
 def split_suffix(text: str) -> tuple[str, str]:
-    """Splits a URI from its suffix: a `#` fragment, or the `|` version of a canonical."""
+    """Splits `text` into (URI, suffix), where the suffix is `#fragment`, `|version` or empty."""
     found = _SUFFIX.search(text)
     return (text, "") if found is None else (text[: found.start()], text[found.start() :])
 

@@ -42,10 +42,10 @@ class Separation:
 
 
 def separate_records(records: Sequence[StoredRecord], chosen: Collection[bytes]) -> Separation:
-    """Splits records that two people share under one pseudonym. `chosen` are known to be misfiled.
+    """Decides which `records` filed under one pseudonym must move to a second person.
 
-    A resource goes with the Patient that it is about. Failing that, it goes with the Patient
-    written in the same transaction, or else with the resources that refer to it.
+    Those in `chosen` always move. Any other goes with the Patient that it is about, or else with
+    the Patient written in the same transaction, or else with the resources that refer to it.
     """
     patients = [each for each in records if _is_patient(each)]
     sides: dict[bytes, bool] = {each.record: each.record in chosen for each in patients}

@@ -2,7 +2,7 @@
 
 It checks for unknown elements, JSON types, cardinality, choices of types, primitives, references,
 required bindings and invariants. It works directly on the JSON, so decimals are never rounded. A
-typical resource takes 0.2 ms and a large claim 2 ms, so callers run it in a thread.
+typical resource takes 0.2 ms and a large Claim resource 2 ms, so callers run it in a thread.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -37,8 +37,8 @@ _CODES_NAMED_MAX: Final = 40
 _UNREAD: Final = frozenset(
     {"fhir.wrong_json_type", "fhir.no_type", "fhir.unknown_type", "fhir.nested_contained"}
 )
-"""The errors after which a value's content is not validated, so that its size is not checked. FHIR
-invariants are skipped for the objects that contain such a value."""
+"""The errors that stop validation from looking inside a value, which leaves the value's size
+unchecked. FHIR invariants are therefore skipped for the objects that contain such a value."""
 
 Resource = dict[str, Value]
 
@@ -91,8 +91,8 @@ SYSTEMS: Final[Mapping[tuple[str, str], tuple[str, frozenset[str]]]] = MappingPr
         ),
     }
 )
-"""The extensible bindings (FHIR R4 §4.1.4) that are checked, because a wrong code could mislead. A
-coding from the given system must use one of the given codes; other systems are not checked."""
+"""The extensible bindings (FHIR R4 §4.1.4) that are checked, because a wrong code could mislead.
+Maps (type, element) to (system, valid codes). Codings from other systems are not checked."""
 
 
 def parse_resource(raw: bytes, expected: str | None = None) -> Resource:
@@ -111,8 +111,8 @@ def parse_resource(raw: bytes, expected: str | None = None) -> Resource:
 
 
 def validate(resource: Resource, names: Collection[str] = ()) -> FhirProblem | None:
-    """Returns an error (422) with up to `ISSUES_MAX` issues, or None if `resource` is valid.
-    `names` are the fullUrls of its bundle, which are valid references whatever their form."""
+    """Returns an error (422) that lists the issues found, or None if `resource` is valid. `names`
+    are the fullUrls of its bundle, which are valid references whatever their form."""
     wrong = wrong_type(resource, None)
     if wrong is not None:
         return FhirProblem(422, wrong)
@@ -277,7 +277,7 @@ class _Walk:
                 self._report("invariant", "fhir.ele-1", "an element needs more than an id", path)
 
     def _inner(self, member: Value, path: str, depth: int, *, is_contained: bool) -> None:
-        """Validates a contained resource (FHIR R4 §2.20.3) or a resource in a bundle."""
+        """Validates `member`, a contained resource (FHIR R4 §2.20.3) or a resource in a bundle."""
         if not isinstance(member, dict):
             self._report("structure", "fhir.wrong_json_type", "expected a resource", path)
             return
@@ -318,7 +318,8 @@ class _Walk:
     def _extended(
         self, member: Value, owner: Resource, element: Element, path: str, depth: int
     ) -> None:
-        """Validates a primitive's id and extensions, as in `_birthDate` (FHIR R4 §2.6.2.3)."""
+        """Validates `member`, the id and extensions of the primitive `element` of the JSON object
+        `owner`, as in `_birthDate` (FHIR R4 §2.6.2.3)."""
         if not element.many:
             self._extension(member, path, depth)
             return

@@ -19,8 +19,8 @@ Expression: TypeAlias = list[Any]
 class Path(Struct, frozen=True, omit_defaults=True):
     """The location of a search parameter's values in a resource, as a sequence of JSON field names.
 
-    `where` keeps only objects with that (field, value), and `then` continues the path from them. If
-    `presence` is true, only the existence of a value matters.
+    `where` is a (field, value) pair that filters the objects found, and `then` continues the path
+    from those that match. If `presence` is true, only the existence of a value matters.
     """
 
     elements: tuple[str, ...]
@@ -30,8 +30,8 @@ class Path(Struct, frozen=True, omit_defaults=True):
 
 
 class Pair(Struct, frozen=True, omit_defaults=True):
-    """The two search parameters that make up a composite one, in query order. Both must match in
-    the same repetition of the element `within`, where `""` is the resource itself."""
+    """The two search parameters that make up a composite one, ordered as in `code$value`. Both must
+    match in the same repetition of the element `within`, where `""` is the resource itself."""
 
     names: tuple[str, str]
     within: str = ""
@@ -42,7 +42,8 @@ class Parameter(Struct, frozen=True, omit_defaults=True):
 
     `targets` are the types that a reference can point to; empty means any. `value_set` gives the
     system of a code that has none. `compartment` is true if the parameter refers to the resource's
-    patient, and `identifier` if its values are Identifiers. `pairs` are a composite's alternatives.
+    patient, and `identifier` if its values are Identifiers. For a composite parameter, `pairs`
+    lists the pairs of parameters that it combines, of which one must match.
     """
 
     name: str
@@ -69,7 +70,7 @@ class ResourceType(Struct, frozen=True):
 
 
 class Invariant(Struct, frozen=True, omit_defaults=True):
-    """A FHIR constraint of severity `error`. Violations are located at `element`, if it is set."""
+    """A FHIR invariant of severity `error`. Errors point to the child `element`, if it is set."""
 
     key: str
     text: str
@@ -79,9 +80,9 @@ class Invariant(Struct, frozen=True, omit_defaults=True):
 
 class Definitions(Struct, frozen=True):
     """The content of definitions.json. `common` lists the search parameters that all types share.
-    `bindings` names the required value set for each type and element. `value_sets` lists the codes
-    of each system, or none if HL7 does not maintain that system. `invariants` has each type's
-    list of `Invariant`, which is decoded on first use."""
+    `bindings` names the required value set for each type and element. `value_sets` has each value
+    set's codes by system. The set is empty for a system that HL7 does not maintain. `invariants`
+    has each type's list of `Invariant`, which is decoded on first use."""
 
     source: str
     common: tuple[Parameter, ...]

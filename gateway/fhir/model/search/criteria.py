@@ -1,4 +1,4 @@
-"""The parsed criteria of a FHIR search. All criteria must match, each by any of its values."""
+"""The parsed criteria of a FHIR search. Criteria are combined with AND, their values with OR."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -12,8 +12,8 @@ Modifier: TypeAlias = Literal["", "exact", "contains", "not", "text", "identifie
 
 
 class TokenOperand(NamedTuple):
-    """A FHIR search token, which is a code with its code system. None matches any `system` or
-    `code`; `""` means no system."""
+    """A code and its code system to search for (a FHIR token). A field that is None matches
+    anything. A `system` of `""` matches only codes without a system."""
 
     system: str | None
     code: str | None
@@ -34,7 +34,7 @@ class DateOperand(NamedTuple):
 
 
 class NumberOperand(NamedTuple):
-    """A number or quantity. `unit` is a code or unit name. None matches any system or unit."""
+    """A number or quantity. `unit` is a code or unit name. Fields set to None match anything."""
 
     prefix: Prefix
     number: Decimal
@@ -43,7 +43,7 @@ class NumberOperand(NamedTuple):
 
 
 class ReferenceOperand(NamedTuple):
-    """A reference to search for. If `type` is `""`, `name` is a URI or an id of any type."""
+    """A reference `type/name`. If `type` is `""`, `name` is a URI or the id of any resource."""
 
     type: str
     name: str
@@ -107,8 +107,8 @@ class SortKey(NamedTuple):
 
 
 class Include(NamedTuple):
-    """An `_include` or `_revinclude`. `parameter` is the reference (None for all) that leads from
-    resources of type `source` to those of type `target`. Either type is `""` for any."""
+    """An `_include` or `_revinclude`, which follows the search `parameter` (None for all) from
+    resources of type `source` to those of type `target`. A type of `""` means any type."""
 
     source: str
     parameter: Parameter | None
@@ -138,7 +138,8 @@ def depth(criterion: Criterion) -> int:
 
 
 def parameters(criterion: Criterion, resource_type: str) -> Iterator[tuple[str, Parameter]]:
-    """Yields every (type, parameter) that `criterion` reads. The caller needs a scope for each."""
+    """Yields every (resource type, search parameter) that `criterion` reads. The caller's access
+    token must permit searching each of those types."""
     match criterion:
         case Filter() if chain := by_number(criterion):
             yield from parameters(chain, resource_type)

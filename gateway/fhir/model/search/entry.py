@@ -1,7 +1,7 @@
 """A resource's index entry, encoded as canonical MessagePack.
 
 The entry has the resource's values by search parameter name. They include clinical content and
-names, so the entry is only stored encrypted.
+names, so the entry is never stored in plaintext.
 """
 
 from typing import Final, TypeAlias
@@ -16,7 +16,7 @@ Token: TypeAlias = tuple[str, str]
 """An indexed code or identifier: (system, case-folded code or exact value). The system is
 `""` if there is none."""
 Reference: TypeAlias = tuple[str, str]
-"""(type, id) for a relative reference, or (`""`, text) for a URN, absolute URL or canonical."""
+"""An indexed reference: (type, id) if it is relative, or (`""`, text) for a URN or full URL."""
 Quantity: TypeAlias = tuple[str, str, str, str, str]
 """An indexed quantity: (low, high, system, code, unit). A bound is a decimal, or `""` if open."""
 
@@ -45,8 +45,8 @@ class Entry(Record, frozen=True, gc=False):
     targets: tuple[str, ...] = ()
 
     def present(self) -> set[str]:
-        """Returns the search parameters for which the resource has an element
-        (`:missing=false`)."""
+        """Returns the search parameters whose element exists in the resource, and which therefore
+        match `:missing=false`."""
         values = (self.tokens, self.dates, self.strings, self.references, self.quantities)
         return set(self.bare).union(self.identifiers, *values)
 

@@ -58,8 +58,8 @@ SECURITY_CONTEXT: Final = "securityContext"
 
 
 def extract(resource: dict[str, Value], zone: tzinfo = UTC) -> Entry:
-    """Returns the index entry of `resource`, truncated to fit `ENTRY_BYTES_MAX`. Dates without a
-    time are interpreted in `zone`."""
+    """Returns the index entry of `resource`, truncated to fit the size limit. Dates without a time
+    are interpreted in `zone`."""
     for values_max in _VALUES_CUT:
         entry = _Extraction(values_max, zone).of(resource)
         if len(ENTRY.encode(entry)) <= ENTRY_BYTES_MAX:
@@ -142,8 +142,8 @@ class _Extraction:
     def _take_pairs(
         self, pair: Pair, table: Mapping[str, Parameter], resource: dict[str, Value]
     ) -> None:
-        """Indexes a composite's code and value pairs, such as those of each
-        Observation.component."""
+        """Indexes the values of a composite parameter, such as each Observation.component's code
+        and value. `pair` names its two parts, and `table` has the search parameters by name."""
         coded, valued = sorted(map(table.__getitem__, pair.names), key=code_first)
 
         def pairs(read: Callable[[tuple[Value, ...]], Iterable[_T]]) -> Iterator[tuple[_Code, _T]]:
@@ -200,8 +200,8 @@ def _pairs(resource_type: str) -> tuple[Pair, ...]:
 
 @cache
 def _searched(resource_type: str) -> tuple[tuple[Parameter, frozenset[str]], ...]:
-    """Returns a type's search parameters, each with the top-level fields in which its values occur.
-    The set is empty for a parameter that tests for presence, because that is always indexed."""
+    """Returns a type's search parameters, each with the top-level fields that hold its values. A
+    parameter that asks whether an element exists is always indexed, and so lists no fields."""
     return tuple(
         (
             each,
@@ -277,7 +277,8 @@ def _tokens(
 
 
 def _token(value: Value, value_set: str) -> Iterator[Token]:
-    """Yields (system, code) for a code, boolean, concept, Coding, Identifier or ContactPoint."""
+    """Yields (system, code) for a code, boolean, concept, Coding, Identifier or ContactPoint. A
+    plain code takes its system from `value_set`."""
     match value:
         case str():
             systems = R4.value_sets.get(value_set, {})

@@ -15,11 +15,11 @@ Group: TypeAlias = tuple[bytes, bytes, bytes]
 
 @dataclass(frozen=True, slots=True, repr=False)
 class SearchItem:
-    """A record to index. `entry` is None if the record is not FHIR.
+    """A record to index. `entry` is its index entry, or None if the record is not FHIR.
 
-    `id` is set if the FHIR id is not the record id in hex, as for ledger resources. `updated_ms` is
-    the block time of this version. `public` means that the owner is an organization, and `moved`
-    that a join or separation copied this version from an older one.
+    `id` is the FHIR id if it differs from the record id in hex, as for a Consent built from the
+    ledger. `updated_ms` is the block time of this version. `public` means that the owner is an
+    organization, and `moved` that a join or separation copied this version from an older one.
     """
 
     record: bytes
@@ -38,7 +38,7 @@ class SearchItem:
 
 
 class Position(NamedTuple):
-    """A paging cursor. The previous page ended with the record `after`, written at `after_ms`.
+    """Where a search resumes. The previous page ended with record `after`, written at `after_ms`.
 
     If that record no longer matches, a sorted search resumes at `offset` instead. Versions newer
     than `bound_ms` are ignored, so that pages stay consistent.
@@ -59,8 +59,8 @@ class Position(NamedTuple):
 @dataclass(frozen=True, slots=True)
 class SearchResult:
     """One page of records. `total` counts all visible matches, or is None if they were not counted.
-    `truncated` means that there were more than `INCLUDED_MAX` included resources, and
-    `changed` that the pages may lack a match, because of a change since the first page."""
+    `truncated` means that there were too many included resources to return, and `changed` that the
+    pages may lack a match, because of a change since the first page."""
 
     matches: tuple[bytes, ...]
     total: int | None

@@ -95,8 +95,8 @@ class OperandReader:
 
 
 def alternatives(name: str, text: str) -> list[str]:
-    """Splits a search value at unescaped commas. Raises `SearchProblem` for empty or excess
-    parts."""
+    """Splits `text`, the value of the search parameter `name`, at unescaped commas. Raises
+    `SearchProblem` if a part is empty or too long, or if there are too many."""
     parts = split(text, ",")
     if len(parts) > ALTERNATIVES_MAX:
         raise SearchProblem(

@@ -39,7 +39,7 @@ _PAGE: Final = Codec[_Page](_Page, name="page", bytes_max=256)
 def seal_position(
     position: Position, digest: bytes, key: bytes, now_ms: int, reader: bytes = b""
 ) -> str:
-    """Encodes a paging cursor as a token authenticated with `key`. It is valid only for the query
+    """Encodes `position` as a page token authenticated with `key`. It is valid only for the query
     whose hash is `digest`, and for the caller and purpose of use in `reader`."""
     body = _PAGE.encode(_Page(digest, now_ms, *position))
     return seal_page(body, key, _DOMAIN, reader)
@@ -48,8 +48,8 @@ def seal_position(
 def open_position(
     token: str, digest: bytes, key: bytes, now_ms: int, reader: bytes = b""
 ) -> Position:
-    """Decodes a page token into a paging cursor. Raises `SearchProblem` unless the token was
-    created with the same `digest`, `key` and `reader` within the last hour."""
+    """Decodes a page token into a position. Raises `SearchProblem` unless the token was created
+    within the last hour with `key`, for the same query hash (`digest`) and caller (`reader`)."""
     body = open_page(token, key, _DOMAIN, reader)
     if body is None:
         raise _wrong()

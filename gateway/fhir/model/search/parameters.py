@@ -55,15 +55,16 @@ def reference_types(parameter: Parameter) -> tuple[str, ...]:
 
 
 def qualified(parameter: Parameter, system: str | None, code: str) -> Parameter:
-    """Returns a copy of `parameter` whose name includes `system` and `code`. It indexes the values
-    paired with that code, such as identifiers of one type. A `system` of None matches any."""
+    """Returns a copy of `parameter` whose name includes `system` and `code`. Values that occur
+    together with that code, such as the identifiers of one type, are indexed under this name. A
+    `system` of None matches any system."""
     name = f"{parameter.name}${json.dumps([system, code])}"
     return Parameter(name, parameter.kind, targets=parameter.targets)
 
 
 def unqualified(name: str) -> str:
-    """Returns the search parameter's own name, given its name in the index. For composite and
-    `:of-type` searches, the index uses the form NAME$SUFFIX."""
+    """Returns a search parameter's `name` without the `$` suffix that the index adds to it for
+    composite and `:of-type` searches."""
     return name.partition("$")[0]
 
 

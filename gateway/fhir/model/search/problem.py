@@ -13,8 +13,8 @@ _PLAIN_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z_.:\-]{0,99}\Z")
 
 
 class SearchProblem(InvalidMessage):
-    """An invalid search. The error's location is `http.<parameter>` (FHIR R4 §2.27.4). Its message
-    never quotes a search value."""
+    """An invalid search. The error location is `http.` followed by the name of the faulty search
+    parameter (FHIR R4 §2.27.4). The message never quotes a search value."""
 
     def __init__(self, code: str, name: str, cause: str, issue: Issue = "value") -> None:
         super().__init__(code, expression(name), cause)
@@ -22,5 +22,5 @@ class SearchProblem(InvalidMessage):
 
 
 def expression(name: str) -> str:
-    """Returns the error location `http.<name>`, hiding names that could be personal data as `?`."""
+    """Returns the error location `http.<name>`, or `http.?` if `name` could be personal data."""
     return f"http.{name if _PLAIN_NAME.match(name) else '?'}"

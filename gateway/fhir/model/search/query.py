@@ -92,8 +92,9 @@ _COUNT: Final = re.compile(r"[0-9]{1,9}\Z", re.ASCII)
 class Query:
     """A parsed search: its criteria, sort order, includes and summary options.
 
-    `used` has the parameters that took effect, for the `self` link, and `ignored` the names that
-    were skipped for a lenient client. `digest` identifies the query regardless of the page.
+    `used` has the parameters that took effect, which the response's `self` link repeats. `ignored`
+    has the names skipped under `Prefer: handling=lenient`. `digest` is a hash of the query that is
+    the same for every page.
     """
 
     type: str
@@ -141,10 +142,11 @@ def parse_query(
     zone: tzinfo = UTC,
     id_of: IdOf = lambda _, name: name,
 ) -> Query:
-    """Parses a search of `resource_type`, or raises `SearchProblem`.
+    """Parses (name, value) `pairs` as a search of `resource_type`, or raises `SearchProblem`.
 
     `lenient` (Prefer: handling=lenient) ignores unknown parameters and unsupported modifiers, but
-    not invalid values. `base` is the gateway's URL and `zone` its time zone.
+    not invalid values. `base` is the gateway's URL and `zone` its time zone. `id_of` converts
+    client-assigned ids to ledger ids.
     """
     pairs = tuple((name, value) for name, value in pairs if name not in _FORMAT_PARAMETERS)
     if len(pairs) > PARAMETERS_MAX:
@@ -462,8 +464,8 @@ def _too_deep(name: str) -> SearchProblem:
 def composite(
     resource_type: str, parameter: Parameter, name: str, text: str, operands: OperandReader
 ) -> Composite:
-    """Parses a composite search value (`code$value`) into a filter per part (FHIR R4
-    §3.1.1.4.17)."""
+    """Parses the search `name=text` on a composite parameter, where `text` is `code$value`, into a
+    filter per part (FHIR R4 §3.1.1.4.17). `operands` parses each part."""
     table = parameters_of(resource_type)
     wrong = SearchProblem("search.wrong_composite", name, "expected a code and a value joined by $")
 
@@ -491,7 +493,8 @@ def composite(
 
 
 def of_type(parameter: Parameter, name: str, text: str) -> Filter | Composite:
-    """Parses `system|code|value`, an identifier's type and value (FHIR R4 §3.1.1.4.10)."""
+    """Parses the `:of-type` search `name=text`, where `text` is `system|code|value`: the coding of
+    an identifier's type, and the identifier's value (FHIR R4 §3.1.1.4.10)."""
     by_type: dict[Parameter, list[TokenOperand]] = {}
     for alternative in alternatives(name, text):
         parts = [unescape(each).strip() for each in split(alternative, "|")]

@@ -1,7 +1,7 @@
 """FHIR dates and numbers as ranges whose width is their precision.
 
-A date is [low, high) in Unix milliseconds, so `"2013"` is a whole year (FHIR R4 §3.1.1.4.7). The
-server's time zone applies if it has none. A number in a query extends half a unit of its last digit
+A date is [low, high) in Unix milliseconds, so `"2013"` is a whole year (FHIR R4 §3.1.1.4.7). A date
+without a time zone is in the server's. A number in a query extends half a unit of its last digit
 each way (§3.1.1.4.6). A number in a resource is exact, unless it is a range or has a comparator.
 """
 
@@ -27,7 +27,7 @@ _MILLISECOND: Final = timedelta(milliseconds=1)
 _LOCAL_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - a local time, in any zone
 _LAST_LOCAL_MS: Final = (date.max.toordinal() + 1 - _EPOCH_DAYS) * _DAY_MS - 1
 _EDITION_DAYS: Final = range(-70 * 365, 90 * 365)
-"""The days (1900 to 2060) whose UTC offsets are hashed to detect a change of time zone rules."""
+"""The days (1900 to 2060; 0 is 1970) whose UTC offsets are hashed to detect new time zone rules."""
 _DATE: Final = re.compile(
     r"(\d{4})(?:-(\d\d)(?:-(\d\d)(?:T(\d\d):(\d\d)(?::(\d\d)(?:\.(\d+))?)?"
     r"(Z|[+\- ]\d\d:\d\d)?)?)?)?\Z",
@@ -53,8 +53,8 @@ class NumberRange(NamedTuple):
 def parse_date(text: str, zone: tzinfo = UTC) -> DateRange | None:
     """Returns the range of a date, dateTime or instant, or None if `text` is invalid.
 
-    `zone` applies if `text` has none, so a day may last 23 or 25 hours. An ambiguous local time
-    means its first occurrence. A space before the offset is read as a URL-decoded plus sign.
+    `zone` applies if `text` has no UTC offset, so a day may last 23 or 25 hours. An ambiguous local
+    time means its first occurrence. A space before the offset is read as a URL-decoded plus sign.
     """
     match = _DATE.match(text)
     if match is None or "00" in match.group(2, 3):
@@ -111,7 +111,7 @@ def _time_range(low: int, match: re.Match[str], zone: tzinfo) -> DateRange | Non
 
 
 def _offset_ms(zone: str) -> int | None:
-    """Parses a UTC offset, or returns None if it exceeds 14 hours (FHIR R4 §2.24.0.1, dateTime)."""
+    """Returns an offset such as `+01:00` in ms, or None if it exceeds 14 hours (R4 §2.24.0.1)."""
     if zone == "Z":
         return 0
     hours, minutes = int(zone[1:3]), int(zone[4:6])
@@ -122,14 +122,14 @@ def _offset_ms(zone: str) -> int | None:
 
 
 def approximate(wanted: DateRange, now_ms: int) -> DateRange:
-    """Widens the date range `wanted` on both sides by 10% of its distance from now (§3.1.1.4.5,
-    ap)."""
+    """Widens the date range `wanted` on both sides by 10% of its distance from now, for a search
+    with the `ap` (approximately) prefix (FHIR R4 §3.1.1.4.5)."""
     margin = max(abs(now_ms - wanted.low), abs(now_ms - wanted.high)) // 10
     return DateRange(wanted.low - margin, wanted.high + margin)
 
 
 def parse_number(text: str) -> Decimal | None:
-    """Parses a number, or returns None if it is invalid or outside the indexable range."""
+    """Parses a number, or returns None if it is invalid, or too large or small to index."""
     if not _NUMBER.match(text):
         return None
     try:
@@ -140,7 +140,7 @@ def parse_number(text: str) -> Decimal | None:
 
 
 def implied(number: Decimal) -> NumberRange:
-    """Returns the range implied by a number's precision: half a unit of its last digit each way."""
+    """Returns the range that a number's precision implies, such as 1.45 to 1.55 for 1.5."""
     half = Decimal(5).scaleb(cast("int", number.as_tuple().exponent) - 1, _EXACT)
     return NumberRange(_EXACT.subtract(number, half), _EXACT.add(number, half))
 

@@ -20,8 +20,8 @@ _UNKNOWN: Final = ResourceType(frozenset(), frozenset(), {}, (), ())
 def subset(
     resource: dict[str, Value], summary: Summary, elements: tuple[str, ...] = ()
 ) -> dict[str, Value]:
-    """Returns the requested part of `resource`, tagged `SUBSETTED`, or `resource` itself if all of
-    it is requested.
+    """Returns the part of `resource` that a search's `_summary` and `_elements` parameters request.
+    If they request only a part, the result is tagged `SUBSETTED`.
 
     Mandatory elements always stay. For unsupported types, a summary omits only the narrative.
     """

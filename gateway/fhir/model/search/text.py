@@ -30,8 +30,8 @@ def fold(text: str) -> str:
 
 
 def name_endings(name: str) -> list[str]:
-    """Returns the normalized endings of a person's `name` that start at a later word, so that a
-    search for `berg` finds `van der Berg`."""
+    """Returns a person's normalized `name` without its first word, without its first two words, and
+    so on, so that a search for `berg` finds `van der Berg`."""
     starts = islice(_NAME_WORD.finditer(name), 1, _NAME_WORDS_MAX)
     return [fold(name[each.start() :]) for each in starts]
 
@@ -43,7 +43,7 @@ def fold_code(code: str) -> str:
 
 
 def soundex_codes(text: str) -> list[str]:
-    """Returns each word's American Soundex code. Non-ASCII words are only normalized by `fold`."""
+    """Returns each word's American Soundex code, or the normalized word if that is not ASCII."""
     found = []
     for word in _WORD.findall(fold(text)):
         digits = "".join(digit for digit, _ in groupby(word.translate(_SOUNDS)))
