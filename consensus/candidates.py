@@ -90,7 +90,7 @@ class Candidates:
 
     @property
     def deadline(self) -> float | None:
-        """The time at which the next request for a missing block must be repeated, or None."""
+        """When to request a missing block again, or None if no block is being fetched."""
         if not self._fetching:
             return None
         return min(backoff.next_at for backoff in self._fetching.values())

@@ -1,11 +1,11 @@
 """Detects a primary that omits a transaction it could include (rule 21 of docs/consensus.md).
 
-The node reports committed blocks, and valid pending transactions that are next in line for their
-sender. A block *skips* such a transaction if it has room left or gives another member far more
-room. It also does so if it includes a transaction from the same member that has no higher priority
-and arrived at least one timeout later. Smaller delays prove nothing, because transactions reach
-nodes in different orders. The primary is suspected once two blocks have skipped a transaction and
-the timeout has passed since the first. A backlog alone is not censorship.
+The node reports committed blocks and each sender's oldest valid pending transaction. A block
+*skips* such a transaction if it has room left or gives another member far more room. It also does
+so if it includes a transaction from the same member that has no higher priority and arrived at
+least `censorship_ms` (a network parameter) later. Smaller delays prove nothing, because
+transactions reach nodes in different orders. The primary is suspected once two blocks have skipped
+a transaction and that much time has passed since the first. A backlog alone is not censorship.
 """
 
 from collections import Counter
@@ -19,8 +19,8 @@ PASSED_OVER_BLOCKS: Final = 2
 
 
 class WatchedTransaction(NamedTuple):
-    """A pending transaction that the primary could include, waiting since `received_s`. A lower
-    `lane` number means a higher priority."""
+    """A pending transaction that is monitored for censorship. It reached this node at `received_s`.
+    A lower `lane` number means a higher priority."""
 
     id: bytes
     member: str
@@ -34,9 +34,9 @@ class WatchedTransaction(NamedTuple):
 class CommittedBlock:
     """A summary of a committed block, for judging whether it unfairly left out a transaction.
 
-    `received_s` groups the block's transactions by (member, lane), and has the time at which the
-    last of each group reached this node. `weights` is the total weight of each member's
-    transactions, and `weight_max` is the weight of the heaviest transaction.
+    `received_s` maps each (member, lane) to the time at which the last of its transactions in the
+    block reached this node. `weights` is the total weight of each member's transactions, and
+    `weight_max` is the weight of the heaviest transaction.
     """
 
     proposer: str
@@ -71,8 +71,7 @@ class CensorshipWatch:
         self._passed: dict[bytes, _Watched] = {}
 
     def watch(self, transaction: WatchedTransaction) -> None:
-        """Starts monitoring a transaction for censorship. It must be next in line for its
-        sender."""
+        """Starts monitoring `transaction`, its sender's oldest pending one, for censorship."""
         if (
             transaction.id not in self._watched
             and self._counts[transaction.member] < WATCHED_MEMBER_MAX
@@ -88,7 +87,7 @@ class CensorshipWatch:
         self._passed.pop(transaction_id, None)
 
     def committed(self, block: CommittedBlock, now: float) -> None:
-        """Handles a committed block, and records which monitored transactions it left out."""
+        """Notes each transaction that is monitored for censorship and that `block` left out."""
         if not self._watched:
             return
         for transaction_id in block.transaction_ids:
@@ -153,8 +152,8 @@ def _fits(transaction: WatchedTransaction, block: CommittedBlock) -> bool:
 
 
 def _latest_from(group: tuple[str, int], latest: Mapping[tuple[str, int], float]) -> float:
-    """Returns the latest arrival time in `latest`, which is keyed by (member, lane), among the
-    entries with the same member as `group` and the same or a lower priority."""
+    """Returns the latest time at which a transaction arrived from the same member as `group`, in
+    the same or a lower-priority lane. `group` and the keys of `latest` are (member, lane)."""
     member, lane = group
     times = [at for (other, behind), at in latest.items() if other == member and behind >= lane]
     return max(times, default=float("-inf"))

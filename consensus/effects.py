@@ -14,7 +14,7 @@ from consensus.votes import VoteRecord
 class Persist(Value, frozen=True):
     """Writes new `blocks` and then the vote `record` to disk and syncs. A failure stops the node.
 
-    `keep` has the hashes of stored blocks that the record still needs. Others may be deleted.
+    Stored blocks whose hashes are not in `keep` are no longer needed and may be deleted.
     """
 
     record: VoteRecord
@@ -38,7 +38,7 @@ class Broadcast(Value, frozen=True):
 class Validate(Value, frozen=True):
     """Asks the engine to check and execute `block`, and then to call `Replica.validated`.
 
-    If `fresh`, the timestamp is also checked against the clock. Re-proposed blocks are exempt.
+    If `fresh` (newly built, not re-proposed), its timestamp must also agree with the local clock.
     """
 
     block: Block

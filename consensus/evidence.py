@@ -54,7 +54,7 @@ class Evidence(Record, frozen=True):
 
     @property
     def is_contradiction(self) -> bool:
-        """Whether the messages really conflict. Evidence received from peers may be bogus."""
+        """Whether the two signed messages really conflict. A peer may send bogus evidence."""
         one, other = self.first, self.second
         return one.message != other.message and _identity(one) == _identity(other)
 

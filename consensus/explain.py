@@ -99,7 +99,8 @@ def explain(
     work_pending: bool,
     abstains_until: int | None,
 ) -> Explanation:
-    """Builds an `Explanation` from a replica's state."""
+    """Returns why the replica has not decided its current height yet. `work_pending` is true if the
+    node has a transaction to propose."""
     view_at, idle_at = timers.view, timers.idle
     timer: Timer = "view" if view_at is not None else "idle" if idle_at is not None else "none"
     waiting = _waiting_for(state, phase, work_pending=work_pending)
@@ -122,7 +123,6 @@ def explain(
 
 
 def _waiting_for(state: HeightState, phase: Stage, *, work_pending: bool) -> Waiting:
-    """Returns what the replica is waiting for before it can decide the current height."""
     if state.finalizing:
         return "disk"
     if phase == "observing" and state.certificate is not None:
@@ -187,8 +187,8 @@ def _voter(member: str, state: HeightState, peers: Peers) -> Voter:
 
 
 def _last_vote(member: str, ballots: Ballots) -> tuple[VoteName | None, int | None]:
-    """Returns the kind and view of the member's latest vote. Within a view, the order is
-    ViewChange, Prepare, Commit."""
+    """Returns the kind and view of the latest vote from `member` among the received `ballots`, or
+    (None, None). Within a view, the order is ViewChange, Prepare, Commit."""
     last: VoteName | None = None
     last_view: int | None = None
     for kind, name in _NAMES:
@@ -199,13 +199,14 @@ def _last_vote(member: str, ballots: Ballots) -> tuple[VoteName | None, int | No
 
 
 VALIDATOR_CANDIDATES_MAX: Final = 2
-"""The most blocks that one validator's messages can make a replica store."""
+"""The most blocks that one validator's messages can make a replica store at one height."""
 OWN_CANDIDATES_MAX: Final = 4
 """The most blocks that a replica's own votes refer to: proposed, accepted, prepared, certified."""
 
 
 def usage(state: HeightState, future: FutureVotes) -> tuple[Usage, ...]:
-    """Counts the stored votes and blocks against their limits (rule 27 of docs/consensus.md)."""
+    """Returns how many votes and blocks are stored for this height (`state`) and for later ones
+    (`future`), with their limits (rule 27 of docs/consensus.md)."""
     n = state.tip.validators.n
     kinds = len(DOMAINS) - 1  # Status messages are never buffered
     candidates_max = VALIDATOR_CANDIDATES_MAX * n + OWN_CANDIDATES_MAX

@@ -20,7 +20,8 @@ class FutureVotes:
         self._packets: dict[int, dict[tuple[str, type[Message]], Packet]] = {}
 
     def add(self, packet: Packet, height: int, *, keep_block: bool) -> None:
-        """Buffers `packet` if it is for one of the next few heights after `height`."""
+        """Buffers `packet` if it is for one of the next few heights after `height`. Its block is
+        dropped unless `keep_block` is true."""
         message = packet.signed.message
         assert not isinstance(message, Status), "a Status message must not be buffered"
         if not height < message.height <= height + HEIGHTS_AHEAD_MAX:
@@ -52,7 +53,7 @@ class FutureVotes:
 
 
 def _still_counts(packet: Packet, before: ValidatorSet, after: ValidatorSet) -> bool:
-    """Returns whether a buffered vote stays valid after the validator set has changed."""
+    """Returns whether a buffered vote for the validator set `before` is still valid for `after`."""
     signed = packet.signed
     match signed.message:
         case PrePrepare() | Prepare() | Commit() | ViewChange(prepared=None):

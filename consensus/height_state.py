@@ -34,7 +34,7 @@ from consensus.votes import Accepted, VoteRecord
 @dataclass(frozen=True, slots=True)
 class ProposalDue:
     """A request to the engine to build the block that this replica must propose at `height` in
-    `view`. The block may be empty only after a view change."""
+    `view`. An empty block is allowed (`empty_allowed`) only after a view change."""
 
     height: int
     view: int
@@ -103,8 +103,7 @@ class HeightState:
 
     @property
     def phase(self) -> Phase:
-        """This replica's consensus phase in the current view, assuming that it is allowed to
-        vote."""
+        """This replica's phase in the current view, assuming that it is allowed to vote."""
         if self.certificate is not None and not self.finalizing:
             return "syncing"
         if self.is_prepared:
@@ -132,7 +131,7 @@ class HeightState:
 
     def proposal_due(self, *, work_pending: bool) -> ProposalDue | None:
         """Returns a request to build a block if this replica is the primary and must propose a new
-        one."""
+        one, or else None. `work_pending` is true if the node has a transaction to propose."""
         if not self.is_primary or self.has_proposed:
             return None
         if self.view == 0:
@@ -144,8 +143,8 @@ class HeightState:
         return ProposalDue(self.height, self.view, empty_allowed=True)
 
     def usable_view_changes(self) -> tuple[SignedViewChange, ...]:
-        """Returns the ViewChange votes for this view, except those that cite a block this node
-        lacks."""
+        """Returns the ViewChange votes for this view, except those that report a prepared block
+        which this node has not received."""
         return tuple(
             signed
             for signed in self.ballots.view_changes(self.view)
@@ -159,8 +158,8 @@ class HeightState:
         return is_own and (self.view > 0 or len(block.transactions) > 0)
 
     def keeps_old_proposer(self, certificate: Certificate | None, proposer: str) -> bool:
-        """Returns whether `certificate` decides this height after a view change, for a block whose
-        `proposer` is not the primary of the deciding view (rule 13 of docs/consensus.md)."""
+        """Returns whether `certificate` decides this height after a view change, for a block that
+        was carried over from an earlier primary, `proposer` (rule 13 of docs/consensus.md)."""
         if certificate is None or certificate.height != self.height or certificate.view == 0:
             return False
         return proposer != self.primary_of(certificate.view)
@@ -193,8 +192,8 @@ class HeightState:
             self.candidates.add(block)
 
     def add_view_change(self, signed: Signed, asked: ViewChange, block: Block | None) -> None:
-        """Counts a ViewChange. For an invalid one, only the sender's view is recorded, so that it
-        cannot replace a valid one."""
+        """Counts the ViewChange `asked`, which is the message in `signed`. If it is invalid, only
+        its view number is recorded, so that it cannot replace the sender's valid ViewChange."""
         if not is_valid_view_change(asked, self.height, self.tip.validators):
             self.ballots.observe_view(signed.sender, asked.view)
             return
@@ -203,9 +202,9 @@ class HeightState:
             self.store_block(asked.prepared.block_hash, block)
 
     def required_certificate(self, now: float) -> PreparedCertificate | None:
-        """Returns proof of the block that an earlier view prepared and this view must propose
-        again. Returns None if there is none or too few ViewChanges are usable, and fetches missing
-        blocks."""
+        """Returns the prepared certificate of the block that this view must propose again, and
+        requests that block if it is missing. Returns None if no block was prepared, or if a quorum
+        of ViewChanges and their blocks has not arrived yet."""
         for signed in self.ballots.view_changes(self.view):
             if signed.view_change.prepared is not None:
                 self.candidates.fetch(signed.view_change.prepared.block_hash, now)
@@ -244,8 +243,8 @@ class HeightState:
         return Packet(own, block) if block is not None else None
 
     def denied_votes(self, member: str, status: Status) -> tuple[Packet, ...]:
-        """Returns the votes received from `member` if its heartbeat `status` says that it has not
-        cast them. This suggests that its vote record was restored from an old copy."""
+        """Returns the votes that `member` has sent but its heartbeat `status` denies having cast.
+        Such votes suggest that its vote record was restored from an old copy."""
         if status.height != self.height or status.phase not in {"new", "view_change"}:
             return ()
         votes = [self.ballots.vote(kind, member) for kind in (ViewChange, Prepare, Commit)]
@@ -265,8 +264,8 @@ class HeightState:
         return CatchUp(certificate, self.source or next(signers, self.me))
 
     def resume(self, record: VoteRecord, blocks: Iterable[Block]) -> list[Prepare | Commit]:
-        """Restores this height's state from the vote record. Returns the votes to sign and
-        resend."""
+        """Restores this height's state from the vote `record` and the `blocks` saved with it.
+        Returns the votes to sign and resend."""
         self.record = record
         self.view = record.view  # set before `count`, which keeps only current-view messages
         for block in blocks:

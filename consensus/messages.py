@@ -81,7 +81,7 @@ class NewView(Record, frozen=True, tag="new-view"):
 
 
 class Status(Record, frozen=True, tag="status"):
-    """A replica's heartbeat. `height` is the height being decided; `tip` certifies its parent.
+    """A replica's heartbeat. `tip` is the certificate of the block before `height`.
 
     `heard` lists the members that the sender is directly connected to (rule 12). `sequence` always
     increases, so a replayed Status can be recognized. `needs_block` asks the others to decide

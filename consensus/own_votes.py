@@ -80,8 +80,8 @@ def _is_missing(
     vote: PrePrepare | NewView | Prepare | Commit, latest: Any, known_from: int
 ) -> bool:
     """Returns whether `vote`, signed with this node's key, should be in the vote record but is not.
-    `latest` is the recorded vote of the same kind. The record says nothing about views below
-    `known_from`, so the result for those is False."""
+    `latest` is the recorded vote of the same kind. Returns False for views below `known_from`,
+    which the vote record does not cover."""
     is_latest = latest is not None and (latest.view, latest.block_hash) == (
         vote.view,
         vote.block_hash,

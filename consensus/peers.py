@@ -15,13 +15,13 @@ RESPONSES_PER_PEER_MAX: Final = 16
 RECENT_HEIGHTS_MAX: Final = 1_000
 REQUESTED_BLOCKS_MAX: Final = 4
 REQUEST_PERIOD_S: Final = 600.0
-"""The period over which a peer's requests for empty blocks are limited. Ending an abstention takes
-two blocks, or more if some are decided before the peer has heard from enough validators."""
+"""The window for rate-limiting a peer's requests for empty blocks. An abstaining validator makes
+such requests, because it needs at least two new blocks before it may vote again."""
 T = TypeVar("T")
 
 
 class Peers:
-    """Per-peer state, kept only for validators and connected members."""
+    """The connection state, heartbeat and rate limits of each validator or connected peer."""
 
     def __init__(self, timing: Timing) -> None:
         self._timing = timing
@@ -59,11 +59,11 @@ class Peers:
         return self._lost_at.get(member)
 
     def mark_alive(self, member: str, now: float) -> None:
-        """Records that a recent message from `member` has arrived."""
+        """Records that a new (not replayed) message from `member` has just arrived."""
         self._heard_at[member] = now
 
     def heard_at(self, member: str) -> float | None:
-        """Returns the time of the last sign of life from `member`."""
+        """Returns the monotonic time of the last new message from `member`, or None."""
         return self._heard_at.get(member)
 
     def update_status(self, member: str, status: Status) -> bool:
@@ -78,9 +78,9 @@ class Peers:
         return self._status.get(member)
 
     def may_request_block(self, member: str, height: int, now: float) -> bool:
-        """Returns whether to honor a request from `member` to decide `height` even without a
-        transaction, as an abstaining validator needs (rule 18). Requests are rate-limited, so that
-        a Byzantine node cannot use them to replace primaries at will."""
+        """Returns whether to honor the request of `member` for an empty block at `height`. An
+        abstaining validator needs new blocks before it may vote again (rule 18). Requests are
+        rate-limited, so that a Byzantine node cannot use them to replace primaries at will."""
         period = self._block_requests.get(member)
         if period is None or now - period[0] >= REQUEST_PERIOD_S:
             period = self._block_requests[member] = (now, height)
@@ -143,7 +143,8 @@ class Peers:
         return backoff.passed(now, self._timing.backoff_s_max)
 
     def decided(self, height: int, next_validators: ValidatorSet, now: float) -> None:
-        """Records that `height` is decided, and forgets disconnected non-validators."""
+        """Records that `height` is decided, and forgets the disconnected peers that are not in
+        `next_validators`, the validator set of the following height."""
         self._decided_at[height] = now
         while len(self._decided_at) > RECENT_HEIGHTS_MAX:
             self._decided_at.popitem(last=False)

@@ -99,8 +99,8 @@ class Replica:
 
         The primary changes every `term_blocks` blocks. `signer` returns the signing function for a
         validator set. If `abstaining`, the record is untrusted and ignored. Heartbeats are numbered
-        from `first_sequence`, which must increase with every restart. `unrecorded_ms` is the block
-        time up to which an operator has accepted that votes may be missing from the record.
+        from `first_sequence`, which must increase with every restart. An operator has accepted that
+        the record may lack votes up to the block time `unrecorded_ms`.
         """
         self.me = me
         self._timing = timing
@@ -162,8 +162,8 @@ class Replica:
 
     @property
     def validators_in_sync(self) -> int:
-        """The number of connected validators that have not decided this replica's current height.
-        It includes this replica, if it is a validator."""
+        """The number of connected validators that are not ahead of this replica, plus this replica
+        itself if it is a validator."""
         return self._signer.can_sign + self._peers.count_not_ahead(self.tip.validators, self.height)
 
     def quorum_has_decided(self, height: int) -> bool:
@@ -267,8 +267,8 @@ class Replica:
         """Handles a message from `member` that cannot be verified against the current validator
         set.
 
-        Its content is not trusted. A member that is behind is sent the decided block, and one that
-        claims to be ahead is asked for blocks.
+        Its content is not trusted. A member that is behind is sent the block for the message's
+        height, and one that claims to be ahead is asked for blocks.
         """
         if message.height < self.height:
             self._send_decided(member, message.height, now)
@@ -281,7 +281,7 @@ class Replica:
         return self._apply_rules(now)
 
     def validated(self, block_hash: bytes, ok: bool, now: float) -> list[Effect]:  # noqa: FBT001
-        """Handles the result of validating a block. Ignores a result that was not requested."""
+        """Handles the engine's verdict that a block is valid (`ok`) or not, if it was requested."""
         self._state.candidates.record_verdict(block_hash, ok)
         return self._apply_rules(now)
 
@@ -292,12 +292,12 @@ class Replica:
         return self._apply_rules(now)
 
     def configure(self, timing: Timing, term_blocks: int) -> None:
-        """Sets the consensus parameters for the next height. All replicas must change
-        `term_blocks`, the number of blocks after which the primary changes, at the same height."""
+        """Sets the consensus parameters for the next height. The primary rotates every
+        `term_blocks` blocks, so all replicas must switch to a new value at the same height."""
         self._timing, self._term_blocks = timing, term_blocks
 
     def adopt(self, tip: Tip, now: float) -> list[Effect]:
-        """Moves on to the height after `tip`, a block already on disk. Ignores an old tip."""
+        """Moves on to the height after `tip`, a block on disk. Ignores blocks already adopted."""
         before = self._state
         # Voting and catching up can both decide the same height.
         if tip.header.height < before.height:
@@ -440,8 +440,8 @@ class Replica:
             self._on_certificate(sender, status.tip)
 
     def _on_certificate(self, source: str, certificate: Certificate) -> None:
-        """Handles the certificate of a peer's latest block. Voting stops if it decides this
-        height."""
+        """Handles the certificate of the latest block of the peer `source`. This replica stops
+        voting if that block has the current height, and catches up if it has a later one."""
         if certificate.height > self.height:
             self._emit(CatchUp(certificate, source))
         elif self._state.certificate is None:
@@ -643,7 +643,7 @@ class Replica:
         """Restores the votes in the vote record, if they are for this height and signing key.
 
         Signatures are deterministic, so signing the votes again yields the same bytes (rule 17). A
-        record below the tip is obsolete.
+        record for an already committed height is discarded.
         """
         self._signer.begin_height(self.tip.validators)
         # Keep a record above the tip until its height comes; `_can_vote` is false until then.
@@ -660,7 +660,7 @@ class Replica:
 
     @property
     def _is_recorded(self) -> bool:
-        """Whether this height's vote record has every vote that this validator has sent."""
+        """Whether the vote record is known to have all of this validator's votes at this height."""
         return (
             self._signer.can_sign
             and self._abstention is None
@@ -670,8 +670,8 @@ class Replica:
 
     @property
     def _can_vote(self) -> bool:
-        """Whether voting is safe. False for an observer, during an abstention, while the chain is
-        behind the vote record, or once this height has a certificate."""
+        """Whether voting is safe. False for an observer, during an abstention, if the vote record
+        is for a later height than the current one, or once this height has a certificate."""
         return (
             self._signer.can_sign
             and self._abstention is None
@@ -741,7 +741,7 @@ class Replica:
 
     def _has_work(self) -> bool:
         """Returns whether the view timeout should run. After a view change it runs only once a
-        quorum has joined the view, so that an isolated replica does not race ahead (PBFT §4.5.2).
+        quorum is in the new view, so that an isolated replica does not race ahead (PBFT §4.5.2).
         """
         state = self._state
         if state.view > 0:

@@ -17,8 +17,8 @@ class Timing:
     long an idle primary may be silent. `retransmit_s` is the retransmission interval (rule 11) and
     the initial backoff, which grows to `backoff_s_max`. `response_s` is the minimum time before the
     same decided block is sent to a peer again (rule 10). The primary sends a Status every
-    `primary_status_s` and the others every `status_s`. All send one `links_status_s` after a new
-    connection, so that peers stop relaying to them.
+    `primary_status_s` and the others every `status_s`. After a new connection, the next Status
+    follows within `links_status_s`, so that peers stop relaying.
     """
 
     base_s: float = 1.0
@@ -32,14 +32,14 @@ class Timing:
     links_status_s: float = 0.2
 
     def view_timeout_s(self, view: int) -> float:
-        """Returns the timeout of `view`: the base, doubled per view and capped (PBFT §4.5.2)."""
+        """Returns `base_s`, doubled for each view after 0 and capped at `cap_s` (PBFT §4.5.2)."""
         return float(min(self.cap_s, self.base_s * 2 ** min(view, _DOUBLINGS_MAX)))
 
 
 @dataclass(slots=True)
 class Timers:
-    """The deadlines for the view timeout, the idle timeout, retransmission and the next Status. A
-    timer that is not running is None."""
+    """When to time out the `view`, give up on a silent (`idle`) primary, `resend` votes and send
+    the next `status` heartbeat. A timer that is not running is None."""
 
     view: float | None = None
     idle: float | None = None
@@ -47,7 +47,7 @@ class Timers:
     status: float | None = None
 
     def first(self, *others: float | None) -> float | None:
-        """Returns the earliest of these timers' deadlines and any further ones given, or None."""
+        """Returns the earliest deadline among these timers and the arguments, or None."""
         earliest = None
         for at in (self.view, self.idle, self.resend, self.status, *others):
             if at is not None and (earliest is None or at < earliest):

@@ -1,7 +1,7 @@
 """The backup file: everything in a node's directory that other members cannot supply.
 
 It has the keys, the configuration, and the gateway data that is not on the chain. It has no
-records, no vote record and no local access log, so restoring it cannot undo an erasure or a vote.
+records, no vote record and no local log of reads, so restoring it cannot undo an erasure or a vote.
 """
 
 import os
@@ -47,7 +47,8 @@ _PUBLIC_FILES: Final = (
 
 class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The content of a backup. `files` is keyed by path within the node's directory, `passphrase`
-    decrypts the key files, and `entries` has the gateway's key-value data by namespace."""
+    decrypts the key files, and `entries` has the (key, value) pairs of each of the gateway's
+    encrypted database maps, by map name."""
 
     time_ms: int
     files: dict[str, bytes]
@@ -63,7 +64,7 @@ class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def collect(directory: Directory, config: NodeConfig, time_ms: int) -> Backup:
-    """Reads a backup's content from a node that may be running. Raises `OperatorError`."""
+    """Returns a backup dated `time_ms` of a node that may be running. Raises `OperatorError`."""
     root, files, entries = directory.path, key_files(directory), {}
     paths = [*(root / name for name in _PUBLIC_FILES), *directory.clients_path.glob("*")]
     paths += [each for each in configured_files(config) if is_inside(each, directory)]
@@ -148,7 +149,7 @@ def _restore_passphrase(directory: Directory, config: NodeConfig, passphrase: by
     elif directory.passphrase(config) != passphrase:
         raise KeysUnavailable(
             f"{path} has a different passphrase than the keys in the backup",
-            fix="move that file away and restore again, which writes the right one",
+            fix="move that file away and restore again; this writes the backup's passphrase there",
         )
 
 

@@ -32,8 +32,8 @@ RETRY_S_MAX: Final = 3_600.0
 
 
 class FailurePosition(Record, frozen=True):
-    """The position of a failed action on the chain. `transaction` and `action` are zero-based, and
-    both are None for work that was triggered by the block's timestamp."""
+    """The position on the chain of an action that a block consumer failed to process. `transaction`
+    and `action` are zero-based. Both are None if it failed on the block as a whole."""
 
     consumer: str
     height: Unsigned
@@ -51,7 +51,7 @@ class _StoredFailure(Record, frozen=True):
 
 
 class _PendingRetry(NamedTuple):
-    """The error and attempt count of a failed action, and the event loop time of its next retry."""
+    """The error, attempt count and retry time (event loop clock) of an unprocessed action."""
 
     error: str
     attempts: int
@@ -63,7 +63,7 @@ _STORED: Final = Codec[_StoredFailure](_StoredFailure, name="failure", bytes_max
 
 
 class Failures:
-    """The actions that block consumers failed to process. Methods wait if the database is down."""
+    """The actions that block consumers failed to process. Methods wait out database outages."""
 
     def __init__(self, database: Database, backend: Backend) -> None:
         self._storage = EncryptedMap(database, "failures")
@@ -119,8 +119,8 @@ class Failures:
         self._waiting.pop(sender, place)
 
     def next(self, consumer: str) -> tuple[float, FailurePosition, bytes] | None:
-        """Returns the failed action that `consumer` must retry next, or None. The result is a tuple
-        of (event loop time of the retry, position on the chain, sender)."""
+        """Returns the failed action that `consumer` must retry next, or None, as a tuple of (event
+        loop time of the retry, the action's position on the chain, its transaction's sender)."""
         return min(
             (
                 (waiting.due_s, place, sender)
@@ -143,7 +143,7 @@ class Failures:
         return len(self._waiting)
 
     def document(self) -> dict[str, Any]:
-        """Returns the `gateway.failures` section of the node status."""
+        """Returns the count of unprocessed actions and the first few, for the node status."""
         shown = [
             {
                 "consumer": place.consumer,

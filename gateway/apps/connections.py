@@ -83,8 +83,8 @@ class Connections:
 
     def open(self, approval: Approval, redirect_uri: str, challenge: str) -> str | None:
         """Connects the app that a patient has approved, and returns its OAuth authorization code.
-        Any earlier connection under the same consent ends. Returns None if the approval is no
-        longer valid."""
+        `challenge` is the app's PKCE code challenge. Any earlier connection under the same consent
+        ends. Returns None if the approval is no longer valid."""
         code = Code(redirect_uri, challenge, self._submitter.clock.wall_ms() + CODE_LIFE_MS)
         # Checked inside the transaction, so that an erasure cannot miss the new row.
         with self._changing() as rows:
@@ -134,8 +134,8 @@ class Connections:
         return any(each.has_origin(origin) for each in self.apps.current().values())
 
     def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:
-        """Deletes the app connections of the erased patient `owner`. Does nothing if only a
-        `category` or a `record` is erased."""
+        """Handles an erasure by deleting the app connections of the patient `owner`. Does nothing
+        if the erasure is limited to one `category` or `record`."""
         if category is None and record is None:
             with self._database.writing() as rows:
                 rows.run("DELETE FROM app_connection WHERE owner = ?", (self._tag(owner),))
@@ -145,8 +145,8 @@ class Connections:
         """Opens a database transaction that changes app connections.
 
         These transactions are counted both in the database and in a file. If the database has the
-        lower count, it was restored from a backup. All connections then end, so that no used secret
-        works again.
+        lower count, it was restored from a backup. All connections then end, so that a spent
+        authorization code or refresh token cannot be reused.
         """
         with self._database.writing() as rows:
             count = cursors.height(rows, SCHEMA.name)
@@ -206,8 +206,8 @@ class Connections:
         return msgspec.msgpack.decode(self._keys.open(row[0], "app", tag), type=_Connection)
 
     def _renew(self, rows: Rows, connection: bytes, approval: Approval, code: Code | None) -> str:
-        """Stores an app's connection with a new secret, and returns the secret: an authorization
-        code if `code` is given, and otherwise a refresh token."""
+        """Stores an app's connection with a new secret, and returns the secret. It is an
+        authorization code with the conditions in `code`, or a refresh token if `code` is None."""
         secret, tag = connection.hex() + secrets.token_hex(32), self._tag(connection)
         plain = msgspec.msgpack.encode(_Connection(approval, _digest(secret), code))
         consent, owner = self._tag(approval.consent), self._tag(owner_of(approval.consent))

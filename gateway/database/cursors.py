@@ -5,12 +5,13 @@ from gateway.database.database import Database, Rows
 
 def height(rows: Rows, name: str) -> int:
     """Returns the last height that the block consumer `name` has processed, or 0 for a new
-    consumer."""
+    consumer. `rows` is an open database transaction."""
     return rows.value("SELECT height FROM cursor WHERE name = ?", (name,)) or 0
 
 
 def advance(rows: Rows, name: str, height: int) -> None:
-    """Records that the block consumer `name` has processed `height`. A lower height is ignored."""
+    """Records, in the database transaction `rows`, that the block consumer `name` has processed
+    `height`. A height below the recorded one is ignored."""
     rows.run(
         "INSERT INTO cursor VALUES (?, ?) ON CONFLICT (name) "
         "DO UPDATE SET height = excluded.height WHERE cursor.height < excluded.height",
@@ -19,7 +20,7 @@ def advance(rows: Rows, name: str, height: int) -> None:
 
 
 def rewind(rows: Rows, name: str) -> None:
-    """Makes the block consumer `name` start again from the first block."""
+    """Resets the block consumer `name` to the first block, in the database transaction `rows`."""
     rows.run("DELETE FROM cursor WHERE name = ?", (name,))
 
 

@@ -72,7 +72,7 @@ class Connection(Rows):
 
     @abstractmethod
     def rollback(self) -> None:
-        """Rolls back the open database transaction, if any."""
+        """Rolls back the open database transaction. Does nothing if none is open."""
 
     @abstractmethod
     def close(self) -> None:
@@ -96,7 +96,7 @@ class Database(ABC):
     """A thread-safe database. Transactions block, may raise `DatabaseProblem`, and must not span an
     `await`.
 
-    It connects on first use and reconnects after errors, so a node can start while it is down.
+    It connects on first use and reconnects after errors, so a node can start without its database.
     """
 
     engine: Engine
@@ -131,8 +131,8 @@ class Database(ABC):
         assert known == schema, "two different schemas have the same name"
 
     def follow(self, store: Store) -> None:
-        """Makes later transactions check that the database was built from the chain in `store`, and
-        makes each write record that chain's tip."""
+        """Ties the database to the chain in `store`. From now on, transactions check that the
+        database was built from that chain, and each write also records the chain's tip."""
         self.declare(SCHEMA)
         self.position = ChainPosition(store)
 
@@ -210,7 +210,7 @@ class Database(ABC):
             pass
 
     def explain_problem(self) -> tuple[str, str] | None:
-        """Returns the cause and fix of the current database error, or None. Does not block."""
+        """Returns (cause, fix) for the current database error, or None. Does not block."""
         if (problem := self.problem) is None:
             return None
         return f"{problem.description} ({problem.code})", problem.fix
@@ -229,7 +229,7 @@ class Database(ABC):
 
     @abstractmethod
     def _connect(self, *, writes: bool) -> Connection:
-        """Opens a new connection to the database engine."""
+        """Opens a new database connection, for write transactions if `writes` is true."""
 
     def _prepare(self) -> None:
         if self._is_connecting and self.is_unreachable():
@@ -252,7 +252,8 @@ class Database(ABC):
             self._instance, self._prepared = instance, len(schemas)
 
     def _create(self, rows: Rows, schemas: Sequence[Schema]) -> int:
-        """Creates missing tables and returns the random number that identifies this database."""
+        """Creates the missing tables of `schemas` in the database transaction `rows`. Returns the
+        random number that identifies this database."""
         rows.run("CREATE TABLE IF NOT EXISTS medlock (name text PRIMARY KEY, value bigint)")
         stored = rows.all("SELECT name, value FROM medlock")
         found: dict[str, int] = {row[0]: row[1] for row in stored}
@@ -348,8 +349,8 @@ class Database(ABC):
 
     @contextmanager
     def _reporting_problems(self, *, writes: bool) -> Iterator[None]:
-        """Logs a `DatabaseProblem` raised in this context, unless it repeats the last one, and
-        saves it for the node status. The exception is then raised again."""
+        """Saves a `DatabaseProblem` from the `with` body for the node status, logs it unless it
+        repeats the last one, and raises it again. `writes` is true for a write transaction."""
         try:
             yield
         except DatabaseProblem as problem:
@@ -363,9 +364,9 @@ class Database(ABC):
             raise
 
     def _succeeded(self, *, changed: bool) -> None:
-        """Clears the recorded error after a successful transaction, which `changed` rows or only
-        read. Corruption errors are never cleared. Only a write clears a write error, because a
-        server that is full or waiting for replication still serves reads."""
+        """Clears the recorded error after a successful transaction. A write error is cleared only
+        if the transaction `changed` rows, because a server that is full or waiting for replication
+        still serves reads. Corruption errors are never cleared."""
         problem = self.problem
         if problem is None or problem.code == "database.damaged":
             return

@@ -34,25 +34,26 @@ class Keys:
         return blake2b(key=self._id_secret, person=purpose, digest_size=32).digest()
 
     def tag(self, *parts: bytes | str) -> bytes:
-        """Returns a 16-byte keyed hash of `parts`, which also depends on where they are split."""
+        """Returns a 16-byte keyed hash of the arguments, encoded so that their boundaries count."""
         state = self._hash.copy()
         state.update(_joined(parts))
         return state.digest()
 
     def number(self, *parts: bytes | str) -> int:
-        """Returns a keyed hash of `parts` as a 63-bit integer, which fits in a `bigint` column."""
+        """Returns a keyed hash of the arguments as a 63-bit integer, for a `bigint` column."""
         return int.from_bytes(self.tag(*parts)[:8]) >> 1
 
     def seal(self, plain: bytes, *context: bytes | str) -> bytes:
-        """Encrypts `plain` with XChaCha20-Poly1305. `context` identifies the row, so that the value
-        cannot be moved to another one."""
+        """Encrypts `plain` with XChaCha20-Poly1305. The remaining arguments identify its database
+        row, so that the ciphertext cannot be moved to another row."""
         nonce = os.urandom(_NONCE_BYTES)
         return nonce + bindings.crypto_aead_xchacha20poly1305_ietf_encrypt(
             plain, _joined(context), nonce, self._sealing
         )
 
     def open(self, sealed: bytes, *context: bytes | str) -> bytes:
-        """Decrypts `sealed`. Raises `DatabaseProblem` if it was altered or `context` differs."""
+        """Decrypts `sealed`. Raises `DatabaseProblem` if it was altered, or if the remaining
+        arguments differ from those given to `seal`."""
         try:
             return bindings.crypto_aead_xchacha20poly1305_ietf_decrypt(
                 sealed[_NONCE_BYTES:], _joined(context), sealed[:_NONCE_BYTES], self._sealing

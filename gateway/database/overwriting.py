@@ -21,8 +21,8 @@ import apsw
 
 PAGE_BYTES: Final = 8_192
 PAGES_MAX: Final = (2 << 24) - 1
-"""The most pages in the database file. Overflow and freelist pages start with a page number. This
-limit keeps its first byte below 2, so the wiping code cannot mistake it for a b-tree page type."""
+"""The most pages in the database file. It keeps the first byte of page numbers below 2, so the code
+that wipes deleted data cannot mistake a page that starts with one for a b-tree page."""
 _HEADER_BYTES: Final = {2: 12, 5: 12, 10: 8, 13: 8}
 """The header size of each b-tree page type (https://sqlite.org/fileformat2.html, section 1.6)."""
 _HEADER: Final = struct.Struct(">B2xHH")

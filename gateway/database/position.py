@@ -32,7 +32,7 @@ class ChainPosition:
 
     def verify(self, rows: "Rows") -> None:
         """Raises `DatabaseProblem` unless the block that the database last recorded is on this
-        node's chain."""
+        node's chain. `rows` is an open database transaction."""
         position = Position(*rows.one("SELECT height, block_hash FROM chain_position") or ())
         header = self._store.header(position.height)
         if header is None and not self.is_caught_up:

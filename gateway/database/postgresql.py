@@ -31,8 +31,8 @@ _SESSION: Final = """
     SELECT set_config('synchronous_commit', 'on', false)
     WHERE current_setting('synchronous_commit') = 'off'
 """
-"""Session settings. Joins run in the order written, regardless of table statistics, and a
-transaction that this client has abandoned releases its locks."""
+"""PostgreSQL session settings. SQL joins run in the order written, regardless of table statistics,
+and a transaction that this client has abandoned releases its locks."""
 _BEGIN_WRITING: Final = """
     BEGIN ISOLATION LEVEL READ COMMITTED;
     SELECT pg_advisory_xact_lock(hashtext('medlock'), hashtext(current_schema()))

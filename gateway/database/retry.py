@@ -38,8 +38,8 @@ async def watch(backend: Backend, database: Database) -> None:
 
 
 async def run_with_retries(backend: Backend, work: Callable[[], T]) -> T:
-    """Runs `work` in a thread, retrying with backoff after each `DatabaseProblem`. The database
-    reports the problem itself, in the log and in its status."""
+    """Runs `work` in a thread, retrying with backoff after each `DatabaseProblem`. Nothing is
+    logged here, because the database object already logs each error and shows it in the status."""
     pause_s = RETRY_S_MIN
     while True:
         try:

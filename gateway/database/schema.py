@@ -32,7 +32,7 @@ class Schema:
 
     `statements` may use `{id}` (a 64-bit primary key), `{bytes}`, `{text}` (sorted bytewise),
     `{clustered}` (after a table, to store it in primary key order) and `{include:a, b}` (after that
-    key, to add columns to its index). `sqlite` and `postgresql` run last, on that engine only.
+    key, to add columns to its index). `sqlite` and `postgresql` add SQL for just that engine.
     """
 
     name: str

@@ -74,7 +74,7 @@ _TITLES: Final[Mapping[str, str]] = {
 
 
 def of_rejection(code: str) -> tuple[int, EpcisException]:
-    """Returns the HTTP status and EPCIS exception for a ledger rejection code."""
+    """Returns (HTTP status, name of the EPCIS exception type) for a ledger rejection code."""
     if code in {EVENT_EXISTS, "supply.captured_by_another"}:
         return 409, "ResourceAlreadyExistsException"
     return 422, "ValidationException"
@@ -86,7 +86,8 @@ def parameter_problem(code: str, detail: str, field: str, fix: str = "") -> Epci
 
 
 def not_found(what: str, field: str) -> EpcisProblem:
-    """Returns a 404 error. `what` is a resource type such as `event`, never request text."""
+    """Returns a 404 error with the error location `field`. `what` is a fixed word such as `event`,
+    never text from the request."""
     return EpcisProblem(
         404, "NoSuchNameException", f"epcis.no_such_{what}", f"no such {what}", field=field
     )

@@ -154,7 +154,7 @@ class RequestContext:
             return None
         due_ms = epoch_ms(text.strip())
         if due_ms is None or not 0 <= due_ms <= MILLISECONDS_MAX:
-            raise _wrong_header(DUE_HEADER, "a time with a zone, such as 2026-12-31T12:00:00Z")
+            raise _wrong_header(DUE_HEADER, "a time with a UTC offset, like 2026-12-31T12:00:00Z")
         return due_ms
 
     def _flag(self, header: str) -> bool:

@@ -22,7 +22,8 @@ async def search(context: RequestContext) -> web.Response:
 
 
 def below(top: TopLevel) -> Handler:
-    """Returns the handler for an event search under a path such as `/bizSteps/{bizStep}/events`."""
+    """Returns the handler that searches the events under the top-level resource `top`, such as
+    `/bizSteps/{bizStep}/events`."""
 
     async def respond(context: RequestContext) -> web.Response:
         query = await context.in_thread(lambda: from_url(context.query, context.query_context))
@@ -84,7 +85,8 @@ async def found(
 
 
 async def _ordered(context: RequestContext, query: Query, name: str) -> web.Response:
-    """Responds with a page sorted by a user-defined field, which requires loading all results."""
+    """Responds with a page sorted by a user-defined field, which requires loading all results.
+    `name` is the query name to show in the response."""
     skipped = 0
     if query.token is not None:
         (skipped,) = tokens.read(context, query.token, 1)

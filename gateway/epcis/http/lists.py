@@ -81,7 +81,7 @@ def listing(top: TopLevel) -> Handler:
 def _listed(
     context: RequestContext, found: Sequence[str], following: tokens.Numbers | None
 ) -> web.Response:
-    """Responds with the identifiers or vocabulary terms in `found`, spelled as the client asked.
+    """Responds with the identifiers or vocabulary terms in `found`, in the requested format.
     `following` is the position of the next page, or None on the last page."""
     shown, used = list[str](), dict[str, str]()
     for each in found:
@@ -116,8 +116,8 @@ def member(top: TopLevel) -> Handler:
 
 
 async def known(context: RequestContext, top: TopLevel) -> OneOf:
-    """Returns a query condition for the value in the URL path, such as one business step. Raises
-    `EpcisProblem` (404) if the value is unknown."""
+    """Returns a query condition for the URL's value of the top-level resource `top`, such as
+    `shipping` in `/bizSteps/shipping`. Raises `EpcisProblem` (404) if the value is unknown."""
     name = canonical_name(context, top)
     index = context.gateway.supply.index
     if name not in top.standard and not await context.in_thread(
@@ -128,7 +128,8 @@ async def known(context: RequestContext, top: TopLevel) -> OneOf:
 
 
 def canonical_name(context: RequestContext, top: TopLevel) -> str:
-    """Returns the canonical name of the item, location or vocabulary term in the URL path."""
+    """Returns the canonical name of the URL's value of the top-level resource `top`, such as
+    `shipping` in `/bizSteps/shipping`."""
     text: str = context.call.arguments[top.parameter]
     expanded = names.expanded(text, context.prefixes)
     if top.has_identifiers:
@@ -148,8 +149,8 @@ def canonical_name(context: RequestContext, top: TopLevel) -> str:
 
 
 def per_page(context: RequestContext) -> int:
-    """Returns the requested page size. Raises `EpcisProblem` (400) for any non-pagination
-    parameter."""
+    """Returns the requested page size. Raises `EpcisProblem` (400) if the URL has a parameter other
+    than `perPage` and `nextPageToken`."""
     seen: set[str] = set()
     page = PAGE_DEFAULT
     for index, (name, text) in enumerate(context.query):

@@ -319,7 +319,7 @@ def _options_handler(path: str, methods: Sequence[str]) -> Handler:
 
 
 def _options(routes: Sequence[Route]) -> list[Route]:
-    """Returns an OPTIONS route for every resource in `routes` (§12.2)."""
+    """Returns an OPTIONS route for each distinct path in `routes` (EPCIS 2.0 §12.2)."""
     methods: dict[str, list[str]] = {}
     for route in routes:
         methods.setdefault(route.path.removeprefix(BASE), []).append(route.method)

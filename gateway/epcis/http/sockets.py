@@ -21,7 +21,7 @@ from node.api.server.limits import CHUNK_S_MAX, EVENT_BEAT_S, EVENT_STREAMS_CALL
 from node.api.server.problems import Problem
 
 MESSAGE_BYTES_MAX: Final = 1 << 12
-"""Size limit for messages from clients, which are ignored."""
+"""Size limit for WebSocket messages from clients. The node discards all such messages."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,8 @@ def controls_of(pairs: list[tuple[str, str]]) -> Controls:
 
 
 async def subscribe(context: RequestContext, name: str) -> web.StreamResponse:
-    """Streams results until a disconnect, query deletion, token expiry or node shutdown."""
+    """Streams the results of the named query `name` over a WebSocket, until the client disconnects,
+    the query is deleted, the access token expires or the node stops."""
     controls = controls_of(context.query)
     query = await context.in_thread(lambda: context.gateway.supply.queries.parsed(name))
     api = context.call.api
@@ -132,8 +133,8 @@ async def _send_new(
     sent: int,
     controls: Controls,
 ) -> int:
-    """Sends the query's results after event number `sent` over the WebSocket. Returns the number of
-    the last event searched."""
+    """Sends the query's results after event number `sent` over the WebSocket, and returns the
+    number of the last event searched. `controls` says whether to report an empty result."""
     supply = context.gateway.supply
     bound, empty = supply.indexer.progress.settled, True
     while True:

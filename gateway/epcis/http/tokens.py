@@ -33,8 +33,8 @@ def read(context: RequestContext, text: str, count: int) -> Numbers:
 
 
 def position(context: RequestContext, count: int) -> Numbers:
-    """Returns the position of the requested page as `count` integers, decoded from the request's
-    `nextPageToken`. They are all zero for the first page."""
+    """Returns the `count` integers in the request's `nextPageToken`, which say where the page
+    starts. They are all zero for the first page."""
     text = dict(context.query).get("nextPageToken")
     return (0,) * count if text is None else read(context, text, count)
 
@@ -46,7 +46,8 @@ async def release(context: RequestContext) -> web.Response:
 
 
 def next_link(context: RequestContext, numbers: Numbers | None) -> dict[str, str]:
-    """Returns the `Link` header (§12.5) for the next page, at position `numbers`, if any."""
+    """Returns the `Link` header (EPCIS 2.0 §12.5) for the next page. `numbers` says where that page
+    starts. If it is None, there is no next page and the result is empty."""
     if numbers is None:
         return {}
     url = context.request.rel_url.update_query(nextPageToken=make(context, numbers))

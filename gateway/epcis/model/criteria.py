@@ -91,7 +91,8 @@ class Matching:
 
 @dataclass(frozen=True, slots=True)
 class Within:
-    """Matches an event at one of the locations `values`, or at a sublocation (`WD_readPoint`)."""
+    """Matches an event that happened at one of the locations in `values` or at one of their
+    sublocations, for query parameters such as `WD_readPoint` ("with descendants")."""
 
     facet: str
     values: frozenset[str]
@@ -127,8 +128,8 @@ class Exists:
 
 @dataclass(frozen=True, slots=True)
 class Compared:
-    """Matches an event if a value of the field `facet` passes the `comparison` with one of the
-    `bounds`. The values are numbers, or Unix milliseconds if `timed` is true."""
+    """Matches an event by comparing the field `facet` with any of the `bounds`, using an operator
+    such as `GT` (`comparison`). Values are numbers, or Unix milliseconds if `timed` is true."""
 
     facet: str
     comparison: Comparison
@@ -144,8 +145,8 @@ class Compared:
 
     @property
     def terms(self) -> frozenset[Term] | None:
-        """The (field, value) pairs to look up in the event index. Only a test for equality has
-        values; other comparisons look up every event that has the field."""
+        """The index terms to look up. A test for numeric equality looks up the exact values. Any
+        other comparison looks up every event that has the field."""
         if self.comparison == "EQ" and not self.timed:
             return frozenset((self.facet, number_text(Decimal(bound))) for bound in self.bounds)
         return frozenset({(self.facet, "")})

@@ -77,7 +77,8 @@ def query_document(
     query: str = SIMPLE_EVENT_QUERY,
     subscription: str | None = None,
 ) -> Document:
-    """Returns an EPCISQueryDocument with the events `shown`. `query` is the query's name."""
+    """Returns an EPCISQueryDocument with the events `shown` and the creation time `at_ms`. `query`
+    is the query's name, and `subscription` is the ID of the subscription being served, if any."""
     contexts = _Contexts()
     events: list[Value] = [contexts.add_event(each, epc_format) for each in shown]
     results: Document = {"queryName": query}
@@ -106,7 +107,7 @@ def query_document(
 
 
 def single_event(shown: ResultEvent) -> Document:
-    """Returns one event as a standalone document with its original JSON-LD `@context`."""
+    """Returns the event `shown` as a standalone document with its original JSON-LD `@context`."""
     return {**shown.event, "recordTime": instant(shown.recorded_ms)}
 
 
@@ -127,8 +128,8 @@ class _Contexts:
         self._terms[prefix] = iri
 
     def add_event(self, shown: ResultEvent, epc_format: EpcFormat) -> Document:
-        """Returns the event as it appears in a response. Its `@context` moves to the response's top
-        level, unless it conflicts with that of an earlier event."""
+        """Returns the event `shown` as it appears in a response. Its `@context` moves to the
+        response's top level, unless it conflicts with that of an earlier event."""
         event: Document = {name: value for name, value in shown.event.items() if name != "@context"}
         event["recordTime"] = instant(shown.recorded_ms)
         own = shown.event.get("@context")

@@ -35,7 +35,7 @@ Scope = Literal[
 ANY_EPC: Final = ("epc", "parentID", "inputEPC", "outputEPC")
 ANY_EPC_CLASS: Final = ("epcClass", "inputEPCClass", "outputEPCClass")
 PRODUCT: Final = "product of "
-"""The prefix of the event index fields that store each item's product, for EPC pattern queries."""
+"""The start of the name under which an item's product is indexed, for queries by EPC pattern."""
 AMOUNTS: Final = ("value", "minValue", "maxValue", "meanValue", "sDev", "percValue")
 """The sensor report fields that are measured in the report's unit."""
 DEPTH_MAX: Final = 32
@@ -94,8 +94,7 @@ class Facets:
     present: set[str] = dataclass_field(default_factory=set)
 
     def pairs(self) -> Iterator[tuple[str, str]]:
-        """Yields the event's (field, value) pairs to index. An empty value marks that a field
-        exists."""
+        """Yields the index terms of the event."""
         for facet, values in self.texts.items():
             for value in values:
                 yield facet, value
@@ -313,8 +312,8 @@ class _Walk:
     # User-defined fields.
 
     def _fields(self, scope: Scope, part: Mapping[str, Value], *, every: bool = False) -> None:
-        """Collects the user-defined fields (`prefix:name`) in `part`, a JSON object of the event.
-        If `every` is true, fields without a prefix are collected too."""
+        """Collects the user-defined fields (`prefix:name`) in the JSON object `part`. `scope` says
+        where it is in the event. If `every` is true, fields without a prefix are collected too."""
         for name, value in part.items():
             if name.startswith("@") or not (every or ":" in name):
                 continue

@@ -34,7 +34,7 @@ _FIELD_END: Final = re.compile(r"(.*)[#/:]([^#/:]+)\Z", re.DOTALL)
 
 
 def canonical_identifier(text: str) -> str:
-    """Returns the canonical name of an item, class, location, party or document."""
+    """Returns the canonical name of an identifier, or `text` itself if it is unrecognized."""
     try:
         return parse_identifier(text).text
     except InvalidMessage:
@@ -42,7 +42,8 @@ def canonical_identifier(text: str) -> str:
 
 
 def parse_query_identifier(text: str, this_year: int) -> Identifier:
-    """Parses an identifier or barcode in a query. Raises `InvalidMessage` for anything else."""
+    """Parses an identifier or barcode in a query. Raises `InvalidMessage` for anything else.
+    `this_year` determines the century of a barcode's two-digit years."""
     if text.startswith(_SYMBOL) or text.isdigit():
         return read_barcode(text, this_year).item
     return parse_identifier(text)

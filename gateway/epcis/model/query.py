@@ -194,8 +194,8 @@ class Query:
 
 @dataclass(frozen=True, slots=True)
 class QueryContext:
-    """The inputs for parsing a query: its JSON-LD prefixes, and the current year for barcode
-    dates."""
+    """The inputs for parsing a query: its JSON-LD prefixes, and the current year, which determines
+    the century of a barcode's two-digit years."""
 
     this_year: int
     prefixes: Prefixes = dataclasses.field(default_factory=lambda: names.STANDARD_PREFIXES)
@@ -218,7 +218,8 @@ def from_url(pairs: Sequence[tuple[str, str]], query_context: QueryContext) -> Q
 def from_document(
     document: Mapping[str, Value], query_context: QueryContext, where: str = "query"
 ) -> Query:
-    """Parses a query from a JSON object of parameters (the EPCIS Query Language)."""
+    """Parses a query from a JSON object of parameters (the EPCIS Query Language). `where` is the
+    object's path in the request, for error messages."""
     if len(document) > PARAMETERS_MAX:
         raise parameter_problem(
             "epcis.too_many_parameters", f"over {PARAMETERS_MAX} query parameters", where
@@ -281,7 +282,8 @@ def _check_once(given: Sequence[str]) -> None:
 
 
 def _texts(value: Value, field: str) -> list[str]:
-    """Converts the value of a JSON query parameter to the strings that a URL would have."""
+    """Converts the value of a JSON query parameter to the strings that a URL would have. `field` is
+    the parameter's error location."""
     found = []
     for each in value if isinstance(value, list) else [value]:
         match each:
@@ -397,7 +399,7 @@ class _QueryParser:
 
     def _composed(self, name: str, values: list[str], field: str) -> Criterion:
         """Parses a query parameter whose name includes a type, unit or user-defined field, such as
-        `EQ_source_owning_party`."""
+        `EQ_source_owning_party`. `field` is the parameter's error location."""
         if found := _TYPED.match(name):
             kind = self._listed(VOCABULARIES[found[1]], found[2], field)
             return OneOf((f"{found[1]}_{kind}",), self._identifiers(values, field))
@@ -504,7 +506,8 @@ _A_CLASS: Final = "a lot or product; use MATCH_epc for an individual item"
 
 def pattern_of(text: str, field: str) -> Pattern | None:
     """Parses a `urn:epc:idpat:…` pattern (Tag Data Standard §8), or returns None if it is not one.
-    Wildcards can replace the serial number, everything after the company prefix, or all fields."""
+    Wildcards can replace the serial number, everything after the company prefix, or all parts.
+    `field` is the error location for an invalid pattern."""
     scheme, _, body = text.removeprefix("urn:epc:idpat:").partition(":")
     if not text.startswith("urn:epc:idpat:"):
         return None

@@ -38,7 +38,7 @@ class Schedule:
     fits: Mapping[str, frozenset[int]]
 
     def after(self, at_ms: int) -> int | None:
-        """Returns the first matching second after `at_ms` in Unix milliseconds, or None."""
+        """Returns the first scheduled time after `at_ms` in Unix ms, or None if there is none."""
         start = datetime.fromtimestamp(at_ms // 1_000 + 1, UTC)
         for days in range(DAYS_AHEAD_MAX):
             day = start.date() + timedelta(days=days)
@@ -116,7 +116,8 @@ def _element(match: re.Match[str], allowed: range) -> set[int]:
 
 
 def invalid_controls(expected: str, where: str) -> EpcisProblem:
-    """Returns the 400 error for an invalid subscription option, such as its schedule."""
+    """Returns the 400 error for an invalid subscription option, such as its schedule. `expected`
+    describes a valid value, and `where` is the error location."""
     return EpcisProblem(
         400,
         "SubscriptionControlsException",

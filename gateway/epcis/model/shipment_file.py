@@ -40,9 +40,9 @@ _NDC: Final = re.compile(r"([0-9]{4,5}-[0-9]{3,4}-[0-9]{1,2}|[0-9]{10,11})\Z")
 
 @dataclass(frozen=True, slots=True)
 class FileEvent:
-    """One event of a shipment file. `original` is the captured event that it derives from, if this
-    organization can read it. `expiry` is an ISO date. `vouched` is true for goods that a member
-    took in from outside the consortium."""
+    """One event of a shipment file. `original` is the corresponding event on the chain, or None if
+    this organization cannot read that. `expiry` is an ISO date. `vouched` is true for goods that a
+    member took in from outside the consortium."""
 
     id: str
     step: str

@@ -51,7 +51,7 @@ from node.backend import Busy
 T = TypeVar("T")
 _LOG: Final = logging.getLogger("medlock.gateway")
 RUNNING_BYTES_MAX: Final = 256 << 20
-"""Memory limit for the events of all unfinished jobs."""
+"""Memory limit for the events of all unfinished capture jobs."""
 JOB_BYTES_MIN: Final = 1 << 20
 """The least memory that a job counts for, so that the memory limit also caps the job count."""
 RETRY_S_MIN: Final = 0.2
@@ -96,7 +96,8 @@ class Captures:
         """Captures the single event in `raw`. Returns the committed event, and whether it ships
         goods out of the consortium.
 
-        Raises `EpcisProblem`, `Rejected`, `InvalidMessage`, `Recorded`, `NoQuorum` or `Busy`.
+        Raises `EpcisProblem`, `Rejected`, `InvalidMessage`, `NoQuorum` or `Busy`. Raises `Recorded`
+        if the event was rejected but a substitute was committed.
         """
         (event,) = await self._backend.in_thread(
             lambda: self._composer.read(raw, options, single=True)
@@ -199,8 +200,8 @@ class Captures:
 
     @asynccontextmanager
     async def _recording_if_refused(self, events: Sequence[PlannedEvent]) -> AsyncIterator[None]:
-        """Catches a ledger rejection of `events` in the `with` body, and commits substitute events
-        that let a recall find the goods. Raises `Recorded` if that works, or else the rejection."""
+        """Tries to commit substitutes if the ledger rejects `events` in the `with` body. Then
+        raises `Recorded` if a substitute was committed, and otherwise the original rejection."""
         try:
             yield
         except _REJECTIONS as error:
@@ -293,8 +294,8 @@ class Captures:
     async def _corrected(self, events: Sequence[PlannedEvent]) -> dict[PlannedEvent, bytes]:
         """Maps error declarations in `events` to the ledger keys of the events that they correct.
 
-        Only events that are private to their trading partners need this lookup. Their ledger keys
-        depend on the encryption key that was current at capture, and so cannot be recomputed.
+        This is needed only if an event is private to its trading partners. Its ledger key then
+        depends on the encryption key that was current at capture, and cannot be recomputed.
         """
 
         async def declares(document: bytes) -> bool:
@@ -326,7 +327,8 @@ class Captures:
         ]
 
     async def _find(self, event: PlannedEvent, destination: Destination) -> Opened | None:
-        """Returns the committed copy of `event` if this organization has already captured it.
+        """Returns the committed copy of `event` if this organization has already captured it, or
+        else None. `destination` is the category whose key encrypts the event.
 
         Raises `EpcisProblem` (409) if it has captured a different event with the same ID.
         """
@@ -352,7 +354,7 @@ class Captures:
 
 
 async def _with_retries(work: Callable[[], Awaitable[T]]) -> T:
-    """Repeats `work` with exponential backoff while the network or the node is unavailable."""
+    """Runs `work`, retrying with exponential backoff while the network or node is unavailable."""
     pause_s = RETRY_S_MIN
     while True:
         try:
@@ -409,8 +411,8 @@ _UNEXPECTED: Final = JobError(
 
 
 def _event_at(field: str, events: Sequence[PlannedEvent]) -> tuple[int | None, str]:
-    """Returns the position in the request of the event that an error is about (None if unknown),
-    and the unchanged `field`. `field` is the error's path, such as `events[2]`."""
+    """Returns (the failed event's index in the request or None if unknown, `field`) for an error at
+    the location `field`, such as `events[2]`."""
     found = re.match(r"(?:/epcisBody/eventList/|events\[)(\d+)", field)
     if found is not None:
         return int(found[1]), field

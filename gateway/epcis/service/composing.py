@@ -58,7 +58,7 @@ class Composer:
     def read(
         self, raw: bytes, options: CaptureOptions, *, single: bool = False
     ) -> tuple[PlannedEvent, ...]:
-        """Parses `raw` and returns its events, ready for capture.
+        """Parses `raw` and returns its events (exactly one if `single`), ready for capture.
 
         Raises `EpcisProblem`: 400 with all validation errors, or 413 if the document is too large.
         """
@@ -81,7 +81,7 @@ class Composer:
         except PlanTooLarge:
             raise _too_large_together() from None
         if single and len(planned) > 1:
-            raise _too_large(planned[0], "only POST /capture can divide an event into parts")
+            raise _too_large(planned[0], "the event has too many items; POST /capture splits it")
         if len(planned) > EVENTS_MAX:
             raise too_many_events(EVENTS_MAX)
         return planned
@@ -158,9 +158,9 @@ class Composer:
         return self.facts(event, _NO_KEY, NO_CONTENT)
 
     def facts(self, event: PlannedEvent, named: bytes, content: EventContent) -> SupplyCapture:
-        """Returns the `supply.capture` action for `event`, with the ledger key `named` and the
-        encrypted document that `content` describes. Raises `EpcisProblem` (422) if the event names
-        packs with hidden serial numbers and this organization does not have the product key."""
+        """Returns the `supply.capture` action for `event`. `named` is its ledger key, and `content`
+        describes its encrypted document. Raises `EpcisProblem` (422) if the event has packs with
+        hidden serial numbers and this organization lacks the product key."""
         parsed = event.parsed()
         parties = parties_of(self._submitter.backend.store.state, parsed)
         hidden: dict[str, bytes] = {}
@@ -171,14 +171,13 @@ class Composer:
         return event.action(parsed, named, content, parties, hidden)
 
     def recordings(self, event: PlannedEvent, code: str) -> tuple[PlannedEvent, ...]:
-        """Returns substitute events to try for an `event` that the ledger rejected with `code`. A
-        substitute lets a recall find the goods despite the rejection."""
+        """Returns the substitutes to try for `event`, which the ledger rejected with `code`."""
         parties = parties_of(self._submitter.backend.store.state, event.parsed())
         return recordings(event, code, parties, self._submitter.clock.wall_ms())
 
 
 def parties_of(state: StateReader, event: Event) -> Mapping[str, str]:
-    """Returns the registered owner of each Global Location Number in `event`."""
+    """Maps each GLN in `event` to the member that it is registered to. Omits unknown GLNs."""
     found = {gln: organization_at(state, gln) for gln in parties_named(event)}
     return {gln: member for gln, member in found.items() if member is not None}
 
@@ -210,7 +209,7 @@ def _key_not_ours(event: PlannedEvent, gtin: str) -> EpcisProblem:
 
 
 def invalid(faults: Sequence[Fault]) -> EpcisProblem:
-    """Returns the 400 error for an invalid document, none of whose events are captured."""
+    """Returns the 400 error that lists `faults`, the validation errors of a document to capture."""
     first = faults[0]
     return EpcisProblem(
         400,

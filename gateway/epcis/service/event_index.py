@@ -169,9 +169,9 @@ class EventIndex:
     def listed(
         self, facet: str, standard: Collection[str], skipped: int, count_max: int
     ) -> list[str]:
-        """Returns a sorted page of the values of the field `facet`, including the `standard` ones.
-        Locations keep the notation of their first capture, and terms are short (`shipping`). Raises
-        `TooCostly`."""
+        """Returns up to `count_max` sorted values of the field `facet`, after the first `skipped`.
+        The values in `standard` are listed even if no event uses them. Locations are spelled as
+        first captured, and vocabulary terms as bare words (`shipping`). Raises `TooCostly`."""
         with self._database.reading(QUERY_S_MAX) as rows:
             found = rows.all(
                 "SELECT written FROM (SELECT written FROM event_word WHERE facet = ? "
@@ -278,8 +278,9 @@ class _Planner:
         return self._select(f"{numbers} CROSS JOIN event e WHERE e.number = d.number", criteria, "")
 
     def _select(self, source: str, criteria: Sequence[Sequence[int]], walked: str) -> str:
-        """Builds an SQL query for the events that may match `criteria`. `source` has its tables and
-        first condition. `walked` is the column whose index it should scan, or empty for none."""
+        """Builds an SQL query for the events that may match `criteria`. `source` is the SQL after
+        `FROM`, up to and including one `WHERE` condition. `walked` is the column whose index the
+        database should scan, or an empty string to use no such index."""
 
         def column(name: str) -> str:
             return name if name == walked else f"({name} + 0)"
@@ -315,8 +316,8 @@ class _Planner:
 
 
 def _in_use(rows: Rows, keys: Sequence[int], numbers: str) -> list[int]:
-    """Returns the hashed index terms in `keys` that occur in some event. `numbers` is an SQL
-    condition that restricts the event numbers."""
+    """Returns the hashed index terms in `keys` that occur in some event. `rows` is a database
+    transaction, and `numbers` is an SQL condition that restricts the event numbers."""
     found: list[int] = []
     is_used = _any_term(f"t.key = v.column1 AND t.{numbers}")
     for start in range(0, len(keys), _KEYS_AT_ONCE):

@@ -69,7 +69,7 @@ class Events:
         """Returns the events and error declarations with this `event_id` that the gateway can read.
 
         Events that this gateway captured are found even before they are indexed, provided that all
-        members can read them or `key` is their category key.
+        members can read them or they are encrypted with the category key `key`.
         """
         names = [sha256(event_id.encode()).digest()]
         if key is not None:
@@ -223,7 +223,8 @@ class Events:
     async def _matching(
         self, query: Query, candidates: Sequence[Candidate], *, complete: bool = False
     ) -> list[tuple[Candidate, Opened]]:
-        """Decrypts `candidates` and returns those that match `query`."""
+        """Decrypts `candidates` and returns those that match `query`. An event that is not
+        downloaded yet is skipped, or raises `Busy` if `complete` is true."""
         by_number = {each.position.number: each for each in candidates}
         opened = await self.open(list(by_number), complete=complete)
         criteria = query.criteria
@@ -239,7 +240,8 @@ class Events:
         return await self._backend.in_thread(look)
 
     async def open(self, numbers: Sequence[int], *, complete: bool = False) -> list[Opened]:
-        """Decrypts the events with these `numbers`. If `complete`, a missing one raises `Busy`."""
+        """Decrypts the events with these `numbers`. An event that is not downloaded yet is skipped,
+        or raises `Busy` if `complete` is true."""
         found: list[Opened | Missing] = await self._documents.open(numbers, list)
         opened = [each for each in found if isinstance(each, Opened)]
         if complete and len(opened) < len(found):

@@ -103,8 +103,8 @@ class EventIndexer:
         await self._add(await self._backend.in_thread(lambda: self._index.absent(numbers)), seen)
 
     async def _add(self, numbers: Sequence[int], seen: Sequence[int]) -> None:
-        """Indexes the events with these `numbers`, and marks the event numbers in `seen` as
-        examined."""
+        """Indexes the events with these `numbers`. `seen` has the event numbers to mark as
+        examined. Any of those that cannot be decrypted yet are saved for a retry."""
         listings: dict[int, Listing] = {}
         awaited: set[int] = set()
 

@@ -44,7 +44,7 @@ _CONTEXT: Final = "capture job"
 class JobError(Redacted, frozen=True):
     """The reason that an event was not captured. `index` is its position in the request, or None if
     the error applies to all events, and `field` points to the cause. `recorded` is true if the
-    gateway committed substitutes, which let recalls find the goods or put the goods on hold."""
+    gateway committed a substitute for the rejected event."""
 
     exception: str
     code: str
@@ -57,7 +57,7 @@ class JobError(Redacted, frozen=True):
     recorded: bool = False
 
     def document(self) -> dict[str, Value]:
-        """Returns the error as an RFC 7807 problem document."""
+        """Returns the error in the JSON format of an API problem."""
         found: dict[str, Value] = {
             "type": f"{EXCEPTION}{self.exception}",
             "title": self.title,
@@ -101,11 +101,11 @@ class Job(Redacted, frozen=True):
         return sum(len(each.document) + len(each.file) for each in self.to_do)
 
     def finished(self, at_ms: int, captured: int, errors: tuple[JobError, ...]) -> "Job":
-        """Returns a copy of the job that finished at `at_ms`, with no events left to do."""
+        """Returns a copy of the job marked as finished, with the number of events `captured`."""
         return replace(self, finished_ms=at_ms, to_do=(), captured=captured, errors=errors)
 
     def document(self) -> dict[str, Value]:
-        """Returns the job's standard API representation, extended with `eventsCaptured`."""
+        """Returns the job's JSON as EPCIS defines it, plus extras such as the count of events."""
         found: dict[str, Value] = {
             "captureID": self.id.hex(),
             "createdAt": instant(self.created_ms),
@@ -175,8 +175,8 @@ class JobStore:
         return next((each for each in self._select("id = ?", name) if each.caller == caller), None)
 
     def page(self, caller: bytes, after: tuple[int, bytes] | None, count_max: int) -> list[Job]:
-        """Returns a page of the caller's capture jobs, newest first. `after` is a (time, job ID)
-        cursor."""
+        """Returns a page of the caller's capture jobs, newest first. `after` is the (creation time,
+        ID) of the last job on the previous page, or None for the first page."""
         return self._select(
             "caller = ? AND (created_ms, id) < (?, ?) ORDER BY created_ms DESC, id DESC LIMIT ?",
             self._keys.tag(_CONTEXT, caller),

@@ -51,7 +51,8 @@ class ProductKeys:
         return found
 
     def key(self, gtin: str) -> bytes | None:
-        """Returns the key that hides a product's serials, or None if unavailable. Raises `Busy`."""
+        """Returns the product key of `gtin`, or None if there is none or this organization lacks
+        it. Raises `Busy` if this node has yet to download the key."""
         return self._hidden((gtin,)).get(gtin)
 
     def _hidden(self, gtins: Collection[str]) -> dict[str, bytes | None]:

@@ -59,7 +59,7 @@ class Shipments:
         """Returns the shipment file for one of this organization's shipping events.
 
         Raises `EpcisProblem`: 404 if there is no such event or it was declared an error, and 409 if
-        the parties file or a serial number cannot be read.
+        a hidden serial number or the file of trading partners' addresses cannot be read.
         """
         shipping = next(filter(self._is_ours, await self.events.existing(event_id)), None)
         if shipping is None:

@@ -50,8 +50,8 @@ class NamedQuery(Redacted, frozen=True):
 class Subscription(Redacted, frozen=True):
     """A stored webhook subscription. An empty `schedule` means immediate delivery.
 
-    `sent` is the number of the last event handled, and `sent_ms` is its record time. The time
-    detects reuse of the number after the network has lost blocks. Events recorded before
+    `sent` is the number of the last event handled, and `sent_ms` is its record time. If the network
+    loses blocks and reuses that number, the different time reveals it. Events recorded before
     `initial_ms` are skipped. `notified_ms` is the time of the last confirmed delivery, or None.
     """
 

@@ -305,7 +305,7 @@ class Subscriptions:
             self._subscriptions[subscription.id] = replace(subscription, sent=0, sent_ms=0)
 
     async def _send_new(self, session: aiohttp.ClientSession, name: bytes) -> None:
-        """Delivers all of a subscription's results after the last delivered event."""
+        """Delivers the new results of the subscription with the ID `name`."""
         empty, maximum = True, SENT_EVENTS_MAX
         while (subscription := self._subscriptions.get(name)) is not None:
             query = self._queries.find(subscription.query)
@@ -342,7 +342,7 @@ class Subscriptions:
         events: tuple[ResultEvent, ...],
     ) -> bool:
         """Posts `events` to the subscription's webhook, retrying until it accepts them. Returns
-        False if there are several and it responds with 413, so that the caller can send fewer."""
+        False if it rejects two or more events as too large (413), so the caller can send fewer."""
         document = query_document(
             events,
             self._submitter.clock.wall_ms(),
@@ -419,13 +419,14 @@ class Subscriptions:
 
 
 async def until(clock: Clock, at_ms: int) -> None:
-    """Sleeps until the wall clock reaches `at_ms`."""
+    """Sleeps until the wall time of `clock` reaches `at_ms` (Unix milliseconds)."""
     while (left_s := (at_ms - clock.wall_ms()) / 1_000) > 0:  # noqa: ASYNC110 - a clock may jump
         await asyncio.sleep(min(left_s, WAIT_S_MAX))
 
 
 def signature(token: str, body: bytes) -> str:
-    """Returns the `GS1-Signature` value: the base64 HMAC-SHA-256 of `body`, keyed with `token`."""
+    """Returns the `GS1-Signature` value: the base64 HMAC-SHA-256 of `body`, keyed with the
+    subscriber's secret `token`."""
     return base64.b64encode(hmac.new(token.encode(), body, sha256).digest()).decode()
 
 

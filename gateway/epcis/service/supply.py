@@ -49,7 +49,7 @@ class EpcisSettings:
     hosts: tuple[str, ...] = ()
     visibility: Visibility = "consortium"
     parties_file: Path | None = None
-    """The JSON file with the names and addresses for shipment files."""
+    """The JSON file with the trading partners' names and addresses, for shipment files."""
     affirms: bool = False
     """Whether shipment files include the statement of compliance that US law (DSCSA) requires."""
 
@@ -97,8 +97,8 @@ class Supply:
         self._loaded = False
 
     async def load(self) -> None:
-        """Loads the named queries, subscriptions and unfinished jobs on first use, because a node
-        must start even if its database is down. Raises `Busy`."""
+        """Loads the named queries, subscriptions and unfinished capture jobs on first use, because
+        a node must start even if its database is down. Raises `Busy`."""
         async with self._loading:
             if self._loaded:
                 return

@@ -32,17 +32,18 @@ from node.backend import Busy
 GROUPS: Final = ("consenting", "registered")
 DELETED: Final = "deleted"
 RECORDS_MAX: Final = 5_000_000
-"""The most records in one job, which needs 44 bytes of memory for each."""
+"""The most records in one export job. Each record takes 44 bytes of memory."""
 BATCH_PATIENTS_MAX: Final = 32
 BATCH_RECORDS: Final = 4_096
-"""An export logs accesses for several patients at once. A batch is full at this many records."""
+"""An export logs the accesses to several patients together, until they total this many records."""
 RETRY_S: Final = 1.0
 _RECORD_ID: Final = re.compile(rb"/([0-9a-f]{64})")
 _LOG: Final = logging.getLogger("medlock.gateway")
 
 
 def is_included(job: Job, permissions: Permissions, owner: bytes) -> bool:
-    """Returns whether the records of `owner`, a patient or an organization, belong in `job`."""
+    """Returns whether the records of `owner`, a patient or an organization, belong in `job`.
+    `permissions` decides what the exporting service may read."""
     is_public = queries.organization_of_owner(permissions.state, owner) is not None
     return is_public or owner in job.registered or permissions.names_purpose(owner)
 
@@ -145,9 +146,10 @@ class _Run:
         return batch
 
     def _plans(self, permissions: Permissions, patient: bytes) -> list[tuple[ReadPlan, int]]:
-        """Returns (permitted read, current version number) for each exportable record of `patient`.
-        The list is empty if no record has changed or become readable since the export's `_since`
-        time. Otherwise it includes unchanged records, so that the Patient resource can be found."""
+        """Returns (read plan, current version number) for each record of `patient` that
+        `permissions` allows exporting. The list is empty if no record has changed or become
+        readable since the export's `_since` time. Otherwise it includes unchanged records, so that
+        the Patient resource can be found."""
         if not is_included(self._job, permissions, patient):
             return []
         if permissions.widened_ms(patient) > self._since_ms:

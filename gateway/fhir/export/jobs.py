@@ -1,4 +1,4 @@
-"""Keeps bulk export jobs in memory. A service has at most one, and a restart ends them all."""
+"""Keeps bulk export jobs in memory, at most one per enrolled service. A restart ends them all."""
 
 import asyncio
 import struct
@@ -38,8 +38,8 @@ class File:
 
 @dataclass(slots=True, repr=False)
 class Job:
-    """One bulk export. `url` is the request that started it. It includes every change up to the
-    block time `at_ms`. Each of its `files` is named after a resource type, or `deleted`."""
+    """One bulk export, which includes every change up to the block time `at_ms`. `url` is the
+    request that started it. `files` has a file per resource type, and a `deleted` file."""
 
     id: str
     requester: Requester
@@ -55,9 +55,10 @@ class Job:
     is_complete: bool = False
     failure: FhirProblem | None = None
     registered: set[bytes] = field(default_factory=set)
-    """The organization's own patients, if requested. They are included even without consent."""
+    """The organization's own patients, if the export is for the `registered` Group. They are
+    included even without consent."""
     patients: dict[bytes, bytes] = field(default_factory=dict)
-    """Maps each pseudonym to the ID of the Patient record that exported references point to."""
+    """Maps each pseudonym to the record ID of the Patient that represents it in the export."""
     files: dict[str, File] = field(default_factory=dict)
     omitted: dict[Issue, File] = field(default_factory=dict)
     """The records left out of the export because they could not be decrypted, grouped by cause."""
@@ -83,7 +84,7 @@ class Exports:
         return job if job is not None and self._clock.wall_ms() < job.ends_ms else None
 
     def start(self, job: Job, work: Coroutine[None, None, None]) -> None:
-        """Runs the coroutine `work` for `job`, and ends any earlier job of the same service."""
+        """Runs the coroutine `work` for `job`, and ends the requester's earlier export, if any."""
         self.end(job.requester.principal)
         self._jobs[job.requester.principal] = job, asyncio.create_task(work)
 

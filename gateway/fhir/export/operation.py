@@ -191,8 +191,8 @@ class _Files:
         return {"resourceType": "Bundle", "type": "transaction", "entry": [entry]}
 
     def _linked(self, resource: Resource, record: bytes) -> Resource:
-        """Adds a `seealso` link from a Patient resource to the one that this export's references
-        use for the same person. A person can have several, such as one from each hospital."""
+        """Adds a `seealso` link to `resource`, the content of `record`, if it is a Patient and the
+        export's references use another Patient for the same person, such as another hospital's."""
         first = self._job.patients.get(owner_of(record), record)
         if resource["resourceType"] != "Patient" or first == record:
             return resource

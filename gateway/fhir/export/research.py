@@ -20,9 +20,10 @@ from ledger.state import DecodedState
 _OURS: Final = "urn:medlock:"
 _HEX: Final = re.compile(r"([0-9a-fA-F]{32,})(?:/_history/[0-9]+)?")
 _BASE64: Final = re.compile(r"(?![0-9a-f]{64}\b)(?<![A-Za-z0-9.-])[A-Za-z0-9.-]{43,}")
-"""Matches base64 ids of Consents, AuditEvents and Provenances, which start with a pseudonym."""
+"""Matches text that may be the base64 id of a Consent, AuditEvent or Provenance. Such an id starts
+with the patient's pseudonym, so it must not be exported."""
 _PREFIX_MAX: Final = 16
-"""How many leading characters to skip when looking for a ledger id, such as the `2F` in `%2F`."""
+"""The most characters that may precede a ledger id in a match, such as the `2F` of `%2F<id>`."""
 
 
 def hashed(key: bytes, text: str) -> str:
@@ -31,8 +32,8 @@ def hashed(key: bytes, text: str) -> str:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Pseudonymizer:
-    """Replaces the ledger ids in a resource of `owner` with hashes. `key`, the hash key, is
-    specific to the client that receives the export. Blocking."""
+    """Replaces the ledger ids in one resource with keyed hashes. `owner` is the resource's owner
+    ID. Each client that receives exports has its own hash `key`. Blocking."""
 
     key: bytes
     state: DecodedState
@@ -84,7 +85,7 @@ class Pseudonymizer:
 
     def _replaced(self, text: str, starts: Iterable[bytes]) -> str | None:
         """Returns a keyed hash to replace `text` if it contains a ledger id, or else None. `starts`
-        has decoded parts of `text`. A part that starts with a known owner ID counts as an id."""
+        is `text` decoded from several offsets, each of which is checked for a known owner ID."""
         for named in (each[:OWNER_BYTES] for each in starts):
             if named == self.owner or queries.organization_of_owner(self.state, named):
                 return hashed(self.key, text)
@@ -96,8 +97,8 @@ class Pseudonymizer:
 
 
 def _decoded(data: str) -> str | None:
-    """Decodes the base64 in a `data` element as text. Returns None if it is not base64, as in
-    FHIR's SampledData type."""
+    """Decodes the base64 in a `data` element as text. Returns None if it is not base64 (the `data`
+    of FHIR's SampledData type is not)."""
     try:
         return b64decode("".join(data.split()), validate=True).decode("latin-1")
     except ValueError:

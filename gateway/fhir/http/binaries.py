@@ -63,7 +63,7 @@ _BASE64_GROUP_BYTES: Final = 3 << 14
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Uploaded:
-    """An encrypted upload in the attachment store: its keys, ciphertext hash and size in bytes."""
+    """A stored upload: the keys that encrypt it, and its ciphertext's hash and size in bytes."""
 
     data_key: DataKey
     key: CategoryKey
@@ -196,7 +196,9 @@ def _no_owner(status: int) -> FhirProblem:
 async def _upload(
     context: RequestContext, record: bytes, key: CategoryKey, parts: tuple[bytes, int, bytes]
 ) -> _Uploaded:
-    """Seals the request body as it arrives and writes it to the node's attachment store."""
+    """Encrypts the request body as it arrives, as the content of `record` under the category `key`,
+    and writes it to the node's attachment store. `parts` is (the Binary's JSON before the data, the
+    body's size in bytes, the JSON after the data)."""
     submitter, backend = context.gateway.submitter, context.call.backend
     head, body_size, tail = parts
     content_size = len(head) + 4 * -(-body_size // 3) + len(tail)
@@ -309,8 +311,8 @@ async def read(context: RequestContext) -> web.StreamResponse:
 async def stream_response(
     context: RequestContext, headers: dict[str, str], chunks: AsyncIterator[bytes]
 ) -> web.StreamResponse:
-    """Sends `chunks`. An error before the first is a normal error response, and a later one resets
-    the connection."""
+    """Streams `chunks` as the response body. An error before the first chunk produces a normal
+    error response, and a later error resets the connection."""
     first = await anext(chunks, b"")
     response = web.StreamResponse(headers=headers | context.warning_header)
     if context.request.method == "HEAD":

@@ -31,7 +31,8 @@ Resource = dict[str, Value]
 
 
 def head_and_tail(media_type: str, rest: Resource) -> tuple[bytes, bytes]:
-    """Returns the JSON before and after a Binary's base64 data. `rest` holds its other fields."""
+    """Returns the JSON text that comes before and after a Binary's base64 data. `rest` has the
+    Binary's fields other than `contentType` and `data`."""
     before, _, after = canonical({"contentType": media_type, "data": "", **rest}).partition(
         _DATA + b'"'
     )

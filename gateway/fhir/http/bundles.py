@@ -54,8 +54,8 @@ async def bundle(context: RequestContext) -> Resource:
 
 
 async def _transaction(context: RequestContext, parsed: BundleRequest) -> list[EntryResponse]:
-    """Commits the writes, then runs the reads. A read that fails cannot undo the commit, so it
-    fails the transaction only if there are no writes."""
+    """Executes the FHIR transaction `parsed`: commits its writes, then runs its reads. A failed
+    read cannot undo the commit, so it fails the whole request only if there are no writes."""
     read_entries = [each for each in parsed.entries if each.request and each.request.is_read]
     writes = [each for each in parsed.entries if each.request and not each.request.is_read]
     await context.in_thread(lambda: _check_allowed(context, writes or read_entries))

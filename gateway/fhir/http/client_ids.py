@@ -1,8 +1,8 @@
 """Client-assigned ids: `PUT Patient/p-17` creates a resource with `p-17` as an alias.
 
 The record still gets a ledger id, which ends in a keyed hash of the type and the alias. Nothing
-extra is stored, and the alias is not visible on the chain. It is valid only at this gateway, for
-records that its organization wrote. References are sealed with ledger ids, so an alias assigned
+extra is stored, and the alias is not visible on the chain. An alias is valid only at this gateway,
+for records that its organization wrote. References are sealed with ledger ids, so an alias assigned
 later cannot change their meaning.
 """
 
@@ -54,8 +54,8 @@ def is_client_id(fhir_id: str) -> bool:
 
 
 def ledger_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
-    """Returns the ledger id for a client-assigned id, or `fhir_id` itself if no record has it. If
-    several records have it, prefers one that is not deleted. Does blocking I/O."""
+    """Returns the ledger id for the client-assigned id `fhir_id`, or `fhir_id` itself if it is
+    unknown. If several records have had that id, prefers one that is not deleted. Blocking."""
     if not is_client_id(fhir_id):
         return fhir_id
     records = gateway.record_index.with_suffix([_suffix(gateway, resource_type, fhir_id)])
@@ -63,8 +63,8 @@ def ledger_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
 
 
 def readable_id(context: RequestContext, resource_type: str, fhir_id: str) -> str:
-    """Returns the ledger id for the client-assigned id `fhir_id`, or `fhir_id` itself if the caller
-    may not read the record, because a match would reveal the record's type. The id of a Patient
+    """Returns the ledger id for the client-assigned id `fhir_id`. If the caller may not read the
+    record, returns `fhir_id` unchanged, so as not to reveal the record's type. The id of a Patient
     always resolves, just as a lookup by patient number does."""
     found = ledger_id(context.gateway, resource_type, fhir_id)
     if found == fhir_id or resource_type == "Patient":
@@ -89,7 +89,7 @@ def exists(gateway: Gateway, resource_type: str, own_id: str) -> bool:
 
 
 def new_names(entries: Sequence[Entry]) -> dict[Name, Entry]:
-    """Returns the client-assigned ids under which `entries` create resources."""
+    """Maps each (resource type, client-assigned id) that a bundle creates to its bundle entry."""
     return {
         (each.request.type, each.request.new_client_id): each
         for each in entries
@@ -134,8 +134,8 @@ def check_unused(gateway: Gateway, named: Mapping[Name, Entry]) -> dict[Name, li
 
 
 def _outlives_patient(gateway: Gateway, alias: bytes) -> bool:
-    """Returns whether `alias`, a record that an import wrote to give a known Patient another
-    client-assigned id, still exists although that Patient has been erased."""
+    """Returns whether the record `alias` still exists although its Patient has been erased. An
+    import writes such a record to give an existing Patient an additional client-assigned id."""
     state = decoded(gateway.submitter.backend.store.state)
     owners = same_person(state, owner_of(alias))
     patients = (record for each in owners for record, _ in gateway.vault.patients_of(each))
@@ -149,8 +149,8 @@ def _outlives_patient(gateway: Gateway, alias: bytes) -> bool:
 def new_record(
     gateway: Gateway, owner: bytes, resource_type: str, own_id: str, random: Random
 ) -> bytes:
-    """Returns a record id that encodes the client-assigned id `own_id`. It is partly random,
-    because a client may reuse its id after a delete, but the ledger never reuses one."""
+    """Returns a new record id that encodes the client-assigned id `own_id`. Part of it comes from
+    the generator `random`, because clients may reuse ids after a delete, but the ledger may not."""
     fresh = random(16 - SUFFIX_BYTES)
     return new_record_id(owner, fresh + _suffix(gateway, resource_type, own_id))
 
@@ -167,8 +167,8 @@ def _is_current(gateway: Gateway, record: bytes) -> bool:
 
 
 def resolve_urls(context: RequestContext, entries: Sequence[Entry]) -> list[Entry]:
-    """Replaces client-assigned ids in the entries' request URLs with ledger ids. For a PUT that
-    creates a resource, `request.id` becomes None. Does blocking I/O."""
+    """Replaces client-assigned ids with ledger ids in the request URLs of bundle `entries`. A PUT
+    that creates a resource has no ledger id yet, so its id becomes None. Blocking."""
     gateway, resolved, seen = context.gateway, [], set()
     requests = (each.request for each in entries if each.request)
     used = records_of(
@@ -237,8 +237,8 @@ def resolve_references(context: RequestContext, entries: Sequence[Entry]) -> lis
 
 
 def _target_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
-    """Returns the ledger id for a reference's client-assigned id, or `fhir_id` if it is unknown.
-    Also finds a Patient to whom an import has given `fhir_id` as an additional id."""
+    """Returns the ledger id for `fhir_id`, a client-assigned id in a reference, or `fhir_id` itself
+    if it is unknown. Also resolves the additional ids that imports give to existing Patients."""
     found = ledger_id(gateway, resource_type, fhir_id)
     if found != fhir_id or resource_type != "Patient" or not is_client_id(fhir_id):
         return found
@@ -264,7 +264,8 @@ def parse_search(
 ) -> Query:
     """Parses a search, replacing client-assigned ids in its criteria with ledger ids. Blocking.
 
-    Paging links keep the client's ids, because a ledger id reveals the patient's pseudonym.
+    If `lenient`, unknown parameters are ignored. Paging links keep the client's ids, because a
+    ledger id reveals the patient's pseudonym.
     """
     gateway = context.gateway
     look_up = cache(partial(readable_id, context))

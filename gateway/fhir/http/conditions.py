@@ -19,7 +19,7 @@ from gateway.fhir.model.search.parameters import TYPES, find_parameter
 from gateway.fhir.model.search.query import decode_pairs
 
 DEPTH_MAX: Final = 8
-"""The longest chain of entries in which each one's condition names the next."""
+"""The longest chain of bundle entries in which each one's conditional search refers to the next."""
 _NO_RECORD: Final = "00" * RECORD_BYTES
 """A record id that matches nothing. Searches use it for a resource that is not stored yet."""
 _LINK: Final = re.compile(r"\.|_has:\w+:[\w-]+:")
@@ -36,10 +36,12 @@ async def match_entries(
     conditions: Mapping[Lookup, Entry],
     people: People,
 ) -> _Found:
-    """Runs the search of each conditional request in a bundle, and returns the matching ids.
+    """Runs the search of each conditional request in a bundle, and maps it to the ids that it
+    finds.
 
-    `conditions` maps each search to its entry. A search that refers to another entry runs after
-    that entry's own search. Raises `FhirProblem` if such references form a cycle.
+    `conditions` maps each search to its bundle entry, and `people` looks up existing patients. A
+    search that refers to another entry runs after that entry's own search. Raises `FhirProblem` if
+    such references form a cycle.
     """
     names, found = EntryNames(entries), dict[Lookup, Sequence[str]]()
 
@@ -75,8 +77,9 @@ async def match_entries(
 
 
 def _stored_target(entry: Entry, found: _Found, people: People) -> str:
-    """Returns the `Type/id` of the stored resource that a bundle entry matches. Without a match,
-    the id is all zeros. `found` has the results of the conditional searches run so far."""
+    """Returns the `Type/id` of the stored resource that a bundle entry matches, with an all-zero id
+    if there is none. `found` has the results of the conditional searches run so far, and `people`
+    finds a stored Patient that the entry duplicates."""
     request = entry.request
     assert request is not None, "a validated bundle entry must have a request"
     fhir_id, query = request.id, request.if_none_exist or request.query
@@ -92,8 +95,8 @@ def _stored_target(entry: Entry, found: _Found, people: People) -> str:
 
 def with_ids(search: Lookup, names: EntryNames, target: Callable[[str], str | None]) -> Lookup:
     """Returns `search` with its references to bundle entries replaced by the `Type/id` that the
-    function `target` returns for them. Only reference parameters change, because an identifier
-    often has the same URN as an entry's fullUrl."""
+    function `target` returns for them. `names` has the URLs and ids of the entries. Only reference
+    parameters change, because an identifier often has the same URN as an entry's fullUrl."""
     pairs = decode_pairs(search.query)
 
     def resolved(value: str, types: set[str]) -> str:
@@ -110,7 +113,8 @@ def with_ids(search: Lookup, names: EntryNames, target: Callable[[str], str | No
 
 
 def _target_types(resource_type: str, name: str) -> set[str]:
-    """Returns the resource types that the search parameter `name` can point to, if any."""
+    """Returns the resource types that the search parameter `name` can refer to. The set is empty
+    unless it is a reference parameter."""
     *chain, last = _LINK.split(name)
     stem, _, modifier = last.partition(":")
     types = (resource_type,) if resource_type in TYPES and not chain else TYPES

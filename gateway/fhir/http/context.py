@@ -81,7 +81,8 @@ class OmittedRecords:
     def keep_opened(
         self, outcomes: Iterable[tuple[bytes, Opened | ReadError]]
     ) -> dict[bytes, Opened]:
-        """Returns the decrypted records, and notes any unavailable, corrupt or oversized ones."""
+        """Returns the decrypted records among `outcomes`, which are (record ID, read result) pairs.
+        Remembers the unavailable, corrupt or oversized ones, to warn about them."""
         opened = {}
         for record, outcome in outcomes:
             self._errors.pop(record, None)
@@ -135,7 +136,7 @@ class OmittedRecords:
 
 
 class Caller(Protocol):
-    """The source of a write, as `TransactionWriter` sees it: a FHIR request or an HL7 v2
+    """The request from which a write to the ledger originates: a FHIR request or an HL7 v2
     message."""
 
     @property
@@ -164,9 +165,9 @@ class RequestContext:
     """A FHIR request with validated headers. `requester` is the caller and their purpose of use. If
     `entry` is set, the query and body come from that bundle entry.
 
-    `searchable` lists the groups of patient records that this request may search. For a human
-    caller, it is empty until an access has been logged. For a service, it starts as None, which
-    means everything that the service may read.
+    `searchable` lists the records that this request may search, grouped by patient, category and
+    author. For a human caller, it is empty until an access has been logged. For a service, it
+    starts as None, which means everything that the service may read.
     """
 
     call: Call
@@ -177,7 +178,8 @@ class RequestContext:
     omitted: OmittedRecords = field(default_factory=OmittedRecords)
     entry: Entry | None = None
     is_urgent: bool = False
-    """True for a conditional write's searches, which need not wait behind the caller's others."""
+    """True if this request's searches decide a conditional write. They get their own queue, so that
+    they do not wait behind the caller's ordinary searches."""
 
     @property
     def request(self) -> web.Request:
@@ -252,8 +254,8 @@ class RequestContext:
         return await self.gateway.reader.versions(self.requester, versions)
 
     async def pseudonyms(self, patients: Collection[bytes]) -> tuple[bytes, ...]:
-        """Returns the pseudonyms in `patients`, plus all those that were merged with them. If a
-        join moves their records, the response gets a warning. Call this before fetching the
+        """Returns the pseudonyms in `patients`, plus all those that were merged with them. If one
+        is part of a join, the response warns that records have moved. Call this before fetching the
         records, or a join that finishes in between would go unnoticed."""
         if self.requester.is_app and not all(map(self.requester.may_ask_about, patients)):
             return tuple(patients)  # Even a warning would reveal something about another patient.
@@ -272,7 +274,7 @@ class RequestContext:
 
     async def logged(self, patients: Collection[bytes]) -> "RequestContext":
         """Logs an access to the records of `patients`, and returns a context that can search them.
-        Records whose access cannot be logged stay hidden and are added to `omitted`."""
+        Records whose access cannot be logged stay hidden and cause a warning in the response."""
         if not patients:
             return self
         ids = await self.pseudonyms(patients)
@@ -291,16 +293,17 @@ class RequestContext:
             self.omitted.unconfirmed = not await self.call.is_current()
 
     def missing(self, owner: bytes) -> tuple[bytes, ...]:
-        """Returns the permitted records of `owner` whose current version is not indexed. Raises
-        `Unknown`, `Erased`, or `Denied` if there are records but none is permitted. Blocking."""
+        """Returns the IDs of the records of `owner` that the caller may read and whose current
+        version is not indexed. Raises `Unknown` or `Erased` for such an owner, and `Denied` if the
+        caller may read none of the owner's records. Blocking."""
         with self.gateway.reader.permissions_for(self.requester) as permissions:
             return self.gateway.record_index.inventory.missing(permissions, owner)
 
     @contextmanager
     def view(self, *, logged_only: bool = True) -> Iterator[View]:
         """Opens the part of the record index that the caller may search. With `logged_only`, a
-        human caller sees only the records for which this request has logged an access. If some
-        permissions are not evaluated yet, the response will include a warning. Blocking."""
+        human caller sees only the records for which this request has logged an access. If the index
+        has not evaluated all consents yet, the response will include a warning. Blocking."""
         only = self.searchable if logged_only else None
         with self.gateway.record_index.view(self.requester, only) as view:
             self.omitted.undecided |= view.row_filter.incomplete
@@ -310,9 +313,9 @@ class RequestContext:
             yield view.written_by(own, with_public=True) if self.omitted.unconfirmed else view
 
     def random_for(self, entry: Entry, owner: bytes = b"") -> Random:
-        """Returns the random number generator for the ids of what the bundle `entry` creates. If
-        the request has an idempotency key, repeating it yields the same ids, which the ledger
-        accepts only once."""
+        """Returns the random number generator for the ids of what the bundle `entry` creates for
+        the patient or organization `owner`. With an idempotency key, a retried request gets the
+        same ids, so the ledger rejects the duplicates."""
         key = self.request.headers.get(IDEMPOTENCY_HEADER)
         if not key:
             return self.gateway.submitter.random
@@ -329,8 +332,6 @@ class RequestContext:
         return decision is None or decision.permit
 
     def permissions(self, state: StateReader) -> Permissions:
-        """Returns an object that decides which records the caller may read, given the ledger
-        `state`."""
         submitter = self.gateway.submitter
         return Permissions(state, self.requester, submitter.member, submitter.next_block_ms())
 
@@ -342,8 +343,8 @@ class RequestContext:
         return {"Medlock-Warning": "search.emergency"} if is_emergency else {}
 
     def warnings(self) -> Iterator[Issue]:
-        """Yields warnings that a list of results may be incomplete. Break-glass access always gets
-        one, so that the warning does not reveal whether any record is actually hidden."""
+        """Yields warnings that a list of results may be incomplete. Break-glass access always
+        causes a warning, so as not to reveal whether any record is actually hidden."""
         if self.requester.purpose == EMERGENCY_PURPOSE:
             text = "only part of the record was searched, so there may be more than these results"
             fix = "ask the patient, a relative or the patient's hospital"
@@ -351,11 +352,12 @@ class RequestContext:
         yield from self.omitted.warnings()
 
     def may(self, permissions: str, resource_type: str) -> bool:
-        """Returns whether the caller's scopes grant `permissions` (such as `rs`) on the type."""
+        """Returns whether the scopes grant `permissions`, such as `rs`, on `resource_type`."""
         return self.call.authenticated.has_fhir_scope(permissions, resource_type)
 
     def require(self, permissions: str, resource_type: str, expression: str) -> None:
-        """Raises `FhirProblem` (403) unless the caller's scopes grant `permissions` on the type."""
+        """Raises `FhirProblem` (403) at the error location `expression` unless the caller's scopes
+        grant `permissions`, such as `rs`, on `resource_type`."""
         if not self.may(permissions, resource_type):
             level = "patient" if self.requester.is_app else "system"
             raise problem(
@@ -367,15 +369,16 @@ class RequestContext:
             )
 
     async def body(self, media_types: tuple[str, ...] = JSON_TYPES) -> Value:
-        """Returns the JSON body, with its values exactly as the client wrote them."""
+        """Returns the JSON body, with its values exactly as the client wrote them. Its
+        `Content-Type` must be one of `media_types`."""
         if self.entry is not None:
             return self.entry.resource
         raw = await read_bounded(self.request, media_types, DOCUMENT_BYTES_MAX)
         return await self.in_thread(lambda: parse(raw))
 
     async def resource(self, *types: str) -> Resource:
-        """Returns the resource in the request body. Raises `FhirProblem` (400) unless it has one of
-        the given resource types."""
+        """Returns the resource in the request body. Raises `FhirProblem` (400) unless its type is
+        one of the arguments."""
         value = await self.body()
         if not isinstance(value, dict):
             raise problem(400, "fhir.not_a_resource", "expected a FHIR resource", "http.body")
@@ -402,7 +405,8 @@ class RequestContext:
 
 
 def base_of(call: Call) -> str:
-    """Returns the FHIR base URL for responses, always with one of this node's own host names."""
+    """Returns the FHIR base URL for the response to the API request `call`. Its host is always one
+    of this node's own host names."""
     return f"{call.api.base_url(call.request)}{BASE}"
 
 
@@ -410,8 +414,8 @@ def as_handler(
     work: Callable[[RequestContext], Awaitable[web.StreamResponse | Resource]],
     check: Callable[[web.Request], None] = check_format,
 ) -> Callable[[Call], Awaitable[web.StreamResponse]]:
-    """Wraps `work` in a route handler that first checks the format and purpose of use, and
-    compresses responses that are not streamed."""
+    """Wraps `work` in a route handler that first validates the response format (with `check`) and
+    the purpose of use, and compresses responses that are not streamed."""
 
     async def respond(call: Call) -> web.StreamResponse:
         check(call.request)

@@ -49,7 +49,8 @@ _CONSIDERED_MAX: Final = 16
 
 
 def respond(error: Exception, explain: problems.Explain) -> web.Response:
-    """Returns the OperationOutcome response for `error`. `explain` may reword its first issue."""
+    """Returns the OperationOutcome response for `error`. The function `explain` may reword the
+    message and suggested fix of the first issue."""
     failure = to_problem(error)
     first, *others = failure.issues
     text, fix = explain(failure.status, first.reason, first.text, first.fix)
@@ -122,20 +123,20 @@ _READS: Final[Mapping[type[ReadError], tuple[int, IssueType, str, str]]] = Mappi
 
 def ledger_only(expression: str) -> FhirProblem:
     """Returns the error (405) for an attempt to write a Consent, AuditEvent or Provenance that is
-    built from ledger entries, and so is read-only."""
+    built from ledger entries, and so is read-only. `expression` is the error location."""
     text = "the id, scope, policy or observer is reserved for the ledger's read-only resources"
     fix = "to store another system's resource, create it without the reserved value"
     return problem(405, "fhir.ledger_only", text, expression, code="not-supported", fix=fix)
 
 
 def unknown(expression: str = "http.id") -> FhirProblem:
-    """Returns a 404 error that reveals nothing about why the resource was not found."""
+    """Returns a 404 error at the error location `expression`. It does not reveal the cause."""
     return problem(404, "resource.unknown", "no resource of this type has this id", expression)
 
 
 def denied(decision: Decision, expression: str = "http.id") -> FhirProblem:
-    """Returns the error for a denied read. It lists the consents that were evaluated, starting with
-    the one that decided the result."""
+    """Returns the error for a denied read, with the error location `expression`. It lists the
+    consents that were evaluated, starting with the one that decided the result."""
     error = from_denial(decision, expression)
     considered = tuple(
         Issue(
@@ -167,7 +168,7 @@ def _of_problem(found: Problem) -> FhirProblem:
 
 
 def _place(found: Problem) -> str:
-    """Returns the error's location in the request, as `http.<name>` (FHIR R4 §2.28.9.1)."""
+    """Returns the error location of the API error `found`, as `http.<name>` (FHIR R4 §2.28.9.1)."""
     kind, _, name = found.field.partition(".")
     if kind in {"header", "path", "query"} and name:
         return f"http.{name}"

@@ -51,13 +51,13 @@ _CARE_DATES: Final = (
     "authored",
     "created",
 )
-"""The date search parameters by which `$everything` filters. Each type uses the first it has."""
+"""The date search parameters by which `$everything` filters, in order of preference."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Parameters:
-    """The parsed parameters of `$everything`. Records are excluded if their date matches the search
-    value `outside`, such as `eb2024` (ends before 2024) for a range that starts in 2024."""
+    """The parsed parameters of `$everything`. `outside` is a FHIR date search value that matches
+    the records to exclude. For a range starting in 2024, it is `eb2024` (ends before 2024)."""
 
     owner: bytes
     since_ms: int | None
@@ -96,7 +96,8 @@ async def everything(context: RequestContext) -> Resource:
 
 
 async def patient_of(context: RequestContext, name: str) -> bytes:
-    """Returns the pseudonym for a Patient's id. Raises `FhirProblem` (404) or `Erased`."""
+    """Returns the pseudonym of the Patient with the id `name`. Raises `FhirProblem` (404), or
+    `Erased` if the patient was erased."""
     fhir_id = await resolved_id(context, "Patient", name)
     owner = to_owner(fhir_id)
     if owner is None or queries.organization_of_owner(context.call.backend.store.state, owner):
@@ -129,8 +130,8 @@ async def _page(
 
 async def open_patient(context: RequestContext, patient: bytes, count: int) -> dict[bytes, Opened]:
     """Decrypts and indexes every record of the patient that the caller may see, including those
-    under merged pseudonyms. Logs one access per category and author. If the records need several
-    pages of `count`, it decrypts only those that are not indexed yet."""
+    under merged pseudonyms. Logs one access per category and author. If there are more records than
+    the page size `count`, decrypts only those that are not indexed yet."""
 
     def needed(owner: bytes) -> tuple[bytes, ...] | None:
         with context.call.backend.store.snapshot() as state:
@@ -172,7 +173,7 @@ def _records(
 
 def _outside(context: RequestContext, parameters: _Parameters) -> Iterator[tuple[str, Criterion]]:
     """Yields (resource type, search criterion) pairs that match the resources to exclude from
-    `$everything`, because their clinical date is entirely outside the requested range."""
+    `$everything`, because their clinical date is not between the request's `start` and `end`."""
     for each in set(parameters.types or SUPPORTED) - LASTING_TYPES:
         known = parameters_of(each)
         name = next((name for name in _CARE_DATES if name in known), None)

@@ -38,7 +38,8 @@ _PARAMETERS: Final = ("_at", "_count", "_since", "_page")
 
 @dataclass(frozen=True, slots=True)
 class _Selection:
-    """The filters of a history request: `_count`, `_since` (in Unix ms) and `_at`."""
+    """The filters of a history request: the page size (`_count`), the earliest change (`_since`, in
+    Unix ms), and a period during which a version must have been current (`_at`)."""
 
     count: int
     since_ms: int | None
@@ -174,8 +175,8 @@ def _bundle(
 def _entry(
     context: RequestContext, version: Version, outcome: Opened | ReadError | None
 ) -> Resource | None:
-    """Returns the Bundle entry for a version, or None if the caller may not see it. A version that
-    cannot be read is still listed, with the reason in `response.outcome`."""
+    """Returns the Bundle entry for a record `version`, or None if the caller may not see it.
+    `outcome` is the result of reading it. An unreadable version is listed with its error."""
     url = f"{version.type}/{record_id(version.record)}"
     method, status = ("POST", "201") if version.version == 1 else ("PUT", "200")
     if version.deleted:

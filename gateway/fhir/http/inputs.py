@@ -60,7 +60,8 @@ class Inputs:
         return at_ms
 
     def date(self, name: str) -> DateRange | None:
-        """Parses parameter `name` as a date range, by default in the gateway's time zone."""
+        """Parses the date parameter `name` as the period that it covers, such as a whole day. Uses
+        the gateway's time zone unless the value has its own."""
         if name not in self.values:
             return None
         found = parse_date(self.values[name], self.context.gateway.time_zone)
@@ -78,7 +79,7 @@ class Inputs:
         return min(int(text), most)
 
     def position(self) -> Position | None:
-        """Returns the paging cursor from the `_page` token, or None for the first page."""
+        """Returns where the page starts, from the request's page token, or None for page one."""
         return open_position(self.values[PAGE], *self._binding()) if PAGE in self.values else None
 
     def links(self, following: Position | None) -> list[Value]:

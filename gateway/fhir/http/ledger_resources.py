@@ -4,9 +4,9 @@ Callers see them only if they have a care relationship with the patient. An orga
 its own access requests and the consents that name it. A patient's app sees neither Consents nor
 AuditEvents from the ledger. Only privacy officers may search AuditEvents without naming a patient.
 
-A record's type is confidential. Reading a Provenance reveals it, and so is logged as a read of the
-record. A person sees record types only in the AuditEvents of their own reads. Searches run on a
-temporary index, and also find resources of these types that clients have stored as records.
+A record's type is confidential. A Provenance reveals that type, so reading one is logged as a read
+of the record. A person sees record types only in the AuditEvents of their own reads. Searches run
+on a temporary index, and also find resources of these types that clients have stored as records.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -105,8 +105,8 @@ class LedgerFound:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Candidate:
-    """A Consent, AuditEvent or Provenance that a search may match. `key` starts with the patient's
-    pseudonym."""
+    """A Consent, AuditEvent or Provenance that a search may match. `key` is its binary ID, which
+    starts with the patient's pseudonym."""
 
     key: bytes
     resource: Resource
@@ -140,16 +140,16 @@ class _ResourceBuilder:
         return self._is_auditing or self.may_know_of(patient)
 
     def may_see_access(self, access: bytes, entry: AccessEntry) -> bool:
-        """Returns whether the requester may see an access log entry. They must have a care
-        relationship with its patient, or be a privacy officer of the organization that made the
-        access."""
+        """Returns whether the requester may see the access log `entry` with the ID `access`. They
+        must have a care relationship with its patient, or be a privacy officer of the organization
+        that made the access."""
         is_own = self._is_auditing and entry.organization == self.our_member
         is_known = is_own or self.may_know_of(owner_of(access))
         return is_known and self._without_restricted(access, entry) is not None
 
     def _without_restricted(self, access: bytes, entry: AccessEntry) -> AccessEntry | None:
-        """Returns an access log entry without the restricted records that are hidden from the
-        requester, or None if no record remains. Privacy officers get the whole entry."""
+        """Returns the access log `entry`, whose ID is `access`, without the restricted records
+        hidden from the requester, or None if none remains. Privacy officers get the whole entry."""
         if self._is_auditing:
             return entry
         if entry.records:
@@ -159,17 +159,17 @@ class _ResourceBuilder:
         return None if any(hides(it.category, it.author) for it in entry.contents) else entry
 
     def may_see_consent(self, consent: bytes, entry: ConsentEntry) -> bool:
-        """Returns whether the requester may see a consent: it names them or this node's
-        organization, or they have a care relationship with its patient. A care relationship is not
-        enough if the consent names the restricted category, which hints at sensitive records."""
+        """Returns whether the requester may see the consent `entry` with the ID `consent`. It must
+        name them or this node's organization. A care relationship with its patient also suffices,
+        unless it names the restricted category, which hints at sensitive records."""
         patient = owner_of(consent)
         hints = restricted_category(patient) in entry.categories and not self._is_auditing
         is_named = is_grantee(consent, self._reader, self.our_member)
         return is_named or (not hints and self.may_know_of(patient))
 
     def may_see_request(self, request: bytes, entry: RequestEntry) -> bool:
-        """Returns whether the requester may see an access request: this node's organization made
-        it, or the requester has a care relationship with its patient."""
+        """Returns whether the requester may see the access request `entry` with the ID `request`:
+        this organization made it, or the requester has a care relationship with its patient."""
         return entry.organization == self.our_member or self.may_know_of(owner_of(request))
 
     def consent(self, consent: bytes, entry: ConsentEntry) -> Resource:
@@ -249,7 +249,6 @@ def _ids(query: Query) -> list[str]:
 def _named(
     builder: _ResourceBuilder, state: EntryReader, resource_type: str, fhir_id: str
 ) -> Iterator[_Candidate]:
-    """Yields the Consent or AuditEvent with this id, if it exists and is visible."""
     if resource_type == "AuditEvent":
         access = to_access(fhir_id)
         logged = None if access is None else ACCESS.get(state, access)
@@ -293,8 +292,9 @@ def exists(state: EntryReader, resource_type: str, fhir_id: str) -> bool:
 
 
 def to_access_request(context: RequestContext, step: Step) -> AccessRequest:
-    """Converts a posted, `proposed` Consent to an access request. Raises `FhirProblem` for any
-    other write of the ledger's resources, because only patients grant consent."""
+    """Converts the planned write `step`, a POST of a `proposed` Consent, to an access request.
+    Raises `FhirProblem` for any other write of a Consent, AuditEvent or Provenance on the ledger,
+    because only patients grant consent."""
     expression, request = step.entry.resource_expression, step.entry.request
     if step.type != "Consent" or not request or request.method != "POST" or step.resource is None:
         raise ledger_only(step.entry.request_expression("method"))
@@ -330,7 +330,8 @@ def requested_consent(context: RequestContext, request: AccessRequest) -> Ledger
 
 
 async def find(context: RequestContext, query: Query, position: Position | None) -> LedgerFound:
-    """Searches Consents, AuditEvents or Provenances. Returns the page after cursor `position`."""
+    """Returns a page of Consents, AuditEvents or Provenances that match `query`. `position` is
+    where the previous page ended, or None for the first page."""
     _check_simple(query)
     _check_audit(context, query)
     query, tip_ms = await with_merged(context, query), context.gateway.submitter.tip_ms()
@@ -365,7 +366,7 @@ async def find(context: RequestContext, query: Query, position: Position | None)
 
 async def _stored(context: RequestContext, query: Query) -> list[SearchItem]:
     """Returns the Consents, AuditEvents or Provenances that match `query` and that clients wrote as
-    ordinary records. The search is logged, unless the caller can see no such record.
+    ordinary records. The search is logged, if the caller can see any record of this kind.
 
     A zero byte is appended to each record id, so that it cannot collide in the temporary search
     index with the id of a resource that is built from the ledger.
@@ -405,8 +406,8 @@ def _unpaged(query: Query) -> Query:
 
 async def _find_others(context: RequestContext, query: Query) -> list[_Candidate]:
     """Returns the Consents or AuditEvents built from the ledger that `query` may match. If this
-    node may be out of date, returns none and adds a warning instead of failing, so that the search
-    can still find those stored as records, such as advance directives."""
+    node may be out of date, returns an empty list and adds a warning instead of failing, so that
+    the search can still find those stored as records, such as advance directives."""
     if context.requester.is_app:
         return []
     if (query.type, context.requester.purpose) == ("Consent", EMERGENCY_PURPOSE):
@@ -476,8 +477,9 @@ def _candidates(builder: _ResourceBuilder, view: View, query: Query) -> Iterator
 def _accesses(
     builder: _ResourceBuilder, view: View, owner: bytes, query: Query
 ) -> Iterator[_Candidate]:
-    """Yields a patient's visible accesses within the query's date range. Hidden accesses count
-    toward no limit, so they can neither cut the list short nor be revealed by an error."""
+    """Yields an AuditEvent for each access to the records of `owner` that is in the query's date
+    range and that the requester may see. Hidden accesses do not count toward the limit on scanned
+    resources, so they can neither cut the list short nor be revealed by an error."""
     from_ms, until_ms = _time_of(query)
     period, after = Period(from_ms, ALWAYS.end_ms if until_ms is None else max(0, until_ms)), b""
     while found := patient_queries.accesses_of(view.state, owner, LEDGER_SCAN_MAX, after, period):
@@ -490,7 +492,8 @@ def _accesses(
 
 
 def _consents(builder: _ResourceBuilder, view: View, owner: bytes) -> Iterator[_Candidate]:
-    """Yields a patient's visible consents and access requests. An empty `owner` means everyone."""
+    """Yields a Consent for each consent and access request of the patient `owner` that the
+    requester may see. An empty `owner` means all patients."""
     for key, raw in view.state.scan(CONSENT.prefix + owner):
         consent, granted = key.removeprefix(CONSENT.prefix), CONSENT.decode(raw)
         if builder.may_see_consent(consent, granted):
@@ -517,7 +520,7 @@ def _check_audit(context: RequestContext, query: Query) -> None:
 
 
 def _staff_accesses(builder: _ResourceBuilder, view: View, query: Query) -> Iterator[_Candidate]:
-    """Yields the accesses by this organization's staff within the query's date range."""
+    """Yields an AuditEvent for each access by this organization's staff in the query's dates."""
     from_ms, until_ms = _time_of(query)
     following: int | None = 0
     while following is not None:
@@ -557,7 +560,8 @@ def _page(
     tip_ms: int,
 ) -> SearchResult:
     """Returns one sorted page of search results from two sources: the `candidates` built from the
-    ledger that match `query`, and the `stored` records, which are already known to match."""
+    ledger that match `query`, and the `stored` records, which are already known to match. The
+    previous page ended at `position`, and `tip_ms` is the latest block time."""
     # Ids were already matched. Unlike tokens in the index, they are case-sensitive.
     rest = tuple(each for each in query.criteria if not _is_id(each))
     query = replace(query, criteria=rest)
@@ -607,7 +611,7 @@ async def _read_provenance(context: RequestContext, fhir_id: str) -> LedgerResou
 
 async def _type_for(context: RequestContext, record: bytes) -> str:
     """Returns a record's resource type. If the record is not indexed, decrypts it and logs the
-    access. Raises the same errors as `AuditedReader.open`."""
+    access. Raises a `ReadError`, such as `Denied`, if the caller cannot read it."""
     decision = await context.gateway.reader.decision(context.requester, record)
     if decision is not None and not decision.permit:
         raise Erased if decision.why == "scope.erased" else Denied(decision)
