@@ -33,8 +33,8 @@ COMMIT_S: Final = 10.0
 """How long the gateway waits by default for its transaction to be committed, in seconds."""
 MANY_ATTACHMENTS: Final = 256
 LARGE_PENDING_MAX: Final = 3
-"""The most pending transactions with many attachments. When a primary proposes blocks, it keeps
-track of only a limited number of attachments per member (`replication.HOLDINGS_MEMBER_MAX`)."""
+"""How many transactions with many attachments the gateway may have pending at once. The limit
+exists because a primary tracks only `replication.HOLDINGS_MEMBER_MAX` attachments per member."""
 
 
 class NoQuorum(Exception):  # noqa: N818 - nobody here is at fault
@@ -74,7 +74,7 @@ class Submitter:
         """This organization's ID and public key, for sealing category keys to it.
 
         Raises `Busy` if the gateway lacks the private half of the organization key on the ledger,
-        because that key may belong to an attacker.
+        because an attacker may have registered that key.
         """
         key = self._registered_key()
         if key is None:
@@ -139,7 +139,7 @@ class Submitter:
         return await self.send(await self.backend.in_thread(lambda: self.sign(builder)), timeout_s)
 
     async def commit_actions(self, *actions: Action) -> Committed:
-        """Commits one transaction with `actions`, which must not need attachments."""
+        """Commits the given actions in one transaction. They must not reference attachments."""
         builder = self.builder()
         for action in actions:
             builder.add(action)
@@ -167,8 +167,8 @@ class Submitter:
         return committed
 
     async def _inline(self, built: BuiltTransaction) -> tuple[bytes, ...]:
-        """Returns the attachments of `built` if they are small enough to send with the transaction.
-        Otherwise, stores them on the node for peers to fetch, and returns an empty tuple."""
+        """Returns the attachments of the transaction `built` if they are small enough to send with
+        it. Otherwise, stores them on the node for peers to fetch, and returns an empty tuple."""
         if not built.attachments:
             return ()
         backend = self.backend

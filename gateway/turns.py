@@ -26,7 +26,7 @@ async def awaiting_turn() -> AsyncIterator[None]:
 
 
 class Turns(asyncio.Semaphore):
-    """A lock for one or more concurrent holders. Waiting too long for it raises `Busy`."""
+    """A semaphore that raises `Busy` if a request waits too long to acquire it."""
 
     async def acquire(self) -> Literal[True]:
         async with awaiting_turn():

@@ -1,5 +1,5 @@
-"""Authorization checks shared by many rules: treating organizations, reviewers, data controllers,
-regulators and suspensions (invariant 16 of docs/ledger.md)."""
+"""Authorization checks shared by many rules: who treats patients, reviews accesses, manages
+erasures, is a regulator or is suspended (invariant 16 of docs/ledger.md)."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -30,7 +30,8 @@ PRIVACY_OFFICER_KINDS: Final[tuple[PrincipalKind, ...]] = ("auditor",)
 changes, so a reviewer cannot be the clinician whose access is being reviewed."""
 
 OUTSIDERS: Final = bytes(OWNER_BYTES)
-"""The reviewer id of the emergencies and disputes that any uninvolved member may review."""
+"""The all-zero id under which emergencies and disputes are indexed if the patient's hospital cannot
+review them, so that any uninvolved member may."""
 
 ALLOWED_WHILE_SUSPENDED: Final = (ErasureAttest, StorageDeclare, HandoverOffer)
 """The actions that a suspended organization can still send, as duties to patients: attesting an
@@ -73,9 +74,9 @@ def reviewer_owner(reviewer: str | None) -> bytes:
 def may_review(request: Request, reviewer: str | None, accused: str | None) -> bool:
     """Returns True if the sender is a privacy officer who may review an access by `accused`.
 
-    Regulators and the patient's hospital (`reviewer`) may review, but never their own or a
-    predecessor's access. If that hospital made the access or has left, any organization that treats
-    patients may review, because not every consortium has a regulator.
+    Regulators and the patient's hospital (`reviewer`) may review, but never an access that they or
+    their predecessor made. If that hospital made the access or has left, any organization that
+    treats patients may review, because not every consortium has a regulator.
     """
     if request.principal.kind not in PRIVACY_OFFICER_KINDS or request.organization is None:
         return False

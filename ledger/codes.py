@@ -811,4 +811,5 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
     }
 )
-"""Errors that keep a transaction out of blocks: it is malformed, too large, expired or unsigned."""
+"""Explanations for the error codes that keep a transaction out of blocks, because it is malformed,
+too large, expired or unsigned."""

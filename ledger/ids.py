@@ -81,7 +81,8 @@ def counterpart(category: bytes, patient: bytes, other: bytes) -> bytes:
 
 
 def new_case_id(patient: bytes, random: bytes) -> bytes:
-    """Returns the id of a new request, access, emergency, care plan, erasure or legal hold."""
+    """Returns the id of a new access request, access, emergency, care plan, erasure or legal hold.
+    `random` must be 16 unpredictable bytes."""
     return new_record_id(patient, random)
 
 
@@ -97,7 +98,8 @@ def grantee_of(consent: bytes) -> bytes:
 
 
 def access_id(access: bytes, logged_ms: int) -> bytes:
-    """Returns the id of an access log entry: the id that the reader chose, plus the block time."""
+    """Returns the id of an access log entry, made by inserting the block time `logged_ms` into
+    `access`, the id that the reader chose."""
     # Big-endian, so that a patient's accesses are sorted by time.
     return b"".join(
         (access[:OWNER_BYTES], logged_ms.to_bytes(TIME_BYTES, "big"), access[OWNER_BYTES:])
@@ -132,5 +134,5 @@ def intake_record(organization: bytes, digest: bytes) -> bytes:
 
 
 def device_of(asset: str) -> bytes:
-    """Derives a measuring device's principal id from its asset identifier (GIAI or GRAI)."""
+    """Derives a measuring device's principal id from its GS1 asset identifier."""
     return sha256(_DEVICE + asset.encode("ascii")).digest()[:OWNER_BYTES]

@@ -127,7 +127,7 @@ def sender_keys(state: StateReader, sender: bytes, at_ms: int) -> tuple[bytes, .
 def category(
     state: StateReader, owner: bytes, category: bytes, author: bytes
 ) -> CategoryEntry | None:
-    """Returns the current epoch of the category key for this owner, category and author, or None.
+    """Returns the current epoch of this owner, category and author's key, or None if it has no key.
 
     `author` is the 16-byte id of the organization or patient that writes the records.
     """

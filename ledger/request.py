@@ -119,7 +119,8 @@ def generation_of(state: EntryReader, member: str) -> int:
 
 
 def is_blocked(state: EntryReader, entry: PrincipalEntry) -> bool:
-    """Returns True for staff whose keys date from before their organization's latest restore."""
+    """Returns True if the principal `entry` is a staff member whose keys are invalid because their
+    organization has been restored since the keys were registered."""
     is_staff = entry.kind in STAFF_KINDS
     return is_staff and entry.generation != generation_of(state, entry.organization)
 

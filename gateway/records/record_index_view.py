@@ -68,7 +68,8 @@ class View:
         count: int,
         position: Position | None = None,
     ) -> History:
-        """Returns a page of the visible FHIR version history of the resource types `types`."""
+        """Returns up to `count` visible versions of resources of `types`, newest first, for FHIR's
+        `_history`. `since_ms` leaves out the versions written before that time."""
         return self._search().history(types, since_ms, count, position)
 
     def owners(self, query: Query, limit: int, *, reported: bool = True) -> set[bytes]:
@@ -88,15 +89,15 @@ class View:
     def everything(
         self, owner: bytes, since_ms: int | None, types: Sequence[str]
     ) -> tuple[bytes, ...]:
-        """Returns the visible records that belong to the patient `owner`, for FHIR's
-        `$everything`."""
+        """Returns the IDs of the patient `owner`'s visible records for FHIR's `$everything`: those
+        updated since `since_ms` whose resource type is in `types` (any, if it is empty)."""
         return self.compartment(Compartment((owner,), since_ms, types), 1 << 61).matches
 
     def compartment(
         self, wanted: Compartment, count: int, position: Position | None = None
     ) -> SearchResult:
-        """Returns up to `count` visible records of the patients that `wanted` selects, continuing
-        from `position`. FHIR calls the records about a patient that patient's compartment."""
+        """Returns up to `count` visible records about one person, which FHIR calls a compartment.
+        `wanted` has the person's pseudonyms, and filters such as the resource types."""
         return self._search().compartment(wanted, count, position)
 
     def visible_type(self, record: bytes) -> str | None:

@@ -38,8 +38,8 @@ TRANSACTION_NAMES_MAX: Final = 16
 
 
 class StaffNames:
-    """Staff names by principal ID, from the node's `staff.toml` or else from the identity provider
-    (`signed_in`). The names of the apps that `apps()` returns are included too."""
+    """Staff names by principal ID. They come from the node's `staff.toml` or else from the identity
+    provider, whose names are saved at sign-in. The names of patients' apps are included."""
 
     def __init__(
         self, path: Path, signed_in: EncryptedMap, apps: Callable[[], Mapping[bytes, App]] = dict
@@ -75,7 +75,9 @@ def read_names(raw: bytes) -> dict[bytes, str]:
     names = by_principal(raw)
     for principal, name in names.items():
         if not isinstance(name, str) or not 1 <= len(name) <= NAME_LENGTH_MAX:
-            raise ValueError(f"{principal.hex()} needs a name of 1 to {NAME_LENGTH_MAX} characters")
+            raise ValueError(
+                f"principal {principal.hex()} needs a name of 1 to {NAME_LENGTH_MAX} characters"
+            )
     return names
 
 
@@ -143,8 +145,8 @@ class ReaderIntroducer:
         )
 
     async def _introduce(self, due: Sequence[_Introduction]) -> bool:
-        """Submits staff names, sealed to the patient, to the chain. Returns False if the ledger
-        rejected them."""
+        """Commits the staff names in `due` to the chain, each sealed to the patient whose records
+        that person read. Returns False if the ledger rejected the transaction."""
         builder = self._submitter.builder()
 
         def seal() -> None:
@@ -163,8 +165,8 @@ class ReaderIntroducer:
 
 
 def _accesses(state: DecodedState, block: FollowedBlock) -> Iterator[tuple[bytes, bytes]]:
-    """Yields (access ID, reader ID) for each read whose patient may need the reader's name: the
-    reads logged in `block`, and all reads of patients who got new keys in that block."""
+    """Yields (access ID, reader ID) for each read whose reader's name may have to be sealed to the
+    patient: the reads logged in `block`, and all reads of patients who got new keys in it."""
     for each in block.actions:
         if isinstance(each.action, AccessLog):
             yield access_id(each.action.access, block.timestamp_ms), each.action.actor

@@ -1,12 +1,12 @@
 """Stores who may see which records in SQL tables, which searches join against (ADR 0045).
 
 Each index row has a permission group. All staff may see group 0 for any purpose, and group -1 for
-any but research. For other groups, the table `permission` has the periods that each reader may see.
-Before each search, the tables are updated to the current tip and time. Records whose access is not
-yet evaluated are hidden.
+any but research. For other groups, the table `permission` limits each reader to the records written
+in certain periods. Before each search, the tables are updated to the current tip and time. Records
+whose access is not yet evaluated are hidden.
 
-This is deliberately not a `BlockConsumer`. A follower defers failed actions and waits for a quorum,
-but a revocation must never be deferred, and searches must work without a quorum.
+This is deliberately not a block consumer, because those postpone failed work and wait for a quorum.
+A revocation must apply at once, and searches must work without a quorum.
 """
 
 import asyncio
@@ -121,7 +121,7 @@ _BITS: Final[Mapping[Purpose, int]] = MappingProxyType(
 )
 _EVERY_PURPOSE: Final = sum(_BITS.values())
 _SHARED_GROUPS: Final = MappingProxyType({_EVERY_PURPOSE: 0, _EVERY_PURPOSE - _BITS[RESEARCH]: -1})
-"""Maps a bit mask of purposes of use to the permission group that all staff may see for them."""
+"""The permission groups that are open to all staff, by bit mask of permitted purposes of use."""
 _UNDECIDED: Final = (
     "SELECT u.owner, u.reader FROM undecided u WHERE u.reader IN (0, ?) AND (u.purposes & ?) <> 0"
     " AND (u.reader <> 0 OR NOT EXISTS"
@@ -134,7 +134,7 @@ Regroup: TypeAlias = Callable[[Rows, bytes, bytes, bytes, int], None]
 Relink: TypeAlias = Callable[[Rows, bytes, Sequence[bytes], Iterable[bytes]], None]
 """A callback that tells the search index which other pseudonyms belong to the same person."""
 Outdate: TypeAlias = Callable[[Rows, Sequence[bytes]], None]
-"""A callback that removes the replaced versions of the given records from the index."""
+"""A callback that takes record IDs, and removes their outdated versions from the search index."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -268,7 +268,7 @@ class Visibility:
         self, rows: Rows, owner: bytes, category: bytes | None = None, record: bytes | None = None
     ) -> None:
         """Deletes the permission rows of a record, a category or all of `owner`. Call it in the
-        transaction that deletes their index rows."""
+        database transaction that removes those records from the search index."""
         if record is not None:
             rows.run("DELETE FROM withheld WHERE record = ?", (record,))
             return
@@ -286,8 +286,9 @@ class Visibility:
     def reading(
         self, requester: Requester, limit_s: float | None = None
     ) -> Iterator[tuple[Rows, RowFilter]]:
-        """Yields a read transaction and a filter for the index rows that `requester` may see.
-        Raises `Busy` if the permission tables cannot catch up with the chain in time."""
+        """Yields a read-only database transaction with the time limit `limit_s`, and a filter for
+        the search index rows that `requester` may see. Raises `Busy` if the permission tables
+        cannot catch up with the chain in time."""
         tip, at_ms = tip_height(self._backend), self._submitter.next_block_ms()
         until_s = time.monotonic() + CATCH_UP_S
         while self._step(tip, at_ms):
@@ -374,7 +375,8 @@ class Visibility:
                 pause_s = min(2 * pause_s, RETRY_S_MAX)
 
     def _step(self, tip: int, at_ms: int) -> bool:
-        """Does one batch of permission table updates. Returns False if none were needed."""
+        """Does one batch of the updates that bring the permission tables up to the height `tip` and
+        the block time `at_ms`. Returns False if none were needed."""
         if self._stored is None:
             self._resume()
             return True
@@ -456,9 +458,9 @@ class Visibility:
         wanted: Callable[[], dict[bytes, int]],
         cost_max: int,
     ) -> _Decisions:
-        """Computes which of one patient's records each reader may see. `wanted()` maps the readers
-        to bit masks of the purposes of use to evaluate. The work stops at `cost_max`, counted in
-        consents examined. If the evaluation fails, all access is denied."""
+        """Computes who may see one patient's records, per (owner, category, author) in `groups`.
+        `wanted()` maps the readers to bit masks of the purposes of use to evaluate. The work stops
+        after `cost_max` consents are examined. If the evaluation fails, all access is denied."""
         member, at_ms = self._submitter.member, self._submitter.next_block_ms()
         try:
             decided = _Decisions(wanted())
@@ -543,8 +545,8 @@ def _single_records(state: DecodedState, actions: Sequence[Action]) -> Iterator[
 
 
 def _groups_of(rows: Rows, owner: bytes) -> dict[GroupKey, tuple[int, int]]:
-    """Maps each (owner, category, author) of a patient's records to two permission group IDs: its
-    reserved one, and the one that its index rows use now, which may be open to all staff."""
+    """Maps each (owner, category, author) of a patient's records to two permission groups: its own,
+    and the one that the search index uses for it now, which may be one that all staff see."""
     found = rows.all("SELECT category, author, id, carried FROM grp WHERE owner = ?", (owner,))
     return {GroupKey(owner, each[0], each[1]): (each[2], each[3]) for each in found}
 
@@ -564,8 +566,8 @@ def _named_readers(rows: Rows, owner: bytes) -> set[tuple[int]]:
 
 
 def group_numbers(rows: Rows, groups: Iterable[GroupKey]) -> list[int]:
-    """Returns the permission group number reserved for each (owner, category, author) in `groups`,
-    leaving out those that have no indexed records."""
+    """Returns the permission group that belongs exclusively to each (owner, category, author) in
+    `groups`, leaving out those that have no indexed records."""
     select = "SELECT id FROM grp WHERE owner = ? AND category = ? AND author = ?"
     return [number for each in groups for (number,) in rows.all(select, each)]
 

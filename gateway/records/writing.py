@@ -59,7 +59,8 @@ class NewPatient(NamedTuple):
 
 
 class Written(NamedTuple, Generic[T]):
-    """A committed write. `outcome` is what the callback given to `RecordWriter.write` returned."""
+    """A committed write of records. `outcome` is the return value of the callback that added the
+    records to the transaction in `RecordWriter.write`."""
 
     committed: Committed
     transaction: bytes
@@ -67,7 +68,8 @@ class Written(NamedTuple, Generic[T]):
 
 
 class Draft:
-    """A transaction to which records are being added. Use it in a thread, because it encrypts."""
+    """A transaction to which records are being added. Its methods encrypt, which is slow, so call
+    them outside the event loop."""
 
     def __init__(self, builder: TransactionBuilder, keys: dict[Destination, CategoryKey]) -> None:
         self.builder = builder
@@ -123,8 +125,9 @@ class Draft:
 
 
 class DemoWallets:
-    """Stores demo patients' wallets on a test network. Real hospitals never generate a patient's
-    keys (ADR 0040). A `passphrase` file in `folder` overrides `keys_passphrase`."""
+    """Stores demo patients' wallets in a directory on a test network. Real hospitals never generate
+    a patient's keys (ADR 0040). The wallets are encrypted with the passphrase in that directory's
+    `passphrase` file or, without one, with the passphrase of the node's keys."""
 
     def __init__(self, folder: Path, keys_passphrase: bytes, random: Random) -> None:
         self._folder = folder
@@ -220,8 +223,8 @@ class RecordWriter:
         return await self._submitter.backend.in_thread(look)
 
     def new_patient(self, random: Random | None = None, *, demo_wallet: bool = True) -> NewPatient:
-        """Generates the pseudonym of a new patient. On a test network, if `demo_wallet` is true, it
-        also generates the patient's wallet, which `write` saves later."""
+        """Generates a new patient's pseudonym, using `random` as the source of random bytes. On a
+        test network, if `demo_wallet` is true, also generates a wallet, which is not saved yet."""
         random = random or self._submitter.random
         if self._wallets is None or not demo_wallet:
             return NewPatient(random(OWNER_BYTES), None)
@@ -234,7 +237,7 @@ class RecordWriter:
         return await self.write([destination], lambda draft: draft.put(destination, content))
 
     async def amend(self, record: bytes, version: int, content: bytes) -> Written[None]:
-        """Writes a new version of `record` to its current category."""
+        """Writes `content` to the current category of `record`, as the new version `version`."""
         destination = await self._known_destination(record)
         return await self.write(
             [destination], lambda draft: draft.amend(destination, record, version, content)
@@ -380,9 +383,9 @@ class RecordWriter:
         names: dict[Destination, CategoryName] = {}
 
         def look() -> dict[Destination, _PendingOpen]:
-            """Resolves each (owner, category) to a key name, and returns the categories that must
-            be created first: at most one per owner, because two destinations may resolve to the
-            same category."""
+            """Finds the key name of each destination, and returns the destinations that first need
+            a new key: at most one per owner, because two of them may turn out to be one
+            category."""
             closed: dict[bytes, tuple[Destination, _PendingOpen]] = {}
             for each in destinations:
                 found = names.get(each) or self._resolve(each)
@@ -435,9 +438,9 @@ class RecordWriter:
         return _PendingOpen(category, _recipients(state, destination, submitter))
 
     def general_category(self, state: DecodedState, owner: bytes) -> bytes | None:
-        """Returns the general category of `owner`, or None if it is ambiguous. If this organization
-        has none, it uses that of the patient's hospital, so that the same consents cover the
-        records of both."""
+        """Returns the general category of `owner`, or None if it cannot be singled out from their
+        other categories. If this organization has none for the patient, returns that of the
+        patient's hospital, so that the same consents cover the records of both organizations."""
         kept = self._vault.current_key(owner)
         if kept is not None:
             return kept.name.category
@@ -463,7 +466,8 @@ class _PendingOpen(NamedTuple):
     ended: CategoryName | None = None
 
     def write_key(self, builder: TransactionBuilder, owner: bytes) -> CategoryKey:
-        """Adds the action that creates the category or rotates its key, and returns the new key."""
+        """Adds an action that creates this category or rotates its key to the transaction in
+        `builder`. Returns the new category key."""
         if self.ended is None:
             return builder.open_category(owner, self.recipients, self.category)
         return builder.open_next_epoch(self.ended, self.recipients)

@@ -98,7 +98,7 @@ def request_access(request: Request, action: AccessRequest) -> None:
 
 
 def decide_request(request: Request, action: AccessDecide) -> None:
-    """Records the patient's decision on a request. An approval must cite a matching consent."""
+    """Records a patient's decision on an access request. Approving must cite a matching consent."""
     entry = ACCESS_REQUEST.get(request.state, action.request)
     if entry is None:
         raise Rejected("access.unknown", "request")

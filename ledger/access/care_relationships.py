@@ -2,8 +2,8 @@
 
 Anyone whom `ledger.access.decision` would let read something, for some purpose, may know of the
 patient. Having written records counts only for the patient's own hospital, because any hospital can
-write one. Privacy officers read no records, but may know of their own hospital's patients and of
-patients whose emergencies they have to review.
+write a record about any patient. Privacy officers read no records, but may know of their own
+hospital's patients and of patients whose emergencies they have to review.
 """
 
 from collections.abc import Iterator
@@ -59,8 +59,8 @@ def may_know_of(
 
 
 def is_grantee(consent: bytes, reader: bytes, member: str) -> bool:
-    """Returns True if `consent` applies to `reader` or to their organization, `member`. The reader
-    may see such a consent even if it is a denial, because access decisions list it."""
+    """Returns True if `consent` applies to `reader` or to their organization, `member`. A grantee
+    may see a consent even if it is a denial, because access decisions report it as a reason."""
     return grantee_of(consent) in {reader, organization_owner(member)}
 
 
@@ -70,7 +70,8 @@ def _groups(
     """Yields the (category, author) pairs to test to learn whether `actor` may read anything.
 
     A patient can have any number of categories, so pairs that must get the same decision are
-    represented by one. The emergency summary always comes first, even if it is still empty.
+    represented by one. The emergency summary by the patient's hospital, `home`, always comes first,
+    even if it is still empty.
     """
     yield emergency_summary(patient), organization_owner(home)
     named, own = named_categories(state, actor, patient), _own(actor)
@@ -86,8 +87,8 @@ def _groups(
 
 
 def named_categories(state: EntryReader, actor: Actor, patient: bytes) -> set[bytes]:
-    """Returns the patient's categories in which the access of `actor` may differ from the rest: the
-    built-in ones, and those that a consent, revocation, erasure or emergency refers to."""
+    """Returns the patient's categories that need an access decision of their own for `actor`: the
+    built-in ones, and those that a consent, revocation, erasure or emergency names."""
     named = set(derived_categories(patient).values())
     named.update(each.category for each in scope_of(state, patient).categories)
     for each in same_person(state, patient):

@@ -29,8 +29,8 @@ CURSOR_BYTES: Final = TIME_BYTES + 32
 class Case(Record, frozen=True):
     """The status of an emergency, a dispute or an erasure, without identifying the patient.
 
-    `organization` opened the emergency or made the disputed access. `outcome` is null until the
-    case is reviewed; for an erasure it is the status. Only emergencies have a deadline.
+    `organization` opened the emergency or made the disputed access. `outcome` is the review's
+    result (null until then), or an erasure's current status. Only emergencies have a deadline.
     """
 
     kind: CaseKind
@@ -42,7 +42,8 @@ class Case(Record, frozen=True):
 
 
 def list_case(request: Request, kind: CaseKind, case: bytes, *members: str | None) -> None:
-    """Lists an emergency, dispute or erasure in the compliance history of each of `members`."""
+    """Adds the emergency, dispute or erasure with the id `case` to the list from which each given
+    member's compliance reports are made."""
     entry = ListedCaseEntry(kind, case)
     for member in members:
         if member is not None:

@@ -31,9 +31,10 @@ from ledger.schema.succession import FORMER_MEMBER
 from ledger.state import DecodedState, EntryReader
 
 ENDED_MAX: Final = 64
-"""The most permissions that one denial revokes. The default limit per grantee is no higher."""
+"""The most permissions that one denial revokes. By default, a patient cannot have more active
+consents than this for one grantee."""
 COPIED_CONSENTS_MAX: Final = 80
-"""The most active consents of a patient whose denials a separation or join must copy."""
+"""The most active consents a patient may have when a separation or join copies their denials."""
 
 
 def grant(request: Request, action: ConsentGrant) -> None:
@@ -110,7 +111,7 @@ def copy_denials(request: Request, patient: bytes, other: bytes) -> None:
 
 
 def _organization_of(state: EntryReader, grantee: bytes) -> bytes:
-    """Returns the owner id of `grantee` if it is an organization, or else of its organization."""
+    """Returns the owner id of the organization that `grantee` is, or belongs to as staff."""
     principal = PRINCIPAL.get(state, grantee)
     if principal is not None and principal.kind in {"clinician", "app"}:
         return organization_owner(principal.organization)
@@ -152,7 +153,7 @@ def _covers(denial: ConsentEntry, other: ConsentEntry, at_ms: int) -> bool:
 
 
 def _overlap(patient: bytes, a: ConsentEntry, b: ConsentEntry, at_ms: int) -> bool:
-    """Returns True if two consents can apply to the same read at or after `at_ms`."""
+    """Returns True if the patient's consents `a` and `b` can apply to one read from `at_ms` on."""
     shared = [
         all(covers_category(it.effect, it.categories, patient, category) for it in (a, b))
         for category in (*a.categories, *b.categories)
@@ -207,8 +208,8 @@ def _list(request: Request, consent: bytes) -> None:
 def _release(
     request: Request, action: ConsentGrant, key: StandingKey, organization: bytes, field: str
 ) -> None:
-    """Stores the key grant for a category key that a patient sends along with a consent. Rejects
-    the action unless the consent permits reading that category."""
+    """Stores a key grant to the grantee's `organization` for a category key that a patient sends
+    with a consent. Rejects the action unless the consent permits reading that category."""
     patient = owner_of(action.consent)
     is_covered = covers_category(action.effect, action.categories, patient, key.category)
     if action.effect == "deny" or not is_covered:
@@ -226,7 +227,7 @@ def _release(
 
 
 def revoke(request: Request, action: ConsentRevoke) -> None:
-    """Revokes a consent. Revoking a permission also forces new keys for its categories."""
+    """Revokes a consent. Revoking a permission also retires the category keys that it covered."""
     entry = CONSENT.get(request.state, action.consent)
     if entry is None:
         raise Rejected("consent.unknown", "consent")

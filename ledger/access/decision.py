@@ -279,7 +279,7 @@ def is_suspended(state: EntryReader, actor: Actor) -> bool:
 
 
 def is_proxy(state: EntryReader, actor: Actor, target: Target, at_ms: int) -> bool:
-    """Returns True if the reader is currently a proxy who may read the patient data in `target`."""
+    """Returns True if `actor` is, at block time `at_ms`, a proxy who may read `target`."""
     entry = APPOINTMENT.get(state, target.patient, actor.principal)
     return (
         entry is not None and is_active(entry, at_ms) and covers(entry, "read", (target.category,))
@@ -325,8 +325,9 @@ def applicable_consents(
 def covers_category(
     effect: Effect, categories: Categories, patient: bytes, category: bytes
 ) -> bool:
-    """Returns True if a consent for `categories` applies to `category`. An empty list means all,
-    except that a permission must name the patient's restricted category."""
+    """Returns True if a consent for `categories` with this `effect` (permit or deny) covers
+    `category`. An empty list means all, except that a permission must name the patient's restricted
+    category."""
     if categories:
         return category in categories
     return effect == "deny" or category != restricted_category(patient)
@@ -362,7 +363,7 @@ def specificity(entry: ConsentEntry, *, clinician: bool) -> Specificity:
 
 
 def permits(considered: Sequence[Considered]) -> bool:
-    """Returns True if `considered`, sorted most specific first, starts with a permission."""
+    """Returns True if the first (most specific) consent in `considered` is a permission."""
     return bool(considered) and considered[0].effect == "permit"
 
 
@@ -371,9 +372,10 @@ def author_right(
 ) -> Why | None:
     """Returns why staff may read a record that their organization wrote, or None if they may not.
 
-    A denial that names the reader blocks every purpose. A denial for the whole organization does
-    not block treatment if the organization has a duty to treat. Research needs a permission, unless
-    the consortium has set `research_opt_out`.
+    `considered` lists the consents that apply, most specific first. A denial that names the reader
+    blocks every purpose. A denial for the whole organization does not block treatment if the
+    organization has a duty to treat. Research needs a permission, unless the consortium has set
+    `research_opt_out`.
     """
     assert actor.organization is not None, "a staff member must belong to an organization"
     if is_app(state, actor.principal):
@@ -393,8 +395,8 @@ def author_right(
 
 
 def has_duty_to_treat(state: EntryReader, member: str) -> bool:
-    """Returns True if the consortium's policy lets `member` read the records that it wrote for
-    treatment, even if the patient denies it access."""
+    """Returns True if the consortium's policy lets `member` read its own records about a patient in
+    order to treat them, even if the patient denies it access."""
     return policies(state).duty_to_treat and treats_patients(state, member)
 
 

@@ -44,7 +44,7 @@ from ledger.state import EntryScanner
 
 
 def open_emergency(request: Request, action: EmergencyOpen) -> None:
-    """Starts break-glass access, which expires after the duration set by the policy."""
+    """Starts break-glass access, which lasts as long as the consortium's policy specifies."""
     if request.action_index > 0:
         # This limits a transaction to one emergency, and so to one patient.
         raise Rejected("emergency.not_first", "emergency")
@@ -92,7 +92,8 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
 def _index_unreviewed(
     request: Request, emergency: bytes, entry: EmergencyEntry, case: CaseEntry | None
 ) -> None:
-    """Adds an emergency to the indexes of pending reviews, or removes it if `case` is None."""
+    """Stores the index entry `case` for an emergency in the indexes of pending reviews, or removes
+    the emergency from them if `case` is None."""
     state, opener = request.state, organization_owner(entry.organization)
     reviewer = reviewer_owner(entry.reviewer)
     EMERGENCY_REVIEW.put(state, reviewer, entry.review_by_ms, emergency, entry=case)

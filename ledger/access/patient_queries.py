@@ -131,8 +131,8 @@ def _position(access: bytes) -> bytes:
 def _logged(
     state: StateReader, patient: bytes, low: bytes, high: bytes
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yields (id, encoded entry) for the patient's logged accesses between the positions `low` and
-    `high`, exclusive. A position is a time-ordered key from `_position`."""
+    """Yields (id, encoded entry) for the patient's logged accesses whose time-ordered sort keys
+    (see `_position`) are strictly between `low` and `high`."""
     prefix = ACCESS.prefix + patient
     found = (
         (key.removeprefix(ACCESS.prefix), raw)
@@ -191,7 +191,8 @@ def releases_of(
 ) -> tuple[Release, ...]:
     """Returns up to `limit` key grants of `patient`, sorted by category and author.
 
-    `category` limits them to one category. `after` is a value from `release_cursor`.
+    `category` limits them to one category. For the next page, pass as `after` what the function
+    `release_cursor` returns for the last grant.
     """
     start = RELEASE.prefix + after if after else b""
     found = islice(state.scan(RELEASE.prefix + patient + category, start), limit)
@@ -277,8 +278,8 @@ def local_log(state: StateReader, member: str) -> LocalLogEntry:
 
 
 class _Moved(NamedTuple):
-    """A record that was moved to another patient. `now` has its current patient and category, and
-    `before` has those under which it was filed from the block time `since_ms` until the move."""
+    """A record that was moved to another patient. `now` is its current patient and category, and
+    `before` the patient and category that it had from block time `since_ms` until the move."""
 
     record: bytes
     now: Target

@@ -163,7 +163,7 @@ def identity_changes(
 def joined_from(state: DecodedState, card: bytes) -> set[bytes]:
     """Returns the patient ids whose records are moved, by a join, to the patient id `card`.
 
-    That patient's entry has no link back to them, so this searches the identity changes.
+    The state has no links from `card` back to those ids, so this searches the identity changes.
     """
     changes = _indexed(state, _cursors(state, CHANGE_HISTORY, [card], b""), IDENTITY_CHANGE)
     joined = {entry.patients[0] for _, _, entry in changes if entry.kind == "join"}
@@ -213,7 +213,7 @@ def _homes(state: DecodedState, member: str) -> list[bytes]:
 
 
 def _reviewers(state: DecodedState, member: str) -> list[bytes]:
-    """Returns the reviewer ids whose emergencies and disputes `member` may review."""
+    """Returns the ids that index the emergencies and disputes that `member` may review."""
     if not _can_substitute(state, member):
         return [organization_owner(member)]
     reviewers = dict.fromkeys((member, *(each.organization for each in former_members(state))))

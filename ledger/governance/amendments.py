@@ -1,6 +1,6 @@
 """Rules for changing parameters and activating rules versions (invariant 15 of docs/ledger.md).
 
-This module must not depend on vote counting, or on which rules versions the software includes.
+This module must not depend on the vote counting code, or on the software's list of rules versions.
 """
 
 from msgspec.structs import astuple, replace

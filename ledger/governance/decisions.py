@@ -1,8 +1,9 @@
 """Ends the proposals and votes that a later decision has made obsolete, or overtaken (invariant 15
 of docs/ledger.md).
 
-A decision only increments a counter. A proposal is overtaken if that has grown since it was opened.
-The deciding vote therefore costs the same no matter how many proposals a hostile member has opened.
+A passed proposal only increments a counter for the matter that it is about. An open proposal is
+overtaken if that counter has grown since its opening. The deciding vote therefore costs the same no
+matter how many proposals a hostile member has opened.
 """
 
 from collections.abc import Iterator, Mapping
@@ -74,7 +75,7 @@ def current_proposal(state: EntryReader, proposal: bytes) -> ProposalEntry | Non
 
 
 def with_status(state: EntryReader, entry: ProposalEntry) -> ProposalEntry:
-    """Returns a stored proposal with its current status. The status `overtaken` is never stored."""
+    """Returns the proposal `entry` with its current status, as `overtaken` is computed on read."""
     if entry.status in {"enacted", "declined"}:
         return entry
     if count_decisions(state, entry.subject) == entry.prior_decisions:
@@ -113,8 +114,8 @@ def _related(state: EntryReader, subject: Subject) -> Iterator[DecisionEntry]:
 
 
 def _names(subject: Subject) -> list[str]:
-    """Returns what a proposal is about, for matching it with other proposals on the same matter:
-    parameter names, a member's id, or one empty string for a rules version."""
+    """Returns the names that identify what a proposal is about, to match it with other proposals:
+    the parameters' names, the member's id, or `[""]` if it is about a rules version."""
     if isinstance(subject, ParametersChange):
         return [each.name for each in subject.values]
     return [concerned(subject) or ""]

@@ -1,5 +1,5 @@
 """Rules for removing a member and handing its keys to a successor (invariant 20 of docs/ledger.md).
-This module must not depend on vote counting."""
+This module must not depend on the code that counts votes."""
 
 from collections.abc import Iterable
 

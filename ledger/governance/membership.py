@@ -2,7 +2,8 @@
 
 The validator set is stored in the state, and each block header names the set for the next height,
 where a change takes effect. Readiness statements prove that the required nodes are running;
-`ledger.prepare` has verified their signatures. This module must not depend on vote counting.
+`ledger.prepare` has verified their signatures. This module must not depend on the vote counting
+code.
 """
 
 from collections.abc import Mapping, Sequence
@@ -40,15 +41,15 @@ READY_HEIGHTS_MAX: Final = 1_000
 READY_MS_MAX: Final = 600_000
 """The maximum difference between the timestamp of a readiness statement and block time."""
 CHANGES_RESERVED: Final = 1_000
-"""The number of validator set changes is limited. This many are reserved for adding or removing
+"""How many of the limited number of validator set changes are reserved for adding or removing
 validators, so that key rotations cannot use them up."""
 
 
 def announce(request: Request, action: NodeAnnounce) -> None:
-    """Registers a member's node. A validator votes with the new key from the next height on.
+    """Registers a member's node. A validator uses a new consensus key from the next height on.
 
     A validator that changes its key must have caught up with the chain. Other nodes only prove that
-    they have the key, because a node cannot connect until its TLS certificate is on the chain.
+    they have their key, because a node cannot connect until its TLS certificate is on the chain.
     """
     member, node, statement = request.member, action.node, action.readiness.readiness
     if statement.member != member:
@@ -163,7 +164,8 @@ def remove(request: Request, subject: ValidatorRemove, ready: int) -> None:
 
 
 def check_upgraded(request: Request, subject: RulesActivate, ready: int) -> None:
-    """Requires all validators (a quorum, if `subject.forced`) to support the new rules version."""
+    """Rejects the activation of a rules version unless `ready`, the number of validators that have
+    proved that they support it, is all of them or, with `subject.forced`, a quorum."""
     validators = _validators(request.state)
     if ready < (validators.quorum if subject.forced else validators.n):
         raise Rejected("rules.not_ready", "readiness")
@@ -234,8 +236,8 @@ def _count_changes(state: EntryReader) -> int:
 
 
 def set_validators(state: Overlay, current: Sequence[Validator], *more: Validator) -> None:
-    """Sets the validators to `current` plus `more`. Rejects the change if the lineage, which every
-    receipt includes, would exceed its size limit."""
+    """Sets the validators to `current` plus any further arguments. Rejects the change if the
+    lineage, which every receipt includes, would exceed its size limit."""
     changes = _count_changes(state) + 1
     if changes > LINEAGE_MAX:
         raise Rejected("validator.too_many_changes", "proposal")

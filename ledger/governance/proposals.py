@@ -1,8 +1,8 @@
 """Rules for proposals: one vote per member, a threshold and a deadline (invariants 15 and 16 of
 docs/ledger.md).
 
-Every vote triggers a count against the current membership. `ledger.governance.decisions` determines
-which proposals and votes a later decision has ended.
+After every vote, the votes of the current members are counted. `ledger.governance.decisions`
+determines which proposals and votes a later decision has ended.
 """
 
 from typing import Any, assert_never
@@ -134,9 +134,10 @@ def _decide(
 ) -> None:
     """Ends a proposal with `status`, and applies it if it has passed.
 
-    A proposal to remove a member that has a successor is only marked `approved` at first. The
-    member hands over its keys after the vote, since that cannot be undone, and the removal is
-    applied once the successor accepts them.
+    `ready` is the number of nodes with a valid readiness statement. A proposal to remove a member
+    that has a successor is only marked `approved` at first. The member hands over its keys after
+    the vote, since that cannot be undone, and the removal is applied once the successor accepts
+    them.
     """
     now_ms, successor = request.block.timestamp_ms, _successor(entry.subject)
     if status == "enacted" and entry.status == "open" and successor is not None:

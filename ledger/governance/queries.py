@@ -22,7 +22,7 @@ def proposals(
 
 
 def votes_on(state: StateReader, proposal: bytes) -> tuple[VoteEntry, ...]:
-    """Returns the votes on a proposal. If it is open, votes voided by a suspension are omitted."""
+    """Returns a proposal's votes. While the proposal is open, omits those voided by suspension."""
     view, votes = decoded(state), [vote for _, vote in VOTE.scan(state, proposal)]
     entry = current_proposal(view, proposal)
     is_open = entry is not None and entry.status == "open"

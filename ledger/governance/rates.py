@@ -13,8 +13,8 @@ WINDOW_MS: Final = 30 * 86_400_000
 
 
 class Rate(NamedTuple):
-    """A rate limit: each member can take the action `name` up to `most` times per `WINDOW_MS`.
-    Further attempts are rejected with `code`."""
+    """A rate limit: each member can take the action `name` up to `most` times in 30 days. Further
+    attempts are rejected with `code`."""
 
     name: str
     most: int

@@ -29,7 +29,8 @@ def count(
     votes: Mapping[bytes, Side],
     rules: VotingRules,
 ) -> Count:
-    """Tallies the `votes` of `members`, ignoring members in `barred`, who may not vote."""
+    """Tallies the `votes` of the `members` that are not `barred` from voting, and computes how many
+    must be in favor under the voting `rules`."""
     voters = [member for member in members if member not in barred]
     sides = [votes.get(voter) for voter in voters]
     needed = _needed(len(members), len(voters), rules)
@@ -37,10 +38,8 @@ def count(
 
 
 def among_votes_cast(counted: Count, members: int, rules: VotingRules) -> Count:
-    """Recounts an expired proposal to suspend a member, ignoring members that did not vote.
-
-    More than half of all `members` must still be in favor.
-    """
+    """Recounts the tally `counted` of an expired proposal to suspend a member. The threshold in
+    `rules` then applies to the votes cast, but more than half of all `members` must be in favor."""
     cast = counted.in_favor + counted.against
     return counted._replace(voters=cast, needed=_needed(members, cast, rules))
 

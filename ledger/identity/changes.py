@@ -91,9 +91,9 @@ def propose_separation(request: Request, action: PatientSeparate) -> None:
 
 
 def propose_join(request: Request, action: PatientJoin) -> None:
-    """Proposes a join, which moves a hospital's records to the id on the patient's card.
+    """Proposes a join, which moves a hospital's records about a patient to the id on their card.
 
-    The action's `corrections` say who last changed the patient's name or birth date. They are
+    `action.corrections` lists the staff who last edited the patient's name or birth date. It is
     stored for the privacy officer who decides on the join.
     """
     entry = _new(request, action.change, "join", action.actor, action.into)
@@ -104,8 +104,8 @@ def propose_join(request: Request, action: PatientJoin) -> None:
 def _new(
     request: Request, change: bytes, kind: ChangeKind, actor: bytes | None, *other: bytes
 ) -> IdentityChangeEntry:
-    """Checks that `actor` may propose an identity change, and returns the change's new state entry.
-    If `actor` is None, the proposer is the gateway that sent the transaction."""
+    """Checks that `actor` may propose an identity change of this `kind`, and returns a new entry to
+    store under its id, `change`. If `actor` is None, the sending gateway is the proposer."""
     state, named, member = request.state, (owner_of(change), *other), request.member
     # Once their hospital has separated two patients, other hospitals can move what they wrote.
     is_move = kind == "separation" and persons.are_separated(state, *named)
@@ -261,11 +261,11 @@ def may_object(state: EntryReader, patient: bytes, person: bytes, at_ms: int) ->
 
 
 def _may_withdraw(request: Request, entry: IdentityChangeEntry) -> bool:
-    """Returns True if the sender can withdraw an identity change without a second person.
+    """Returns True if the sender can withdraw an identity change without a second person's request.
 
-    Privacy officers and the proposer can, and so can the gateway once the change is due, unless the
-    patient would lose provisional keys. Privacy officers and the hospital's staff can also withdraw
-    a change that is no longer permitted.
+    Privacy officers and the proposer can, and so can the gateway once the change's deadline has
+    passed, unless the patient would lose provisional keys. Privacy officers and the hospital's
+    staff can also withdraw a change that is no longer permitted.
     """
     sender = request.principal
     is_officer = _is_officer(request.state, sender, entry)
@@ -365,7 +365,7 @@ def _check_patients(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) 
 
 def _check_signer(request: Request, entry: IdentityChangeEntry, signer: Signer) -> None:
     """Rejects an identity change if its proposer or approver, `signer`, is suspended, has had their
-    keys blocked, or is denied access by an affected patient."""
+    signing keys invalidated since signing, or is denied access by an affected patient."""
     state, now_ms = request.state, request.block.timestamp_ms
     staff = _staff(state, signer)
     if _is_void(state, signer):

@@ -22,8 +22,8 @@ WEIGHT: Final = 3 + HELD_PATIENTS_MAX
 
 
 def record_change(request: Request, person: bytes, kind: PrincipalKind) -> None:
-    """Records that `person` has a new encryption key. This forces new category keys for the
-    person's own records, and for each patient whose keys the person received as a proxy."""
+    """Records that `person`, a patient or proxy (`kind`), has a new encryption key. This retires
+    the category keys of their own records, and of each patient whose keys they got as a proxy."""
     change = KeyChangeEntry(request.block.timestamp_ms)
     KEY_CHANGE.put(request.state, person, entry=change)
     if kind == "patient":
@@ -53,7 +53,7 @@ def changed_ms(state: EntryReader, person: bytes) -> int:
 
 
 def is_released(state: EntryReader, state_key: bytes, reader: bytes) -> bool:
-    """Returns True if the key grant at `state_key` exists and is sealed to a current key."""
+    """Returns True if a key grant is stored at `state_key`, sealed to `reader`'s current key."""
     release = state.read(state_key, RELEASE)
     return release is not None and release.released_ms > changed_ms(state, reader)
 

@@ -2,8 +2,8 @@
 docs/ledger.md). `ledger.identity.changes` decides when they happen.
 
 After a merge, each id keeps its records, consents and proxies, and denials apply to all merged ids.
-The patient reaches the records of their other ids as a proxy. Merges and separations both force new
-category keys.
+The ids become each other's proxies, so that the patient can read the records of all of them. Merges
+and separations both force new category keys.
 """
 
 from typing import get_args
@@ -65,9 +65,9 @@ def merge(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
 def share_records(request: Request, patient: bytes, *, waited: tuple[bytes, ...]) -> None:
     """Lets a patient read the records under all of their merged ids with one set of keys.
 
-    The id in use and each id merged into it become proxies of each other, but an id with no keys or
-    only provisional keys is not made a proxy. `waited` lists the ids that have just completed a
-    waiting period, so that access to their records needs no further one.
+    The id that the merges kept and each duplicate id become proxies of each other, but an id with
+    no keys or only provisional keys is not made a proxy. `waited` lists the ids that have just
+    completed a waiting period, so that access to their records needs no further one.
     """
     state, now_ms = request.state, request.block.timestamp_ms
     used, *merged = same_person(state, patient)
@@ -107,7 +107,7 @@ def has_unconfirmed_merge(state: EntryReader, patient: bytes, at_ms: int) -> boo
 
 
 def check_separation(state: EntryReader, entry: IdentityChangeEntry) -> None:
-    """Raises `Rejected` unless the two patients can be separated."""
+    """Raises `Rejected` unless the two patients of the separation `entry` can be separated."""
     patient, other = entry.patients[:2]
     if are_separated(state, patient, other) and not entry.records:
         raise Rejected("patient.separated_already", "other")
@@ -118,7 +118,8 @@ def check_separation(state: EntryReader, entry: IdentityChangeEntry) -> None:
 
 
 def separate(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
-    """Records that two patients are different people, whether they were merged or shared an id."""
+    """Applies the separation `entry` by recording that its two patients are different people,
+    whether they were merged or shared an id."""
     first, second = entry.patients[:2]
     for one, other in ((first, second), (second, first)):
         _link(request, one, other, "separated", change)
@@ -138,8 +139,8 @@ def join(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
 
 
 def join_of(state: EntryReader, patient: bytes) -> PatientLink | None:
-    """Returns the link to the id to which a join moves the records of `patient`, or None if there
-    was no join. If `patient` was merged into another id, returns that id's link."""
+    """Returns the link from `patient` to the id on their card, or None if there was no join. If
+    `patient` was merged into another id, looks at that id's links instead."""
     links = links_of(state, survivor(state, patient))
     return next((each for each in links if each.kind == "joined"), None)
 
@@ -179,7 +180,8 @@ def are_separated(state: EntryReader, one: bytes, other: bytes) -> bool:
 
 
 def _link(request: Request, patient: bytes, other: bytes, kind: LinkKind, change: bytes) -> None:
-    """Records that two patients were merged or are different people, replacing any earlier link."""
+    """Links `patient` to `other` as merged, joined or separated (`kind`) by the identity change
+    with the id `change`. Replaces any earlier link between them."""
     _unlink(request, patient, other)
     links = links_of(request.state, patient)
     if len(links) == LINKS_MAX:

@@ -93,8 +93,8 @@ def check_end(start_ms: int, valid_until_ms: int | None, field: str) -> None:
 
 
 def _require_cosignature(request: Request, proxy: bytes, keys: ProxyKeys | None) -> None:
-    """Requires a proxy to co-sign their appointment, and adds them as a principal if they are
-    new."""
+    """Requires a proxy to co-sign their appointment. A proxy who is not on the ledger yet is added
+    as a principal with the public keys in `keys`."""
     if keys is None:
         entry = PRINCIPAL.get(request.state, proxy)
         if entry is None or entry.kind not in PROXY_KINDS:
@@ -127,7 +127,7 @@ def require_patient(
     categories: Categories | None,
     field: str,
 ) -> None:
-    """Requires the sender to be `patient`, or a proxy with `permission` for `categories`.
+    """Requires the sender to be `patient`, or a proxy granted `permission` for `categories`.
 
     `categories` is None if the action involves no category, and empty if it involves all of them.
     """

@@ -32,7 +32,8 @@ def check_keys(state: EntryReader, patient: bytes, at_ms: int, *, first: bool) -
 
 
 def set_keys(request: Request, change: IdentityChangeEntry, *, provisional: bool) -> None:
-    """Gives a patient the new keys in the identity change `change`. Old keys expire immediately."""
+    """Gives a patient the new keys in the identity change `change`, as provisional keys if
+    `provisional` is true. Old keys expire immediately."""
     assert change.signing_key is not None, "the identity change must have keys"
     _update(
         request,

@@ -25,8 +25,8 @@ from ledger.schema.identity import (
 from ledger.state import EntryReader
 
 INTERVAL_MS_MIN: Final = 3_600_000
-"""The minimum time between a member's key replacements. Each one forces all authors to replace
-their category keys, so doing it in every block would stop everyone from writing."""
+"""The minimum time between replacements of a member's encryption key. Each one forces all authors
+to replace their category keys, so one in every block would stop everyone from writing."""
 
 _NONE: Final = RekeyingsEntry(())
 
@@ -37,8 +37,8 @@ def rekeyings(state: EntryReader) -> RekeyingsEntry:
 
 
 def check_interval(state: EntryReader, member: str, administrator: bytes, at_ms: int) -> bool:
-    """Rejects a member's new encryption key if its current key is less than an hour old, unless an
-    administrator other than `administrator` set it. Returns True if that exception was used."""
+    """Rejects `administrator`'s replacement of a member's encryption key that is under an hour old,
+    unless another administrator set it. Returns True if it was allowed only for that reason."""
     last = rekeyings(state).of(member)
     if last is None or at_ms >= last.replaced_ms + INTERVAL_MS_MIN:
         return False
@@ -82,7 +82,8 @@ def install_key(
     overlap_ms: int,
     chosen_by: bytes | None = None,
 ) -> None:
-    """Makes `key` the member's encryption key, and retires category keys sealed to the old one."""
+    """Makes `key`, chosen by the administrator `chosen_by`, the member's encryption key. Retires
+    all category keys now and again after `overlap_ms`, as they may be sealed to the old key."""
     state, entry = request.state, ORGANIZATION.get(request.state, member)
     assert entry is not None, "the organization is missing from the state"
     numbered = OrganizationKeyEntry(count_keys(state, entry) + 1, chosen_by)

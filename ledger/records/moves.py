@@ -1,5 +1,5 @@
-"""Rules for moving records after a separation or a join (invariant 17 of docs/ledger.md). A move is
-a read of the record by the person who proposed that change."""
+"""Rules for moving records after a separation or a join (invariant 17 of docs/ledger.md). Moving a
+record requires reading it, which is logged as an access by the person who proposed that change."""
 
 from collections.abc import Iterable
 
@@ -121,7 +121,7 @@ def _check_logged(request: Request, action: RecordMove, change: IdentityChangeEn
 
 
 def ciphertexts(state: EntryReader, record: bytes, current: RecordEntry) -> Iterable[bytes]:
-    """Yields the ciphertext hashes of all versions of `record`."""
+    """Yields the ciphertext hashes of all versions of `record`. `current` is its latest version."""
     for version in range(1, current.version):
         earlier = RECORD_VERSION.get(state, record, version)
         if earlier is not None and earlier.content is not None:

@@ -1,7 +1,7 @@
 """Tracks which epochs of a patient's category keys are current, and which categories are erased.
 
 Revoking a consent must retire the keys of all authors at once, with a bounded number of writes
-(invariant 4 of docs/ledger.md). It therefore writes one timestamp to the patient's `ScopeEntry`,
+(invariant 4 of docs/ledger.md). It therefore writes a timestamp to one state entry for the patient,
 and only keys created after that time may encrypt new records. The same entry marks erased data.
 """
 
@@ -27,7 +27,7 @@ _UNTOUCHED: Final = ScopeEntry(0, False, ())
 
 
 def scope_of(state: EntryReader, patient: bytes) -> ScopeEntry:
-    """Returns the entry that says when the patient's keys were retired and which data is erased."""
+    """Returns the entry for when the patient's category keys were retired and what is erased."""
     return SCOPE.get(state, patient) or _UNTOUCHED
 
 
@@ -55,7 +55,7 @@ def is_record_erased(state: EntryReader, record: bytes) -> bool:
 
 
 def set_tombstone(request: Request, erased: bytes, entry: TombstoneEntry) -> None:
-    """Marks the attachment with this hash as erased."""
+    """Marks the attachment with the hash `erased` as erased, by storing the tombstone `entry`."""
     request.state.write_rare(TOMBSTONE.prefix, TOMBSTONE.key(erased), TOMBSTONE, entry)
 
 
@@ -78,14 +78,16 @@ def check_fresh(
 
 
 def revoked_ms(scope: ScopeEntry, category: bytes) -> int:
-    """Returns the block time at which the keys of `category` were last retired, or 0 if never."""
+    """Returns the block time at which the keys of `category` were last retired according to the
+    patient's entry `scope`, or 0 if never."""
     own = [each.fresh_after_ms for each in scope.categories if each.category == category]
     return max([scope.fresh_after_ms, *own])
 
 
 def note_opening(request: Request, owner: bytes, category: bytes, seals: bytes) -> None:
     """Records when a new category's first key was created, so that the key is not mistaken for one
-    that an earlier revocation retired. Does nothing if there was no revocation or key change."""
+    that an earlier revocation retired. `seals` is the hash of the attachment with the sealed key.
+    Does nothing if there was no revocation or key change."""
     if SCOPE.get(request.state, owner) is None and not rekeyings(request.state).members:
         return
     entry = EpochEntry(request.block.timestamp_ms, seals, request.sender)
@@ -108,7 +110,8 @@ def end_epochs(request: Request, patient: bytes, categories: Categories) -> None
 
 
 def close(request: Request, patient: bytes, category: bytes | None, *, erased: bool) -> None:
-    """Sets the `erased` flag of `category` or, if `category` is None, of all the patient's data."""
+    """Marks `category` (None: all of the patient's data) as erased, which blocks reads and writes.
+    If `erased` is false, removes that mark."""
     scope = scope_of(request.state, patient)
     if category is None:
         changed = ScopeEntry(scope.fresh_after_ms, erased, scope.categories)

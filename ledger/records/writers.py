@@ -50,7 +50,8 @@ def may_change(request: Request, actor: bytes, target: Target) -> bool:
 
 
 def may_change_all(request: Request, patient: bytes) -> bool:
-    """Returns True if the sender may read all that their organization wrote about `patient`."""
+    """Returns True if the sender may change everything that their organization wrote about
+    `patient`, which requires permission to read it."""
     named = named_categories(request.state, Actor(request.sender, request.organization), patient)
     return all(
         may_change(request, request.sender, Target(patient, each, request.author, None, None))

@@ -28,9 +28,9 @@ class EmergencyOpen(Record, frozen=True, tag="emergency.open"):
 class EmergencyClose(Record, frozen=True, tag="emergency.close"):
     """Ends an emergency early.
 
-    Sender: a clinician of the organization that opened it. A clinician can close only a limited
-    number of colleagues' emergencies, half as many as one clinician may open. Emergencies that have
-    been reviewed no longer count toward this limit.
+    Sender: a clinician of the organization that opened it. Closing colleagues' emergencies is
+    limited to half the number of unreviewed emergencies that one clinician may open. An emergency
+    stops counting toward this limit once it is reviewed.
     """
 
     emergency: CaseId
@@ -51,7 +51,7 @@ class EmergencyReview(Record, frozen=True, tag="emergency.review"):
 
 class CarePlanPropose(Record, frozen=True, tag="careplan.propose"):
     """Creates version 1 of a care plan. `document` is a keyed hash of the id of the record that
-    contains the plan, so only that record's readers can find it.
+    contains the plan, so only that record's readers can tell which record it is.
 
     Sender: a clinician.
     """
@@ -167,9 +167,10 @@ ACTIVE_HOLDS_MAX: Final = 64
 class EmergencyEntry(Record, frozen=True):
     """A period of break-glass access, active while block time < `ends_ms`.
 
-    `reviewer` is the patient's hospital, or None if that hospital opened the emergency. The review
-    is due at `review_by_ms`. `recent` counts the organization's emergencies within the period set
-    by the policy `emergency_surge_ms`, including this one.
+    `reviewer` is the patient's hospital, or None if that hospital opened the emergency and another
+    organization must review it. The review is due at `review_by_ms`. `recent` counts the
+    organization's emergencies within the period set by the policy `emergency_surge_ms`, including
+    this one.
     """
 
     organization: MemberId

@@ -284,7 +284,8 @@ class RequestEntry(Record, frozen=True):
 class DisputeEntry(Record, frozen=True):
     """A disputed access and its resolution.
 
-    `resolver` is the patient's hospital, or None if that hospital made the access.
+    `resolver` is the member that must resolve it: the patient's hospital, or None if that hospital
+    made the access and another organization must resolve it.
     """
 
     disputed_by: PrincipalId

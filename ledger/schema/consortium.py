@@ -45,8 +45,8 @@ class OrganizationAdmit(Record, frozen=True, tag="organization.admit"):
 class OrganizationRelease(Record, frozen=True, tag="organization.release"):
     """Removes a member permanently. A `successor` takes over its patients and keys.
 
-    `loss` describes what the consortium loses if there is no successor, or if the member can no
-    longer hand over the encryption keys with the numbers in `lost_keys`.
+    `lost_keys` has the numbers of the encryption keys that the member can no longer hand over. If
+    there are any, or if there is no successor, `loss` describes what the consortium loses.
     """
 
     organization: MemberId
@@ -225,8 +225,8 @@ class NodeAnnounce(Record, frozen=True, tag="node.announce"):
 class StorageDeclare(Record, frozen=True, tag="storage.declare"):
     """Names the object store of a member's node by the hash of its URL, or None if it has none.
 
-    A node that was restored from an older backup learns from this that it has objects elsewhere.
-    Replacing a declaration states that the earlier object store no longer holds any of its objects.
+    This tells a node that was restored from an older backup that it has attachments in an object
+    store. Replacing a declaration confirms that the earlier store has none of them left.
 
     Sender: an administrator, or the gateway if the member has no declared object store.
     """
@@ -258,8 +258,8 @@ ConsortiumAction: TypeAlias = (
 class ProposalEntry(Record, frozen=True):
     """A proposal. It accepts votes while it is `open` and block time < `expires_ms`.
 
-    A removal with a successor is `approved` by the deciding vote, which sets a new `expires_ms` for
-    the handover. It is `enacted` when the successor accepts the keys.
+    A proposal to remove a member that has a successor is `approved` by the deciding vote, which
+    sets a new `expires_ms` for the handover. It is `enacted` when the successor accepts the keys.
 
     `prior_decisions` is the number of proposals on the same matter that had passed when this one
     was opened. This proposal is overtaken as soon as another one passes.

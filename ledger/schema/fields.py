@@ -12,7 +12,7 @@ from chain.codec import Record
 from chain.types import HEX, CategoryId, Hash, Milliseconds, PrincipalId
 
 CATEGORIES_MAX: Final = 16
-"""The maximum number of categories in a consent, appointment, request or emergency."""
+"""The maximum number of categories in a consent, proxy appointment, access request or emergency."""
 STANDING_KEYS_MAX: Final = 16
 MERGED_LINES_MAX: Final = 256
 ACCESSED_RECORDS_MAX: Final = 128

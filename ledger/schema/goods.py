@@ -61,8 +61,8 @@ Disposition = Annotated[str, Meta(min_length=1, max_length=64, pattern=r"^[!-~]+
 
 
 class PartyRegister(Record, frozen=True, tag="party.register"):
-    """Registers a Global Location Number under one of the sender's GS1 company prefixes, or
-    one that `register.assign` offered to the sender.
+    """Registers a Global Location Number under one of the sender's GS1 company prefixes, or one
+    that was offered to the sender with the action `register.assign`.
 
     Sender: an administrator or a service.
     """
@@ -74,8 +74,8 @@ class ProductRegister(Record, frozen=True, tag="product.register"):
     """Registers a GTIN, with its temperature range and limits.
 
     The GTIN must be under one of the sender's GS1 company prefixes, or have been offered to the
-    sender by `register.assign`. The manufacturer can repeat the action to replace all fields but
-    `seals`. The new limits apply to events that are captured afterwards.
+    sender with the action `register.assign`. The manufacturer can repeat the action to replace all
+    fields but `seals`. The new limits apply to events that are captured afterwards.
 
     `range_mc` is the permitted temperature range; without it, temperatures are not checked.
     `excursion_ms_max` is the total time that an item may spend out of range, and `gap_ms_max` the
@@ -83,9 +83,9 @@ class ProductRegister(Record, frozen=True, tag="product.register"):
     date for every pack. `shelf_life_ms` is the longest time from commissioning to expiry. `seals`
     is the attachment with the key for hidden serial numbers, sealed to the manufacturer.
 
-    `name` includes the strength and form, and `code` is the national code, such as an NDC or PZN.
-    `group` is a code that interchangeable products share, such as an RxNorm clinical drug. `units`
-    is the number of doses in a pack.
+    `name` includes the strength and form, and `code` is the national drug code, such as the US NDC
+    or the German PZN. `group` is a code that interchangeable products share, such as one from
+    RxNorm. `units` is the number of doses in a pack.
 
     `intake` lets other members vouch for packs and lots that the manufacturer never commissioned.
 
@@ -110,7 +110,7 @@ class RegisterAssign(Record, frozen=True, tag="register.assign"):
     """Offers a registered GLN or GTIN to `organization`, which accepts by registering it. An offer
     to the current owner withdraws the previous offer.
 
-    Sender: an administrator of the key's owner or of a regulator.
+    Sender: an administrator of the GLN's or GTIN's owner or of a regulator.
     """
 
     key: Annotated[str, Meta(pattern=r"^[0-9]{13,14}\Z")]
@@ -162,13 +162,13 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     """Records an EPCIS 2.0 event, reduced to the fields that the rules need, and applies its
     effect.
 
-    `items` is the epcList, childEPCs or inputEPCList, and `quantities` the matching quantity list.
-    Transformations also have `outputs` and `output_quantities`; events with the same
+    `items` is the event's epcList, childEPCs or inputEPCList, and `quantities` the matching
+    quantity list. Transformations also have `outputs` and `output_quantities`; events with the same
     `transformation` (a hash of its id) describe one transformation together. A `binding` event must
     be consistent with the state and changes it; a non-binding event is only recorded. `conditions`
-    lists persistent dispositions and sensor alerts, sorted. `receiver` applies to shipments and
-    `tag` to dispensing. An error declaration repeats and reverses the event `event`, and has its
-    own key in `declaration`.
+    lists persistent dispositions and sensor alerts, sorted. `receiver` is a shipment's recipient,
+    and `tag` a dispensing's patient tag. `event` is the event's ledger key. An error declaration
+    repeats that event to reverse it, and has its own ledger key in `declaration`.
 
     A `vouched` event is part of an intake, or a return, from a company outside the consortium, and
     the sender is responsible for it. `labels` names the unregistered products that it commissions.
@@ -215,7 +215,7 @@ GoodsAction: TypeAlias = (
 
 
 RECENT_EVENTS_MAX: Final = 16
-"""The number of recent events kept in an item or lot entry, and the size of a history page."""
+"""How many event numbers an item or lot entry keeps, as does each entry of older event numbers."""
 HELD_BY_CUSTODIAN: Final = 1
 HELD_EXCURSION: Final = 2
 HELD_SUSPECT: Final = 4
@@ -241,15 +241,15 @@ class History(Record, frozen=True):
 
 
 class Assignment(Record, frozen=True):
-    """An offer of a GLN or GTIN that `organization` has not accepted yet."""
+    """An offer to transfer a registered GLN or GTIN, which `organization` has not yet accepted."""
 
     organization: MemberId
     by_regulator: bool
 
 
 class PartyEntry(Record, frozen=True):
-    """The organization that registered a Global Location Number. If it got the number through an
-    assignment, `is_assigned` is true, and it does not need the company prefix."""
+    """The organization that registered a Global Location Number. `is_assigned` is true if the
+    number was transferred to it, and so need not start with one of its company prefixes."""
 
     organization: MemberId
     is_assigned: bool = False
@@ -260,9 +260,9 @@ class Recalled(Record, frozen=True):
     """The mark that a recall leaves on a lot or product. It remains after the recall is lifted.
 
     `source` is the recalled lot or product that this one was made from, or None if the recall names
-    this one directly. `voucher` is set if a member recalled only the goods that it brought in from
-    outside the consortium. `sole` is true if that member brought in the whole lot, so that the
-    recall also blocks goods whose origin is unknown.
+    this one directly. `voucher` is the recalling member if it recalled only the goods that it
+    brought in from outside the consortium. `sole` is true if that member brought in the whole lot,
+    so that the recall also blocks goods whose origin is unknown.
     """
 
     recall: SupplyId
@@ -313,9 +313,9 @@ class LotEntry(Record, frozen=True):
     product (see `ledger.supply.outcomes`). `from_manufacturer` is true if the manufacturer has
     commissioned any of it.
 
-    `packaging` counts the events in which the manufacturer packed other products into this lot's
-    items. For a lot that came only from outside the consortium, it counts the items that an intake
-    filled in this way.
+    `packaging` is for a lot of cases. It counts the events in which the manufacturer packed other
+    products into them. If the lot came only from outside the consortium, it counts the cases into
+    which an intake packed other products.
     """
 
     gtin: Gtin | None
@@ -335,7 +335,7 @@ class LotEntry(Record, frozen=True):
         """True if this is a lot of cases that contain other products, and so does not count as
         stock.
 
-        A lot from outside the consortium is packaging only if every one of its items was filled.
+        A lot from outside the consortium is packaging only if all of its cases contain products.
         """
         is_all = self.packaging >= self.pieces and self.amount is None
         return self.packaging > 0 and (self.from_manufacturer or is_all)
@@ -445,8 +445,8 @@ class ImpliedEntry(Record, frozen=True):
     """An implied step for one item or lot of an event, saved so that it can be reversed.
 
     If `packed` is set, the ledger unpacked the item from that container, and the item inherited
-    `inherited_ms` of time out of temperature range. If it is None, the event skipped the item or
-    lot.
+    `inherited_ms` of time out of temperature range. If `packed` is None, the ledger left the item
+    or lot unchanged, for example because the event only repeated what it already knew.
     """
 
     packed: Packed | None
@@ -472,7 +472,7 @@ class EmptiedEntry(Record, frozen=True):
 
 class HoldingEntry(Record, frozen=True):
     """The quantity of a lot at one location. `packed` is the part of `amount` in containers. `held`
-    is the unpacked amount that the custodian's events have put on quality hold."""
+    is the part outside containers that the custodian has reported as being on quality hold."""
 
     pieces: Unsigned
     amount: Amount | None
@@ -481,10 +481,10 @@ class HoldingEntry(Record, frozen=True):
 
 
 class OutcomeEntry(Record, frozen=True):
-    """Records that one lot was made from a source lot, as an element of the source's linked list.
+    """Says that a lot was made from a source lot. All lots made from one source form a linked list.
 
-    `events` counts the transformation events that did so and were not reversed. `next` is the next
-    lot in the list, or empty at the end.
+    `events` counts the transformation events that made this lot from the source and were not
+    reversed. `next` is the next lot in the list, or empty at the end.
     """
 
     next: ItemOrEmpty
@@ -503,8 +503,8 @@ class ShipmentEntry(Record, frozen=True):
     """A shipment, identified by the number of its shipping event.
 
     `open` lists the goods not yet received, and `items` counts the outermost items among them.
-    `received` lists the latest receiving events. `void` is true if the sender canceled the shipment
-    of the goods that had not been received.
+    `received` lists the latest receiving events. `void` is true if the shipping member canceled the
+    shipment of the goods that had not been received.
     """
 
     sender: MemberId
@@ -556,7 +556,7 @@ class EventEntry(Record, frozen=True):
 
 
 class NumberEntry(Record, frozen=True):
-    """A stored count or event number. It is 0 in index tables where only the key matters."""
+    """A stored count or event number, or 0 in a table whose keys alone carry the information."""
 
     number: Unsigned
 
@@ -615,8 +615,8 @@ HOLDING: Final = Table("holding/", HoldingEntry, terminated("class") + text("loc
 STOCKED: Final = Table("stocked/", HoldingEntry, terminated("member") + text("class"))
 """A copy of each member's holdings in hand, so that one range scan lists the member's stock."""
 OUTCOME: Final = Table("outcome/", OutcomeEntry, terminated("source") + text("class"))
-"""The lots that were made from each source lot or product (`01/GTIN/`), as linked lists. The entry
-with an empty lot name is the head of its list."""
+"""The lots that were made from each source lot or product (`01/GTIN/`), as one linked list per
+source. Each list starts at the entry whose key has an empty name for the resulting lot."""
 DISPENSING: Final = Table(
     "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )
@@ -634,7 +634,7 @@ EXPORT_RETURN: Final = Table(
 VOUCHED: Final = Table("vouched/", Content, terminated("class") + text("member"))
 """The quantity of a lot that each member has vouched for."""
 TAKEN_IN: Final = Table("taken-in/", Vouch, terminated("exporter") + uint64("time") + text("class"))
-"""The member that took in goods of a lot that another member had exported."""
+"""The member that brought goods of a lot back into the consortium after another member's export."""
 SHIPMENT: Final = Table("shipment/", ShipmentEntry, uint64("shipment"))
 """Shipments, by the number of their shipping event."""
 SHIPMENT_DUE: Final = Table("shipment-due/", NumberEntry, uint64("deadline") + uint64("shipment"))
@@ -642,23 +642,24 @@ SHIPMENT_DUE: Final = Table("shipment-due/", NumberEntry, uint64("deadline") + u
 SHIPMENT_FROM: Final = Table(
     "shipment-from/", NumberEntry, terminated("sender") + uint64("shipment")
 )
-"""Open shipments, by sender."""
+"""Shipments that have not been completely received, by the member that shipped them."""
 SHIPMENT_TO: Final = Table("shipment-to/", NumberEntry, terminated("receiver") + uint64("shipment"))
 """Open shipments, by receiver."""
 SHIPMENT_LOOSE: Final = Table(
     "shipment-loose/", LooseEntry, terminated("route") + terminated("class") + uint64("shipment")
 )
-"""Unpacked amounts in transit. Each is listed under its receiver, and also under `sender>receiver`,
-so that voiding a shipment reads no other sender's shipments."""
+"""Quantities in transit that have no serial numbers or container. Each is listed under its receiver
+and under `sender>receiver`, so that canceling a shipment reads no other sender's shipments."""
 UNCONFIRMED: Final = Table("unconfirmed/", LooseEntry, terminated("member") + text("class"))
-"""The amounts that a member received as an implied step, and may still report in a late event."""
+"""The quantities of each lot that the ledger moved into a member's stock as an implied step, and
+for which the member may still send a late receiving event."""
 PACKED_IN: Final = Table("packed-in/", NumberEntry, terminated("class") + text("container"))
 """The containers that have an amount of a lot directly inside, with the event that first put it
 there."""
 EVENT: Final = Table("event/", EventEntry, uint64("number"))
 """Captured EPCIS events."""
 IMPLIED: Final = Table("implied/", ImpliedEntry, uint64("event") + text("item or class"))
-"""The goods that each event unpacked by implication, or skipped."""
+"""The goods that the ledger unpacked as an implied step of each event, or left unchanged."""
 EVENT_NUMBER: Final = Table(
     "event-number/", NumberEntry, binary("event key") + binary("organization") + _BINDING
 )
