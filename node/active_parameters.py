@@ -51,8 +51,8 @@ class ActiveParameters:
         return 2 * self.highest.validity_ms_max
 
     def revalidate(self, prepared: Prepared, wall_ms: int) -> Prepared:
-        """Rechecks an admitted transaction under these parameters. Raises `InvalidMessage` if the
-        next block cannot include it."""
+        """Rechecks the admitted transaction `prepared` under these parameters at the clock time
+        `wall_ms`, and returns it. Raises `InvalidMessage` if the next block cannot include it."""
         at_ms = next_block_ms(wall_ms, self._tip())
         # Only block time expires a transaction, because this node's clock may be ahead.
         if prepared.transaction.valid_until_ms > at_ms:

@@ -35,7 +35,7 @@ class ActivityLog:
         self._last = self._read()
 
     def measure(self) -> None:
-        """Adds a sample if the last one is five seconds old. Call it more often than that."""
+        """Samples the node's metrics every five seconds. Call it more often than that."""
         if self._clock.monotonic_s() - self._last.monotonic_s < INTERVAL_S:
             return
         last, now = self._last, self._read()
@@ -58,7 +58,7 @@ class ActivityLog:
         )
 
     def samples(self) -> tuple[ActivitySample, ...]:
-        """Returns the samples of the last 15 minutes, oldest first."""
+        """Returns the last 15 minutes of throughput, latency and mempool size, oldest first."""
         now_ms = self._clock.wall_ms()
         return tuple(it for it in self._samples if 0 <= now_ms - it.time_ms <= WINDOW_S * 1_000)
 

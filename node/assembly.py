@@ -51,12 +51,12 @@ def begin_chain(store: Store, genesis: Genesis) -> None:
 
 
 def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> MemberNode:
-    """Builds a node. At each height, it votes if the validator set lists one of its consensus
-    `keys`, and otherwise acts as an observer.
+    """Builds a node from its stores, network and other `parts`. At each height, it votes if the
+    validator set lists one of its consensus `keys`, and otherwise acts as an observer.
 
     If the vote record is lost, the node abstains until voting is safe. Raises `OperatorError` if
-    the next block requires a newer software version, if the store contradicts the checkpoint, or if
-    a validator is set to store only its own member's records.
+    the next block requires a newer software version, if the store contradicts the checkpoint in
+    `parts`, or if a validator is set to store only its own member's records.
     """
     checkpoint = parts.checkpoint
     if checkpoint is not None:

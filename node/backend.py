@@ -78,10 +78,10 @@ class Backend(Protocol):
     tables: Tables
 
     async def submit(self, raw: bytes, attachments: Sequence[bytes]) -> bytes:
-        """Admits an encoded `SignedTransaction` and returns its ID. Resubmitting is not an error.
+        """Admits a signed transaction with its inline `attachments`, and returns its ID.
 
         Raises `InvalidMessage` if it is malformed, badly signed or expired, `Rejected` if the
-        ledger would reject it now, or `Busy`.
+        ledger would reject it now, or `Busy` if the node has no room. Resubmitting is not an error.
         """
 
     async def submit_many(
@@ -109,31 +109,31 @@ class Backend(Protocol):
         """Yields every height above `after` as it is committed, without gaps or end."""
 
     def fresh(self, height: int) -> FreshBlock | None:
-        """Returns the block at `height` if it is still in memory, otherwise None."""
+        """Returns the block at `height` if it is recent enough to be cached, otherwise None."""
 
     def announce(self, attachments: Sequence[bytes]) -> None:
         """Announces to peers that this node stores the attachments of a transaction that is about
         to be submitted. Peers fetch them when they receive the transaction."""
 
     def uploaded(self, attachment: bytes, size: int) -> None:
-        """Offers a client's completed upload to peers for replication."""
+        """Tells peers that they can fetch an uploaded attachment, given its hash and byte size."""
 
     async def obtain(self, hashes: Sequence[bytes], *, required: bool = True) -> None:
         """Fetches, verifies and stores the committed attachments in `hashes` that this node lacks.
         Call it before reading a record's ciphertext. Unknown hashes are ignored.
 
         Raises `Busy` within five seconds if they do not arrive. If `required` is False, a missing
-        attachment causes `Busy` only if this node is configured to fetch it on demand. An awaited
-        one may be lost at every node, and must not make the other records unreadable.
+        attachment causes `Busy` only if this node is configured to fetch it on demand. Any other
+        missing attachment may be lost at every node, and must not block other reads.
         """
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Runs blocking storage or cryptographic work in a worker thread."""
 
     def reading(self, hashes: Iterable[bytes]) -> AbstractContextManager[None]:
-        """Returns a context manager to wrap around `in_thread` calls that read these attachments.
-        If any is in the object store, the calls use separate threads, so that a slow object store
-        delays no other work."""
+        """Returns a context manager for code that reads these attachments in worker threads. If any
+        of them is in the object store, that code gets a separate thread pool, so that a slow object
+        store delays no other work."""
 
     async def finish_erasures(self, erasure: bytes | None = None) -> None:
         """Returns once this node has no copy of an erased attachment, on disk or in its object
@@ -151,7 +151,7 @@ class Backend(Protocol):
         """Returns the response body of `GET /v1/consensus`."""
 
     def activity(self) -> tuple[ActivitySample, ...]:
-        """Returns the samples for `GET /v1/activity`."""
+        """Returns recent throughput, commit latency and mempool size, for `GET /v1/activity`."""
 
     def peers(self) -> list[PeerStatus]:
         """Returns the response body of `GET /v1/peers`."""

@@ -1,7 +1,7 @@
 """Decides whether a node is ready and, if it is not, gives the reasons.
 
-`/readyz`, `status`, `why-stalled` and the metrics all show this one list. The functions are pure;
-`node.health` gathers the `Facts` for them.
+`/readyz`, `medlock status`, `medlock why-stalled` and the metrics all show these same reasons. The
+functions are pure; `node.health` gathers their inputs.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -49,16 +49,16 @@ BEHIND_S: Final = 2.0
 STALLED_TIMEOUTS: Final = 20
 """How many view timeouts without a block count as a stall: enough for four failed primaries."""
 RECENT_S: Final = 600.0
-"""How long the node keeps reporting that it rejected a block that the other validators decided."""
+"""For how many seconds the node reports having rejected a block that a quorum then decided."""
 CONSUMER_STALLED_S: Final = 60.0
 """How long a block consumer may be behind without progress before that is reported."""
 UNACCEPTED_MIN: Final = 2
-"""How many of this node's proposals must fail in a row to be reported. One failure is normal."""
+"""The number of consecutive failed proposals at which this node reports them. One is normal."""
 
 
 class Reason(Value, frozen=True):
     """A reason that the node is not ready. `code` is stable, `cause` and `fix` are for people, and
-    `values` has the numbers in `cause` for translations."""
+    `values` has the numbers that appear in `cause`, so that clients can translate it."""
 
     code: Code
     cause: str
@@ -130,8 +130,8 @@ class Facts:
     `in_reach` counts connected validators, including this node if it is one. `behind_s` is how long
     the node has been behind, or None. `vote_record` is the reason for an abstention, and
     `abstains_until` the height that ends it, once known. `stalled_s` is how long a transaction has
-    waited without a new block, or None. `clock_ms` is how far the peers' clocks are ahead
-    (`common_offset`). `database` has the cause and fix of a problem with the gateway's database.
+    waited without a new block, or None. `clock_ms` is how far the peers' clocks are ahead of this
+    node's. `database` has the cause and fix of a problem with the gateway's database.
     """
 
     quorum: int

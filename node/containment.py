@@ -1,9 +1,10 @@
-"""Confines a failure to the item that caused it.
+"""Confines an unexpected error to the transaction, message or other data that caused it.
 
-Data written by a member reaches every node, and again after each restart, so an unusable value must
-affect only its own action, patient or recipient. Do not use this in consensus or storage: a replica
-that continues after an unexpected error could contradict its own votes. Checking or executing a
-transaction changes nothing, so even a failed assertion there fails only that transaction.
+Data written by a member is processed by every node, and again after each restart, so an unusable
+value must affect only its own action, patient or recipient. Do not use this module in consensus or
+storage: a replica that continues after an unexpected error could contradict its own votes. Checking
+or executing a transaction changes nothing, so even an `AssertionError` in those steps fails only
+that transaction.
 """
 
 import asyncio
@@ -29,7 +30,7 @@ async def failing(
 ) -> list[tuple[Sequence[T], Exception]]:
     """Runs `work` on `items` and returns the items that make it fail, found by bisection.
 
-    Each result is a slice of at most one item, with its exception. Exceptions of the types in
+    Each result is ([item], exception), or ([], exception) for no items. Exceptions of the types in
     `passing` and faults of this machine, such as a full disk, propagate. `work` must be idempotent.
     """
     try:
@@ -52,7 +53,7 @@ async def failing(
 
 def message_failed(error: Exception, metrics: Metrics) -> None:
     """Reports an unexpected error from handling a peer's message, so that only that message fails.
-    Re-raises failed assertions and machine faults such as a full disk, which must stop the node."""
+    Re-raises `AssertionError` and machine faults such as a full disk, which must stop the node."""
     if isinstance(error, AssertionError) or is_local(error):
         raise error
     metrics.failed_messages.inc()

@@ -2,7 +2,7 @@
 
 All members store the same data on similar disks, which tend to fill up in the same week. So a node
 first warns, then accepts only the actions needed to govern, erase and read, and finally shuts down
-cleanly. It sets space aside in a reserve file, which the operator can delete to start it once more.
+cleanly. It sets space aside in a reserve file, which the operator can delete to restart the node.
 """
 
 import asyncio
@@ -55,7 +55,7 @@ _READING: Final = (AccessLog, KeyRelease, EmergencyOpen, EmergencyClose)
 ESSENTIAL_ACTIONS: Final = frozenset(
     (*get_args(ConsortiumAction | SuccessionAction), *_ERASURES, *_READING)
 )
-"""The actions that are still accepted on a nearly full disk: governance, erasure and reads."""
+"""The actions still accepted on a nearly full disk: governance, erasure and record access."""
 
 
 class Growth:
@@ -103,7 +103,7 @@ class DiskSpace:
 
     @property
     def level(self) -> DiskLevel:
-        """The free disk space at the latest check: `enough`, `scarce`, `low` or `full`."""
+        """The free disk space at the last check: `enough`, then `scarce`, `low` and `full`."""
         return "enough" if self.report is None else self.report.level
 
     def check(self) -> None:
@@ -130,7 +130,7 @@ class DiskSpace:
             )
 
     async def run(self, on_report: Callable[[DiskReport], None]) -> None:
-        """Checks the disk periodically and reports each result. Raises `DiskFull` if it is full."""
+        """Passes regular disk checks to `on_report`. Raises `DiskFull` once the disk is full."""
         while True:
             if self.report is not None:
                 on_report(self.report)
@@ -165,7 +165,7 @@ class DiskSpace:
 
 class DiskAwareBackend(NodeBackend):
     """A wrapper around a node that, while the disk is nearly full, accepts only transactions for
-    governance, erasure and reads."""
+    governance, erasure and access to records."""
 
     def __init__(self, node: MemberNode, space: DiskSpace) -> None:
         super().__init__(node)
@@ -176,7 +176,7 @@ class DiskAwareBackend(NodeBackend):
         self, submissions: Sequence[tuple[bytes, Sequence[bytes]]]
     ) -> list[bytes | Exception]:
         """Submits transactions. If the disk is nearly full, returns `Busy` for each one that is not
-        for governance, erasure or reads."""
+        for governance, erasure or access to records."""
         try:
             self._space.check_writable()
         except Busy as busy:

@@ -2,7 +2,7 @@
 
 Anyone can verify a pair of conflicting votes (rule 26 of docs/consensus.md), so each node stores
 the pairs it finds or receives and sends them to every peer that connects. Only a few are kept for
-each author, since one is already proof.
+each validator, since one pair is already proof.
 """
 
 import asyncio
@@ -78,7 +78,7 @@ class EvidencePool:
         return sum(map(len, self._known.values()))
 
     def list_evidence(self) -> tuple[VerifiedEvidence, ...]:
-        """Returns all evidence, ordered by author, height and view."""
+        """Returns all evidence, ordered by offending validator, height and view."""
         found = []
         for author in self.authors:
             for _, evidence in sorted(self._known[author].items()):
@@ -101,7 +101,7 @@ class EvidencePool:
         )
 
     def found(self, evidence: Evidence) -> None:
-        """Adds evidence that this node detected itself."""
+        """Adds evidence of equivocation that this node detected itself."""
         self._add_valid(self._me, [evidence])
 
     def on_connect(self, member: str) -> None:
@@ -130,7 +130,7 @@ class EvidencePool:
             self._add_valid(member, [evidence for _, evidence in due])
 
     def expire(self) -> None:
-        """Drops unverified evidence for future heights once it is `EARLY_S_MAX` seconds old."""
+        """Drops unverified evidence for future heights once it is a day old."""
         before_s = asyncio.get_running_loop().time() - EARLY_S_MAX
         for early in self._early.values():
             while early and early[0][0] < before_s:

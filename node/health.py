@@ -51,7 +51,7 @@ class GatewayReport(Protocol):
 
     @property
     def database(self) -> _Database:
-        """The gateway's SQL database. The node asks it for the cause of any database failure."""
+        """The gateway's SQL database, which can report why it is failing."""
 
     def document(self) -> dict[str, Any]:
         """Returns the `gateway` section of the node's status."""
@@ -124,8 +124,8 @@ class Health:
         return not is_any(self.reasons(), CUT_OFF)
 
     def is_behind(self) -> bool:
-        """Returns whether this node lacks decided blocks, however briefly, or too few validators
-        are connected to rule that out."""
+        """Returns whether this node lacks decided blocks right now, or too few validators are
+        connected to rule that out."""
         replica = self._replica()
         return (
             self._syncing()

@@ -44,8 +44,8 @@ _ADOPTED: Final = Codec[Adopted](Adopted, name="adopted", bytes_max=BLOCK_BYTES_
 
 
 class _Parent(NamedTuple):
-    """The parent of the block that a recovery statement adds: its header, the validators after it,
-    and its state writes if it is not committed yet."""
+    """The parent of the block that a recovery statement adds: its header, the validator set for the
+    next height, and its state writes if it is not committed yet."""
 
     header: Header
     validators: ValidatorSet
@@ -54,7 +54,7 @@ class _Parent(NamedTuple):
 
 def adopted_by(statement: MemberList) -> Adopted | None:
     """Returns the prepared but uncommitted block that a recovery statement keeps on the chain, if
-    any. Raises `InvalidStatement`."""
+    any. Raises `InvalidStatement` if that block is malformed."""
     try:
         return None if statement.adopted is None else _ADOPTED.decode(statement.adopted)
     except InvalidMessage as error:
@@ -90,7 +90,7 @@ class Survivor:
         """Returns an unsigned recovery statement that declares the validators in `gone` lost. If
         this node has prepared a block, the chain continues after that block.
 
-        `saved` is the node's saved member list, whose checkpoint records any earlier recoveries.
+        `saved` is the member list in the node directory, which records any earlier recoveries.
         """
         adopted, prepared = None, self._prepared
         if prepared is not None:
@@ -193,7 +193,8 @@ class Survivor:
 
     def _check(self, statement: MemberList, recovery: Recovery) -> _Parent:
         """Checks that a recovery statement continues from this node's tip, and discards no block
-        that this node has prepared. Returns the parent of the block that the statement adds."""
+        that this node has prepared. Returns the parent of the block that the statement adds.
+        `recovery` is the part of the statement that defines the added block."""
         if statement.checkpoint.genesis_hash != self._genesis.hash:
             raise InvalidStatement("the statement is for another network")
         height, block_hash = last_committed(statement)
@@ -212,7 +213,7 @@ class Survivor:
             )
         parent = self._parent(adopted)
         if not self._execute(parent, recovery) == recovery.header == statement.checkpoint.header:
-            raise InvalidStatement("the statement's block differs from the one computed here")
+            raise InvalidStatement("the statement's block differs from what this node computes")
         return parent
 
     def _check_record(self) -> None:
@@ -260,8 +261,8 @@ class Survivor:
     def _seal(
         self, header: Header, so_far: Certificate, parent: _Parent, keys: Sequence[SigningKey]
     ) -> Certificate:
-        """Signs `header` with this node's consensus key for a recovery statement. Returns a
-        certificate with that signature and those already in `so_far`."""
+        """Signs a recovery statement's block `header` with the one of `keys` that is valid after
+        the block `parent`. Returns a certificate with that signature and those in `so_far`."""
         key = next((each for each in keys if each.public == parent.validators.key(self._me)), None)
         if key is None:
             fix = "restore keys/node.keys from the latest backup"
@@ -275,7 +276,7 @@ class Survivor:
         self, checkpoint: Checkpoint, adopted: Adopted | None, parent: _Parent
     ) -> MemberList:
         """Builds a recovery statement from `checkpoint`, adding the lineage and the member list
-        from this node's store."""
+        from this node's store. `parent` is the `adopted` block, if any, or else the tip."""
         lineage = self._store.lineage_steps(self._height + 1)
         if adopted is not None and parent.validators != self._tip.validators:
             lineage += (
@@ -302,7 +303,8 @@ def check_peers(
     statement, for example because a quorum is reachable or a peer has a later block.
 
     `seen` is the response of `GET /v1/consensus`. If `statement` is None, checks the statement that
-    the node `me` would draft to declare the members in `gone` lost.
+    the node `me` would draft to declare the members in `gone` lost. If `installing`, validators
+    that have already installed the statement are ignored.
     """
     reached = {each["member"]: each for each in seen["validators"] if each["connected"]}
     if installing and any(each["code"] == "quorum.recovered" for each in seen["reasons"]):

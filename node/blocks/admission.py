@@ -39,8 +39,8 @@ EXPIRED: Final = "transaction.expired"
 SMALL_BYTES: Final = 4_096
 SMALL_COUNT: Final = 4
 SMALL_WEIGHT: Final = 16
-"""Transactions within these `SMALL_*` limits take about a millisecond in total to admit, execute or
-build receipts for."""
+"""The total weight up to which transactions take about a millisecond to admit, execute or build
+receipts for, if they are also within the byte and count limits above."""
 QUOTA_EXCEEDED: Final = "the quota for attachments that are not yet committed is used up"
 
 
@@ -80,15 +80,15 @@ class Admitted(Value, frozen=True):
 
 
 class _Decoded(Value, frozen=True):
-    """A decoded transaction whose signature is not verified yet. `claims` pairs the signature with
-    each valid key of the sender, since any of them may have signed."""
+    """A decoded transaction whose signature is not verified yet. `claims` has one signature check
+    for each valid key of the sender, since any of those keys may have signed."""
 
     prepared: Prepared
     claims: list[Claim]
 
 
 class _Validated(Value, frozen=True):
-    """A validated transaction whose `inline` attachments, by hash, are not stored yet."""
+    """A validated transaction. `inline` maps hashes to its attachments that are not stored yet."""
 
     prepared: Prepared
     key: bytes
@@ -135,8 +135,8 @@ class Admission:
         strict: bool,
         block_ms: int | None = None,
     ) -> list[Outcome]:
-        """Checks the `offered` transactions with `admit` and returns an outcome for each. The
-        checks run in one of the `workers`, or in the event loop if they are quick."""
+        """Runs the method `admit`, which explains the arguments, and returns each transaction's
+        outcome. It runs in one of the `workers`, or in the event loop if the checks are quick."""
         size = sum([len(each.raw) + sum(map(len, each.attachments)) for each in offered[:3]])
         if len(offered) > 2 or size > SMALL_BYTES or self._attachments.may_sync(size):
             return await workers.run(
@@ -163,7 +163,7 @@ class Admission:
 
         `strict` is for API clients: every attachment must be present, and a transaction that the
         ledger would reject now is turned away, unless it suggests counterfeit or misused goods and
-        so must be recorded. Gossip is not checked strictly, because it can reorder transactions.
+        so must be recorded. Gossip is not checked strictly, as it can arrive out of order.
         """
         prepared = [self._attempt(prepare, each.raw, parameters) for each in offered]
         return self._admit(offered, prepared, parameters, strict, block_ms)
@@ -208,7 +208,7 @@ class Admission:
         )
 
     def _attempt(self, step: Callable[..., T], *arguments: object) -> T | InvalidMessage | Rejected:
-        """Runs one step for one transaction, and returns its error instead of raising it."""
+        """Calls the admission check `step`, and returns its error instead of raising it."""
         try:
             return step(*arguments)
         except (InvalidMessage, Rejected) as error:
@@ -246,8 +246,8 @@ class Admission:
         *,
         strict: bool,
     ) -> _Checked:
-        """Checks that no block has already committed the attachments of an authenticated
-        transaction and, if `strict`, that each is either in `inline` or stored here."""
+        """Checks that no block has already committed the attachments of the transaction `prepared`,
+        signed with `key`. If `strict`, each must also be in `inline` or stored here."""
         refs = prepared.transaction.attachments
         # Inline attachments are checked for reuse later, when they are stored.
         separate = (
@@ -270,8 +270,9 @@ class Admission:
         return _Validated(prepared, key, sender.organization, inline, missing)
 
     def _repeated(self, prepared: Prepared) -> OnChain | InvalidMessage:
-        """Returns the admission result for a transaction that refers to an already committed
-        attachment: `OnChain` if this very transaction is committed, and otherwise an error."""
+        """Returns the admission result for the transaction `prepared`, one of whose attachments is
+        already committed: success if the transaction itself is committed, and otherwise an error.
+        """
         if self._store.find_transaction(prepared.id) is not None:
             return OnChain(prepared.id)  # It was committed during validation.
         refs = [ref.hash for ref in prepared.transaction.attachments]
@@ -284,9 +285,9 @@ class Admission:
         )
 
     def _authenticate(self, found: _Decoded, *, has_first_key: bool) -> bytes:
-        """Verifies a transaction's signature and co-signatures, and returns the key with which the
-        sender signed. A sender can have several keys. `has_first_key` says whether the first one,
-        which was already tried, matches."""
+        """Verifies the signature and co-signatures of the transaction `found`, and returns the key
+        with which the sender signed. A sender can have several keys. `has_first_key` says whether
+        the first one, which was already tried, matches."""
         valid = [True] if has_first_key else [False, *verdicts(found.claims[1:])]
         if any(valid):
             check_embedded_signatures(found.prepared, self._genesis.hash)
@@ -298,8 +299,8 @@ class Admission:
         )
 
     def _store_attachments(self, validated: Sequence[_Checked]) -> list[Outcome]:
-        """Stores the batch's inline attachments in one write. If that fails, stores them per
-        transaction, so that each sender gets its own error."""
+        """Stores the inline attachments of all `validated` transactions in one write. If that
+        fails, stores them per transaction, so that each sender gets its own error."""
         batch = [each for each in validated if isinstance(each, _Validated)]
         try:
             fresh = self._attachments.put_many(
@@ -340,8 +341,8 @@ class Admission:
 
 
 def _check(state: DecodedState, context: BlockContext, prepared: Prepared) -> None:
-    """Raises `Rejected` if the transaction violates a ledger rule, unless the violation suggests
-    counterfeit or misused goods and so must be recorded on the chain."""
+    """Raises `Rejected` if the transaction `prepared` violates a ledger rule, unless the violation
+    suggests counterfeit or misused goods and so must be recorded on the chain."""
     try:
         check(state, context, prepared)
     except Rejected as error:
@@ -351,7 +352,7 @@ def _check(state: DecodedState, context: BlockContext, prepared: Prepared) -> No
 
 
 def _owners(batch: Sequence[_Validated]) -> dict[bytes, bytes]:
-    """Maps each inline attachment to the quota account of its transaction's sender."""
+    """Maps the hash of each inline attachment in `batch` to the sender whose disk quota it uses."""
     owners: dict[bytes, bytes] = {}
     for each in batch:
         owners |= dict.fromkeys(
@@ -363,8 +364,8 @@ def _owners(batch: Sequence[_Validated]) -> dict[bytes, bytes]:
 def _match_attachments(
     refs: Sequence[AttachmentRef], attachments: Sequence[bytes], bytes_max: int
 ) -> dict[bytes, bytes]:
-    """Returns the inline attachments by hash. Raises `InvalidMessage` if they are too large or the
-    transaction does not name one of them."""
+    """Returns the inline attachments by hash. Raises `InvalidMessage` if they are too large or if
+    any is missing from `refs`, the transaction's list of attachments."""
     if sum(map(len, attachments)) > bytes_max:
         raise InvalidMessage(
             "transaction.attachments_too_large",

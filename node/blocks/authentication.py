@@ -54,7 +54,8 @@ def authenticate(packet: Packet, validators: ValidatorSet, genesis_hash: bytes) 
 
 
 def check_signature(signed: Signed, validators: ValidatorSet, genesis_hash: bytes) -> None:
-    """Raises `Unverified` unless the sender signed the message. Ignores nested signatures."""
+    """Raises `Unverified` unless the validator named as the sender signed the message. Signatures
+    quoted inside the message are not checked."""
     covered = signing_payload(signed.message, genesis_hash)
     _verify(validators, signed.sender, signed.signature, covered)
 
@@ -81,9 +82,9 @@ def _verify(validators: ValidatorSet, member: str, signature: bytes, covered: by
 
 def proof_of(message: Message, height: int) -> Certificate | None:
     """Returns the certificate of a peer's tip, if `message` is a heartbeat and that tip is at
-    `height`.
+    `height`. Returns None otherwise.
 
-    If the certificate is invalid, only the message's author is penalized: a relaying peer may be at
+    If the certificate is invalid, only the message's signer is penalized: a relaying peer may be at
     another height, where it cannot verify the certificate.
     """
     tip = message.tip if isinstance(message, Status) else None
@@ -99,7 +100,7 @@ def check_body(block: Block) -> None:
 
 
 def checks(packet: Packet) -> int:
-    """Returns how many signatures and transactions must be checked to authenticate a packet."""
+    """Returns the total number of signatures and transactions to check in a packet."""
     transactions = len(packet.block.transactions) if packet.block is not None else 0
     return transactions + _signatures(packet)
 

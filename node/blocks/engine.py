@@ -1,6 +1,6 @@
 """The consensus engine: one task that feeds the replica its inputs and performs its effects.
 
-`run` takes one `Input`, calls the replica and completes the returned effects in order before it
+The engine takes one input, calls the replica and completes the returned effects in order before it
 takes the next. No locks are needed, and *persist before send* (rule 16 of docs/consensus.md)
 follows from the order of the effects. Validating and building blocks is slow, so it runs in side
 tasks that change nothing and report back as inputs, which may be stale by then.
@@ -8,21 +8,22 @@ tasks that change nothing and report back as inputs, which may be stale by then.
 Local results take priority over packets. Packets are queued fairly, so that one peer cannot delay
 the votes of the others.
 
-Every decided block, whether voted on or fetched, goes through `_commit`:
+Every decided block, whether voted on or fetched, is committed in the same steps:
 - `EngineHost.commit` syncs the attachments, then writes block, certificate, results, state and tip
   in one batch, and only then notifies clients.
 - Blocks executed on the old tip are discarded, because their staged state is stale.
 - `Replica.adopt` starts the next height.
 
 After a crash:
-- During `Persist`, the old or the new vote record is on disk, and nothing that depends on the new
-  one was sent.
+- During a save of the vote record, the old or the new one is on disk, and nothing that depends on
+  the new one was sent.
 - Between two sends, the votes are in the record and are resent after the restart.
 - Before the commit batch, the node fetches the block again from peers.
-- After the batch, the node restarts above the block, whether or not clients were notified.
+- After the batch, the node restarts at the next height, whether or not clients were notified.
 
-If a write fails or a certified block yields different roots (`Diverged`), `run` raises and the node
-stops. The simulator runs this same class with its own clock, network and disk.
+If a write fails or a certified block yields different Merkle roots than its header has, the engine
+raises an exception and the node stops. The simulator runs this same class with its own clock,
+network and disk.
 """
 
 import asyncio
@@ -69,17 +70,17 @@ from storage.votes import Condition, VoteStore
 PACKET_BYTES_MEMBER_MAX = 64 << 20
 """The queue limit for one peer's packets. Excess packets are dropped and later retransmitted."""
 CHECK_BYTES = 16 << 10
-"""How many bytes each signature or transaction in a packet adds to its size in a peer's queue. This
-accounts for the time that verifying it takes."""
+"""The extra bytes that a packet counts for in its sender's queue limit, per signature or
+transaction in it. This accounts for the time that verifying the packet takes."""
 CHECKS_COUNTED_MAX = 1_024
-"""The most signatures and transactions that count toward a packet's size in a peer's queue. The cap
-ensures that the largest block or NewView message still fits."""
+"""The most signatures and transactions for which a packet counts extra bytes in its sender's queue
+limit. The cap ensures that the largest block or NewView message still fits."""
 OWN_INPUTS_MAX = 1_000
 """The nominal limit of the engine's queue of local events, used only in usage reports. It is not
 enforced, because these events must never be dropped."""
 INLINE_CHECKS_MAX = 8
-"""The most signatures and transactions in a packet that are verified on the event loop instead of
-in a thread. They take under half a millisecond, about as long as a handoff to a thread."""
+"""A packet with at most this many signatures and transactions is verified on the event loop. That
+takes under half a millisecond, about as long as a handoff to a thread."""
 VALIDATED_BLOCKS_MAX = 8
 """How many executed proposals are cached for one height. Each view can add one."""
 STATEMENT_PAUSE_S = 5.0
@@ -90,7 +91,7 @@ FLUSH_S = 1.0
 
 
 class PacketReceived(Value, frozen=True):
-    """A packet from `member`, which may be relaying it for another author."""
+    """A packet from `member`, which may be relaying another validator's message."""
 
     member: str
     raw: bytes
@@ -98,8 +99,8 @@ class PacketReceived(Value, frozen=True):
 
 
 class BlockValidated(Value, frozen=True, gc=True):
-    """The result of validating a block. Garbage collection is enabled for this class, because a
-    stored exception can form a reference cycle."""
+    """The result of validating a block. Unlike most structs, this one is tracked by the garbage
+    collector, because a stored exception can form a reference cycle."""
 
     block_hash: bytes
     outcome: Executed | InvalidBlock
@@ -119,8 +120,7 @@ class BlockFetched(Value, frozen=True):
 
 class Certified(Value, frozen=True, gc=True):
     """Decided blocks from the peer `source`, in height order. The engine sets the event `done` once
-    it has processed them. Garbage collection is enabled, as that event can form a reference cycle.
-    """
+    it has processed them. That event can form a reference cycle, so the class sets `gc=True`."""
 
     blocks: Sequence[tuple[Block, Certificate]]
     source: str
@@ -183,7 +183,7 @@ class EngineHost(Protocol):
         attachments."""
 
     async def build(self, *, empty_allowed: bool) -> Executed | None:
-        """Builds a proposal on the tip. Returns None if there is nothing to propose."""
+        """Builds a proposal on the tip. Returns None for an empty block unless `empty_allowed`."""
 
     def sync_attachments(self, executed: Executed | None) -> None:
         """Makes the attachments of the block `executed` durable, or all attachments if `executed`
@@ -288,7 +288,7 @@ class Engine:
         return len(self._inputs) + len(self._packets)
 
     def usage(self, peers: int) -> tuple[Usage, ...]:
-        """Returns the usage and limit of each consensus queue. The limits scale with `peers`."""
+        """Returns the usage and limit of each consensus queue, given the number of `peers`."""
         share, pairs = PACKET_BYTES_MEMBER_MAX, EVIDENCE_AUTHOR_MAX
         return (
             Usage("results", Producer.NODE, len(self._inputs), OWN_INPUTS_MAX, OWN_INPUTS_MAX),
@@ -298,7 +298,7 @@ class Engine:
         )
 
     def offer(self, item: Input) -> None:
-        """Queues an input for the replica. Drops a packet if its sender's queue is full."""
+        """Queues an input for the replica, unless it is a packet whose sender's queue is full."""
         if not isinstance(item, PacketReceived):
             self._inputs.append(item)
         elif not self._packets.put(item.member, item, _cost_bytes(item)):
@@ -337,7 +337,8 @@ class Engine:
             self._cancel_timer()
 
     async def _next_effects(self, tasks: asyncio.TaskGroup) -> list[Effect]:
-        """Waits for the next input or the replica's deadline, and returns the resulting effects."""
+        """Waits for the next input or the replica's deadline, and returns the resulting effects.
+        Any background work is started in `tasks`."""
         while (item := self._next_input()) is None:
             replica_deadline = self.replica.deadline
             assert replica_deadline is not None, "the replica has not started"
@@ -474,7 +475,7 @@ class Engine:
     def _receive_unverified(self, item: PacketReceived) -> list[Effect]:
         """Passes the replica a packet whose signatures could not be verified, for example because
         it is for a height with other validators. Relayed packets are dropped, because only a direct
-        connection proves who the author is."""
+        connection proves who wrote the message."""
         signed = item.packet.signed
         if signed.sender != item.member:
             return []

@@ -1,6 +1,6 @@
-"""Builds blocks, and verifies proposed ones by executing them and comparing the roots.
+"""Builds blocks, and verifies proposed ones by executing them and comparing their Merkle roots.
 
-Execution runs in worker threads on top of the tip, and changes nothing until `Store.commit`.
+Execution runs in worker threads on top of the tip, and changes nothing until a block is committed.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -72,8 +72,8 @@ class Executor:
         metrics: Metrics | None = None,
         checkpoint: Checkpoint | None = None,
     ) -> None:
-        """`checkpoint` supplies the recovery statements that this node has installed. A block that
-        recovers from a lost quorum is valid only if one of them names it."""
+        """Creates an executor that accepts a block that recovers from a lost quorum only if one of
+        the installed recovery statements, which `checkpoint` lists, names that block."""
         self._genesis = genesis
         self._store = store
         self._metrics = metrics or Metrics()
@@ -87,8 +87,8 @@ class Executor:
         timestamp_ms: int,
         proposer: str,
     ) -> tuple[Executed, list[Entry]]:
-        """Builds a block from mempool entries. Returns it with the entries that are no longer
-        valid. Entries that hit a defect appear in neither; the method `failures` finds those."""
+        """Returns a block built from mempool `entries`, and a list of those that are no longer
+        valid. Entries that hit a defect are left out of both; the method `failures` finds them."""
         context = BlockContext(tip.height + 1, timestamp_ms)
         state = decoded(self._store.state)
         carried: list[Entry] = []
@@ -128,10 +128,10 @@ class Executor:
     def validate(
         self, tip: Header, validators: ValidatorSet, block: Block, entries: Sequence[Entry]
     ) -> Executed:
-        """Executes `block`, whose transactions are `entries`, and compares every root.
+        """Executes `block`, whose transactions are `entries`. Raises `InvalidBlock` if it is
+        invalid or the resulting Merkle roots differ from those in its header.
 
-        The caller must have verified the signatures and ruled out duplicates. Raises
-        `InvalidBlock`.
+        The caller must have verified the signatures and ruled out duplicates.
         """
         header = block.header
         self.check_header(tip, validators, block)
@@ -152,8 +152,8 @@ class Executor:
         self, tip: Header, validators: ValidatorSet, block: Block, prepared: Sequence[Prepared]
     ) -> Executed:
         """Executes a certified block, whose decoded transactions are `prepared`, and checks the
-        result against its header. Their signatures are not verified again, because a quorum has
-        done so."""
+        result against its header. The transactions' signatures are not verified again, because a
+        quorum has done so."""
         self.check_header(tip, validators, block)
         for recovery in self._recoveries:
             if Block(recovery.header, ()) == block:
@@ -182,7 +182,7 @@ class Executor:
         earlier: Mapping[bytes, bytes | None],
     ) -> Executed:
         """Builds the block with which the survivors of a lost quorum continue the chain after
-        `parent`. Raises `InvalidMessage`.
+        `parent`. Raises `InvalidMessage` if the survivors or signers do not qualify.
 
         The block is computed from the statement `recovery`, whose own header supplies only the
         timestamp. `earlier` has the state writes of `parent` if it is not committed yet.
@@ -243,7 +243,8 @@ class Executor:
         prepared: Sequence[Prepared],
         state: DecodedState,
     ) -> Executed:
-        """Executes admissible transactions and assembles a block. Raises `ExecutionFailed`."""
+        """Executes the admissible transactions `prepared` at the height and time in `context`, and
+        assembles a block. Raises `ExecutionFailed` if one of them hits a defect."""
         try:
             execution = execute_admissible(state, context, prepared)
             return self._assemble(tip, validators, context, proposer, prepared, execution)

@@ -1,13 +1,13 @@
 """The mempool: admitted transactions that are waiting for a block.
 
 It is bounded in bytes and count, with a fair share for each member and, within that, for each
-principal. Blocks are filled by repeatedly serving the member with the least weight so far, so a
-heavy sender delays only itself. Within a member, the order is by lane (urgent, normal, bulk), then
-round robin by sender, then by arrival.
+principal. Blocks are filled by repeatedly serving the member whose selected transactions weigh the
+least, so a heavy sender delays only itself. Within a member, the order is by lane (urgent, normal,
+bulk), then round robin by sender, then by arrival.
 
 An entry leaves when it is committed, expires, hits a defect, or is evicted for a higher-priority
 transaction of the same member. An entry whose attachments are not yet replicated is parked outside
-the queue, and is rechecked only when there is news about one of them.
+the queue, and is rechecked only when more nodes have one of them or the validator set changes.
 """
 
 import math
@@ -27,7 +27,7 @@ from node.backend import Busy
 from p2p.gossip import Seen
 
 COMMITTED_ALREADY: Final = "attachment.committed_already"
-"""The error code for naming an attachment that another transaction has committed."""
+"""The error code for referring to an attachment that another transaction has committed."""
 SETTLED_MAX: Final = 16_384
 """How many recently committed attachments are remembered, so that the mempool can reject a
 transaction that reuses one and was validated while the block was being committed."""
@@ -80,8 +80,8 @@ class Entry:
         self.bytes = len(prepared.raw) + (sum(map(len, inline)) if inline else 0)
 
     def with_prepared(self, prepared: Prepared) -> "Entry":
-        """Returns a copy of this mempool entry with a newly decoded transaction. The original is
-        left unchanged, since other threads may be reading it."""
+        """Returns a copy of this mempool entry whose decoded transaction is `prepared`. The
+        original is left unchanged, since other threads may be reading it."""
         if prepared is self.prepared:
             return self
         return Entry(
@@ -207,8 +207,8 @@ class _Selection:
 
 
 class _AttachmentIndex:
-    """Maps attachments to the transactions that name them. There is usually only one, so the first
-    is stored without a list."""
+    """Maps attachments to the transactions that refer to them. There is usually only one, so the
+    first is stored without a list."""
 
     __slots__ = ("_later", "first")
 
@@ -218,7 +218,7 @@ class _AttachmentIndex:
         self._later: dict[bytes, list[bytes]] = {}
 
     def ids(self, attachment: bytes) -> list[bytes]:
-        """Returns the IDs of the transactions that name `attachment`, in arrival order."""
+        """Returns the IDs of the transactions that refer to `attachment`, in arrival order."""
         first = self.first.get(attachment)
         return [] if first is None else [first, *self._later.get(attachment, ())]
 
@@ -245,8 +245,8 @@ class _AttachmentIndex:
 class _Settled:
     """The hashes of recently committed attachments, which no new transaction may refer to.
 
-    The latest `SETTLED_MAX` are always kept. Older ones are evicted a block at a time, which is
-    much cheaper than one by one.
+    A fixed number of the latest hashes are always kept. Older ones are evicted a block at a time,
+    which is much cheaper than one by one.
     """
 
     __slots__ = ("_blocks", "hashes")
@@ -357,7 +357,7 @@ class Mempool:
         return self._attachment_index.first.keys()
 
     def declared_size(self, attachment: bytes) -> int | None:
-        """Returns the size that the first pending transaction to name `attachment` gives for it."""
+        """Returns the size of `attachment` as stated by the first transaction that uses it."""
         entry = self._by_id.get(self._attachment_index.first.get(attachment, b""))
         refs = () if entry is None else entry.prepared.transaction.attachments
         return next((ref.size for ref in refs if ref.hash == attachment), None)
@@ -372,8 +372,8 @@ class Mempool:
     def add(self, entry: Entry) -> None:
         """Adds `entry` unless its ID is already present.
 
-        Raises `Busy` if the mempool is full. Raises `InvalidMessage` if a recent block committed
-        one of its attachments, if it is invalid under new parameters, or if it once hit a defect.
+        Raises `Busy` if the mempool is full. Raises `InvalidMessage` if the transaction reuses a
+        recently committed attachment, is invalid under new parameters, or once hit a defect.
         """
         if entry.id in self._by_id:
             return
@@ -434,7 +434,7 @@ class Mempool:
 
     def revalidate(self, fit: Callable[[Prepared], Prepared]) -> dict[bytes, InvalidMessage | Busy]:
         """Rechecks all transactions with the function `fit` after the consortium's parameters
-        change. Removes those that fail and returns their errors by ID.
+        change. Removes those for which `fit` raises an error, and returns their errors by ID.
 
         Transactions that are added later are also checked with `fit`.
         """
@@ -476,8 +476,8 @@ class Mempool:
         self._unready.clear()
 
     def _examine(self, is_ready: Callable[[Entry], bool]) -> None:
-        """Checks the transactions that wait for replication, and makes eligible for a block those
-        whose attachments enough validators have, according to `is_ready`."""
+        """Makes a transaction that waits for replication eligible for a block if `is_ready` says
+        that enough validators have its attachments."""
         for entry in self._unexamined.values():
             if is_ready(entry):
                 # It only becomes eligible now, so treat it as the latest arrival.
@@ -490,7 +490,8 @@ class Mempool:
 
     def settle(self, attachments: Sequence[bytes]) -> list[Entry]:
         """Removes and returns the transactions that refer to any of `attachments`, which a block
-        has just committed. The block's own transactions must already have been removed."""
+        has just committed and so cannot be reused. The block's own transactions must already have
+        been removed."""
         self._settled.add(attachments)
         named = self._attachment_index.first
         return self.remove(
@@ -503,8 +504,8 @@ class Mempool:
         )
 
     def expire(self, block_time_ms: int, received_s: float = math.inf) -> list[Entry]:
-        """Removes and returns the entries that have expired by `block_time_ms`, except those that
-        arrived after `received_s`."""
+        """Removes and returns the entries that have expired by `block_time_ms`. Entries that
+        arrived after the monotonic time `received_s` are kept, to give them a minimum stay."""
         if self._expires_ms is None or block_time_ms < self._expires_ms:
             return []
         expired = self.remove(
@@ -529,9 +530,9 @@ class Mempool:
     ) -> list[Entry]:
         """Selects the transactions for the next block fairly, and sorts them by lane and arrival.
 
-        If several refer to the same attachment, only the first is selected. The block may exceed
-        `weight_target` only if it has a single transaction. `is_ready` returns whether enough
-        validators have a transaction's attachments.
+        If several refer to the same attachment, only the first is selected. The block never exceeds
+        `weight_max`, and exceeds `weight_target` only if it has a single transaction. `is_ready`
+        returns whether enough validators have a transaction's attachments.
         """
         self._examine(is_ready)
         block = _Selection(bytes_max, weight_max, weight_target, is_ready)

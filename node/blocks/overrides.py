@@ -59,7 +59,7 @@ def accept_loss(votes: VoteStore, override: VoteOverride) -> None:
 
 def latest(notes: Sequence[bytes]) -> VoteOverride | None:
     """Decodes the last of `notes`, each an operator's decision to vote despite a lost vote record.
-    Returns None if there are none, and a placeholder if the last one is damaged."""
+    Returns None if there are none, or an override by "unknown" if the last one is damaged."""
     if not notes:
         return None
     try:

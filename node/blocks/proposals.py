@@ -39,8 +39,8 @@ DECAY: Final = 0.7
 """The factor by which each new block reduces the influence of older blocks on the estimated time to
 decide a block."""
 VARIANCE_MIN: Final = 0.01
-"""The smallest variance of recent blocks' weights, relative to their squared mean, at which the
-time to decide a block can be split into a fixed part and a part per unit of weight."""
+"""How much recent blocks must differ in weight (variance divided by squared mean) before the fixed
+and the per-weight cost of deciding a block can be estimated separately."""
 
 
 class Pace:
@@ -126,7 +126,7 @@ class Proposals:
     async def build(
         self, tip: Tip, parameters: Parameters, *, empty_allowed: bool
     ) -> Executed | None:
-        """Builds a block on `tip`. Returns None if there is nothing to propose."""
+        """Builds a block on `tip`. Returns None for an empty block unless `empty_allowed`."""
         entries = self._proposable(parameters, count_max=parameters.block_transactions_max)
         self._started = (tip.header.height + 1, self._clock.monotonic_s())
         timestamp_ms = next_block_ms(self._clock.wall_ms(), tip.header)
@@ -184,7 +184,7 @@ class Proposals:
 
     def decided(self, executed: Executed, parameters: Parameters) -> float:
         """Returns the seconds that this node spent on the block just decided, and records them for
-        sizing later blocks. Returns 0 if it never worked on a proposal for this height."""
+        sizing later blocks. Returns 0 if the node built or validated no block at this height."""
         height = executed.block.header.height
         if self._started is None or self._started[0] != height:
             return 0.0
@@ -207,8 +207,8 @@ class Proposals:
     async def validate(
         self, tip: Tip, block: Block, parameters: Parameters, *, fresh: bool
     ) -> Executed:
-        """Fully validates a proposal, waiting for any attachments that this node lacks. A `fresh`
-        (newly proposed) block must also have a current timestamp."""
+        """Validates and executes a proposal, waiting for any attachments that this node lacks. A
+        `fresh` (newly proposed) block must also have a current timestamp."""
         self._started = (block.header.height, self._clock.monotonic_s())
         if fresh:
             self._check_time(tip.header, block.header, parameters)
@@ -221,7 +221,8 @@ class Proposals:
         return await self._run(entries, lambda: self._execute(tip, block, entries))
 
     async def _run(self, entries: Sequence[Entry], work: Callable[[], T]) -> T:
-        """Builds or validates a block of `entries`, in a thread unless that takes little time."""
+        """Calls `work`, which builds or validates a block of `entries`, in a thread unless the
+        block is small."""
         is_small = is_light([each.prepared for each in entries])
         # Storing a missing attachment again can cause a sync.
         is_small = is_small and not self._attachments.lacking(_named_by(entries))
@@ -234,7 +235,7 @@ class Proposals:
             return self._executor.validate(tip.header, tip.validators, block, entries)
 
     async def replay(self, tip: Tip, block: Block, parameters: Parameters) -> Executed:
-        """Executes a certified block without verifying its transactions' signatures again."""
+        """Returns the result of executing a certified block, without rechecking signatures."""
 
         def work() -> Executed:
             prepared: list[Prepared] = []

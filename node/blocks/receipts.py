@@ -26,7 +26,7 @@ class _Proven:
 
 
 class ReceiptWriter:
-    """Builds receipts. It runs in worker threads, one call at a time."""
+    """Builds receipts. Call it from worker threads, but never from two at once."""
 
     def __init__(self, store: Store) -> None:
         self._store = store

@@ -1,8 +1,8 @@
 """Keeps the attachment store in step with the chain.
 
 The attachment store records the last block that it has processed, which may be behind or ahead of
-the tip. Up to that block, each attachment is stored, awaited or to be fetched on demand, and each
-one with a tombstone is marked as erased. Readers therefore never have to look for a tombstone.
+the tip. Every attachment committed up to that block is stored, awaited, set to be fetched on demand
+or, if it has a tombstone, marked as erased. Readers therefore never have to look for a tombstone.
 """
 
 import logging
@@ -77,10 +77,10 @@ def follow_block(
     skipped: Skipped | None = None,
 ) -> tuple[list[bytes], list[bytes]]:
     """Marks the attachments of a durable block as committed, and drops those that only rejected
-    transactions use. Returns the block's attachments, and those that must still be fetched.
+    transactions use. Returns the hashes of (all committed, still to be fetched) attachments.
 
-    `skipped` returns those of a transaction's attachments that are fetched only on demand. Raises
-    `OperatorError` (E072) if the attachment store has processed another block at this height.
+    Given a transaction, `skipped` returns the attachments that are fetched only on demand. Raises
+    `OperatorError` if the attachment store has processed another block at this height.
     """
     kept: list[AttachmentRef] = []
     rejected: list[AttachmentRef] = []
@@ -101,8 +101,9 @@ def catch_up_attachments(
     store: Store, attachments: AttachmentStore, tip: Header, skipped: Skipped | None
 ) -> None:
     """Updates the attachment store with the blocks up to `tip` that it has not processed yet, and
-    with all erasures. `skipped` selects the attachments that are fetched only on demand. Call this
-    before the node serves anything. Raises `OperatorError`."""
+    with all erasures. Given a transaction, `skipped` returns the attachments that are fetched only
+    on demand. Call this before the node serves anything. Raises `OperatorError` if the attachment
+    store has processed a block that contradicts the chain."""
     position = attachments.position
     if (reached := store.header(position.height)) is not None:
         _check_history(position, reached)
@@ -130,5 +131,5 @@ def catch_up_attachments(
 def _check_history(position: Position, header: Header) -> None:
     if position.contradicts(header):
         raise AttachmentsOfOtherHistory(
-            f"attachments/ and data/ belong to different versions of block {header.height}"
+            f"attachments/ and data/ come from chains that differ at block {header.height}"
         )

@@ -81,7 +81,7 @@ class Stall:
     statements: tuple[Statement, ...]
 
     def document(self, now: float) -> dict[str, Any]:
-        """Returns the explanation as JSON for the API. Each `height` is a node's latest block."""
+        """Returns the body of `GET /v1/consensus`, where `height` always means a node's tip."""
         explanation = self.explanation
         return {
             "stalled": self.stalled,
@@ -110,8 +110,8 @@ class Stall:
 def explain_stall(
     explanation: Explanation, peers: Sequence[PeerView], now: float, override: VoteOverride | None
 ) -> Stall:
-    """Explains why the next block is not committed yet, from the replica's state, the peer
-    connections and any operator override of a lost vote record."""
+    """Explains why the next block is not committed yet, from the replica's own `explanation`, the
+    peer connections and any operator override of a lost vote record."""
     links = {peer.member: peer for peer in peers}
     found = [_statement(explanation.waiting_for)]
     decide = {"quorum": explanation.quorum, "validators": len(explanation.voters)}
@@ -145,7 +145,7 @@ def _statement(code: str, **values: object) -> Statement:
 
 
 def _is_out_of_reach(link: PeerView | None) -> bool:
-    """Returns whether a peer has no consensus connection. None stands for this node itself."""
+    """Returns whether the peer `link` has no consensus connection. False for None (this node)."""
     return link is not None and (link.cut or Channel.CONSENSUS not in link.channels)
 
 

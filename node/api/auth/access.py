@@ -26,7 +26,8 @@ class Scope(Enum):
     """The token scope for reading data that concerns no patient: goods, proposals and node
     status."""
     LEDGER_SUBMIT = "ledger.submit"
-    """The token scope for submitting transactions and attachments, and checking one's own."""
+    """The token scope for submitting transactions and attachments, and checking the status of one's
+    own transactions."""
     LEDGER_AUDIT = "ledger.audit"
     """The token scope for reading an organization's emergencies, disputes and staff accesses."""
     RECORDS_READ = "records.read"
@@ -79,7 +80,7 @@ def scoped(*scopes: Scope) -> Access:
 def fhir(permissions: str, resource_type: str | None = None, *, apps: bool = False) -> Access:
     """Returns an access rule that requires FHIR `permissions`, such as `rs` for read and search,
     for the resource type in the URL or else `resource_type`. If `permissions` is empty, any FHIR
-    scope is sufficient."""
+    scope is sufficient. With `apps`, the rule also admits patients' apps."""
     return Access(fhir=FhirNeed(permissions, resource_type), apps=apps)
 
 
@@ -87,7 +88,7 @@ ANY_TOKEN: Final = scoped(*Scope)
 COMMON_DATA: Final = scoped(Scope.LEDGER_COMMON)
 SUBMITTERS: Final = scoped(Scope.LEDGER_SUBMIT)
 PATIENT_DATA: Final = scoped(Scope.LEDGER_READ, Scope.RECORDS_READ)
-"""The access rule for routes about patients. Handlers must still check who the patient is."""
+"""The access rule for routes about patients. Handlers must check that the caller may see them."""
 
 _SOFTWARE: Final = frozenset({Scope.LEDGER_READ, Scope.LEDGER_COMMON, Scope.LEDGER_SUBMIT})
 _STAFF: Final = frozenset({Scope.LEDGER_COMMON, Scope.RECORDS_READ, Scope.LEDGER_SUBMIT})
@@ -154,8 +155,8 @@ class KnownPrincipal:
     registered: tuple[RegisteredKey, ...] = ()
 
     def accepts(self, credential: bytes) -> bool:
-        """Returns whether `credential` identifies one of this principal's valid or registered
-        keys."""
+        """Returns whether `credential` is one of this principal's valid ledger keys, or the
+        fingerprint of one of its registered keys."""
         return credential in self.keys or any(
             key.fingerprint == credential for key in self.registered
         )

@@ -36,8 +36,8 @@ class Approval(msgspec.Struct, frozen=True):
 
 
 class AppConnections(Protocol):
-    """The connections that patients have approved between their apps and their records, as the
-    token endpoint needs them. `gateway.apps.connections.Connections` implements and documents the
+    """The token endpoint's interface to the connections that patients have approved between their
+    apps and their records. `gateway.apps.connections.Connections` implements and documents the
     methods."""
 
     def redeem(self, form: Mapping[str, str]) -> tuple[bytes, Approval, str | None] | None: ...

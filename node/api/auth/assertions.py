@@ -70,8 +70,8 @@ def oauth_error(code: str, detail: str, fix: str, error: str = "invalid_client")
 def read(assertion: str, audiences: Collection[str], now_s: float, started_s: float) -> Claims:
     """Parses a JWT and validates its claims, but not its signature. Raises `Problem` if invalid.
 
-    The node forgets used assertions when it restarts, so it denies all that were issued before its
-    start time, `started_s`.
+    Its audience must be one of `audiences`. The node forgets used assertions when it restarts, so
+    it denies any assertion issued before its start time, `started_s` (Unix time).
     """
     if len(assertion) > ASSERTION_TEXT_MAX:
         raise oauth_error("assertion_too_large", "the assertion is too large", "send fewer claims")
@@ -101,7 +101,7 @@ def signer(assertion: str, keys: Sequence[bytes]) -> bytes | None:
 def registered_signer(
     assertion: str, kid: str, keys: Sequence[RegisteredKey]
 ) -> RegisteredKey | None:
-    """Returns the key named `kid` if it signed `assertion` with its own algorithm, or None."""
+    """Returns the key named `kid` if `assertion` verifies with it and its algorithm, else None."""
     for key in keys:
         if key.kid != kid:
             continue
@@ -114,10 +114,10 @@ def registered_signer(
 
 
 class ReplayGuard:
-    """A record of used JWT assertions, kept until they expire to prevent replay.
+    """A cache of used JWT assertions, kept until they expire to prevent replay.
 
     Only verified assertions are stored, and no principal or member can fill more than a fair share
-    of the record.
+    of the cache.
     """
 
     def __init__(self) -> None:
@@ -126,7 +126,7 @@ class ReplayGuard:
 
     def use(self, claims: Claims, party: Party, now_s: float) -> None:
         """Marks the assertion as used. Raises `Problem` if it already was, or `Busy` if too many
-        recent assertions are stored for `party`."""
+        recent assertions are stored for `party`, the principal or member that is signing in."""
         self._forget_expired(now_s)
         digest = sha256(claims.principal + claims.jti.encode("utf-8", "surrogatepass")).digest()
         if digest in self._expires_s:
@@ -156,8 +156,9 @@ class LatestExpiry:
     (`iat`).
 
     A restarted node has forgotten which assertions were used. It therefore keeps the latest expiry
-    time of such assertions in the file `path`, and after a restart denies any that expire by then.
-    Without a path, it assumes the latest expiry that was possible at its start time, `started_s`.
+    time of such assertions in the file `path`, and after a restart denies those that expire no
+    later than that time. Without a path, it assumes the latest expiry that was possible at its
+    start time, `started_s`.
     """
 
     def __init__(self, path: Path | None, started_s: float) -> None:

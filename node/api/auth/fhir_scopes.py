@@ -39,7 +39,7 @@ def parse(text: str) -> FhirScope | None:
 
 
 def patient_scopes(texts: Iterable[str]) -> Iterator[FhirScope]:
-    """Yields the scopes such as `patient/*.rs` that only read or search, and drops all others."""
+    """Parses scope strings, and yields only the read and search scopes such as `patient/*.rs`."""
     for text in texts:
         context, _, rest = text.partition("/")
         scope = parse(f"system/{rest}")

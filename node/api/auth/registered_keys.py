@@ -54,7 +54,7 @@ _LOG: Final = logging.getLogger("medlock.api")
 @dataclass(frozen=True, slots=True)
 class RegisteredKey:
     """A registered public key. Assertions name it by `kid`, and its type fixes its `algorithm`.
-    `fingerprint` has 48 bytes, so it can never equal an Ed25519 key."""
+    `fingerprint` is a 48-byte hash, so it cannot be mistaken for a 32-byte ledger key."""
 
     kid: str
     algorithm: str
@@ -125,7 +125,7 @@ class RegisteredKeys:
                 self._last.popitem(last=False)
 
     def _files(self) -> list[Path]:
-        """Lists the directory, skipping hidden files such as editors' temporary copies."""
+        """Lists the key files, skipping hidden files such as editors' temporary copies."""
         try:
             if not self._folder.exists():
                 return []
@@ -150,8 +150,8 @@ class RegisteredKeys:
 
 @dataclass(frozen=True, slots=True)
 class _KeyFile:
-    """The keys read from one principal's key file. `problem` says why the file is invalid, or is
-    empty. `digest` is a hash of the file, used to detect changes."""
+    """The keys read from one principal's key file. `problem` is empty if the file is valid, and
+    otherwise says what is wrong. `digest` is a hash of the file, used to detect changes."""
 
     digest: bytes
     keys: tuple[RegisteredKey, ...] = ()
@@ -242,7 +242,8 @@ def _key(value: Any, field: str) -> RegisteredKey:
 
 
 def _check_member(jwk: dict[str, Any], name: str, value: object, field: str) -> None:
-    """Raises `InvalidMessage` if the JWK's field `name` is present and differs from `value`."""
+    """Raises `InvalidMessage` if the JWK's field `name` is present and differs from `value`.
+    `field` is the JWK's position in the file, for the error message."""
     if jwk.get(name, value) != value:
         raise InvalidMessage(f"jwks.{name}", f"{field}.{name}", f"expected {value}, or no value")
 
@@ -278,7 +279,9 @@ def _rsa(jwk: dict[str, Any], field: str) -> RSAPublicKey:
         )
     if not RSA_EXPONENT_MIN <= e <= RSA_EXPONENT_MAX:
         raise InvalidMessage(
-            "jwks.e", f"{field}.e", f"expected {RSA_EXPONENT_MIN} to {RSA_EXPONENT_MAX}"
+            "jwks.e",
+            f"{field}.e",
+            f"expected an exponent of {RSA_EXPONENT_MIN} to {RSA_EXPONENT_MAX}",
         )
     try:
         return RSAPublicNumbers(e, n).public_key()

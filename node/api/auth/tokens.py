@@ -49,8 +49,8 @@ class Tokens:
         scopes: frozenset[AnyScope],
         now_s: float,
     ) -> str:
-        """Issues an access token that is valid for `TOKEN_LIFE_S` seconds. It counts toward the
-        token limit of `party`, a principal or member."""
+        """Issues a five-minute access token to `principal`, who signed in with the key or app
+        connection `credential`. It counts toward the limit of `party`, a principal or member."""
         self._drop_expired(now_s)
         token = secrets.token_urlsafe(_TOKEN_BYTES)
         digest = _digest(token)

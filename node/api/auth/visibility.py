@@ -1,10 +1,10 @@
 """Decides which patients' ledger entries a caller may see.
 
-Patients see their own, proxies those of the patients who appointed them, staff those of patients
-with whom they have a care relationship (`ledger.access.care_relationships`), and services and
-administrators all. Other staff see only the records, categories and care plans that their own
-organization wrote. An appointment limited to categories covers only entries in those categories,
-not unfiltered lists. Denied requests get the same response as entries that do not exist.
+Patients see their own entries, and proxies those of the patients who appointed them. Services and
+administrators see all entries. Other staff see those of patients with whom they have a care
+relationship (`ledger.access.care_relationships`), and otherwise only the records, categories and
+care plans that their own organization wrote. A proxy who is limited to some categories must filter
+lists by one of them. Denied requests get the same response as entries that do not exist.
 """
 
 from typing import Final
@@ -34,7 +34,7 @@ _COMMON: Final = (
     PRINCIPAL.prefix,
     REKEYINGS.key(),
 )
-"""The state keys that all staff may read directly, because the command line needs them."""
+"""The prefixes of the raw state keys that all staff may read, as the command line needs them."""
 _BY_PATIENT: Final = (EPOCH.prefix, SCOPE.prefix)
 """The prefixes of state keys that contain a patient's ID. A caller who may see that patient's
 entries may read these keys directly."""
@@ -107,7 +107,7 @@ async def is_or_acts_for(call: Call, patient: bytes) -> bool:
 
 async def confirm_appointment(call: Call, patient: bytes) -> None:
     """Raises `Busy` if the caller acts as a proxy for `patient` and no quorum confirms that this
-    node is up to date, because the patient may have removed the proxy in a block that it lacks.
+    node is up to date, because a block that the node lacks may have removed the proxy.
 
     Patients need no quorum to see their own records, including those under merged pseudonyms.
     """
@@ -122,7 +122,7 @@ async def check_owner(
     call: Call, owner: bytes, power: Permission = "read", category: bytes | None = None
 ) -> None:
     """Raises a 404 `Problem` if the caller may not see the ledger entries of `owner` in `category`.
-    A proxy needs the permission `power` or permission to read."""
+    A caller who is the owner's proxy must have been given `power` or permission to read."""
     if not await may_see(call, owner, power, category):
         raise not_found("owner", "path.owner")
 
@@ -130,9 +130,9 @@ async def check_owner(
 async def only_author(
     call: Call, owner: bytes, power: Permission = "read", category: bytes | None = None
 ) -> bytes | None:
-    """Returns None if the caller may list all ledger entries about `owner`, or the owner ID of the
-    caller's organization if they may list only those that it wrote. Raises a 404 `Problem` if they
-    may list none. A proxy needs the permission `power` or permission to read."""
+    """Returns the author to which the caller's lists of `owner`'s ledger entries in `category` are
+    limited: the owner ID of the caller's organization, or None for no limit. Raises a 404 `Problem`
+    if the caller may see no entries. A proxy must have been given `power` or permission to read."""
     if await may_see(call, owner, power, category):
         return None
     own = organization_owner(call.authenticated.member)
@@ -153,5 +153,5 @@ async def check_key(call: Call, key: bytes) -> None:
             "auth.state_key",
             "only services and administrators may read this part of the state",
             field="path.key",
-            fix="request the patient's lists instead of the raw state",
+            fix="use a route that lists the patient's records or consents instead",
         )

@@ -100,8 +100,8 @@ _Subject: TypeAlias = tuple[bytes | None, tuple[str, ...]]
 class PatientAlert:
     """An alert that tells a patient about an action on their data.
 
-    `kind` is the action's kind, or `SURGE` for a break-glass access by an organization that has
-    made unusually many. `subject` is the ID of the affected ledger entry, such as a consent.
+    `kind` is the action's kind, or `emergency.surge` if an organization has made unusually many
+    break-glass accesses. `subject` is the ID of the affected ledger entry, such as a consent.
     """
 
     kind: str
@@ -113,9 +113,9 @@ class PatientAlert:
 class GoodsAlert:
     """An alert about goods, caused by a transaction that `sender` signed for `organization`.
 
-    `kind` is the action's kind, `excursion`, or `rejected.` plus the kind of an action rejected
-    with `code`. `subject` is the ID of any recall, suspect report or verification. `things` are the
-    affected items, lots or products.
+    `kind` is the kind of the action that caused the alert, or `excursion`. If the action was
+    rejected, `kind` has the prefix `rejected.` and `code` is the error code. `subject` is the ID of
+    any recall, suspect report or verification. `things` are the affected items, lots or products.
     """
 
     kind: str
@@ -199,9 +199,9 @@ def _attempted(actions: Mapping[int, Action], result: Result) -> Iterator[_Detai
 
 
 def subjects_of(action: Action, timestamp_ms: int, state: StateReader) -> tuple[bytes, ...]:
-    """Returns an ID for each alert that patients get about `action`. It identifies the affected
-    ledger entry, such as a consent or an access. For an identity change, it identifies a patient.
-    Each ID begins with the pseudonym of the patient to alert."""
+    """Returns one ID for each patient alert about `action`. The ID is that of the affected ledger
+    entry, such as a consent or an access, or of the patient in an identity change. It always begins
+    with the pseudonym of the patient to alert."""
     if isinstance(action, AccessLog) and action.deferred and action.deferred.repeats:
         return ()  # The patient was told about the first access.
     if not isinstance(action, ChangeStep | RecordMove):
@@ -242,7 +242,7 @@ def _subject_of(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - 
 def _effects_of(
     actions: Mapping[int, Action], organization: str, state: StateReader
 ) -> Iterator[_Details]:
-    """Yields the alerts caused by the successful actions of `organization`."""
+    """Yields the details of each alert about goods that `organization`'s `actions` have caused."""
     for action in actions.values():
         details = _subject_and_goods(action, state)
         if details is not None:

@@ -1,9 +1,9 @@
 """The route that accepts many submissions in one streamed request, with one response line each.
 
-The body is a sequence of frames, each a length (4 bytes, big-endian) and a canonical `Submission`.
-The frames received so far are submitted as a group, so that signatures are verified together and
-only one group is in memory. Reading pauses while the node works, so TCP flow control slows down the
-sender.
+The body is a sequence of frames, each a length (4 bytes, big-endian) and a canonically encoded
+transaction with its attachments. The frames received so far are submitted as a group, so that
+signatures are verified together and only one group is in memory. Reading pauses while the node
+works, so TCP flow control slows down the sender.
 """
 
 import asyncio
@@ -40,8 +40,8 @@ _ACCEPTED: Final = b'{"id":"%s","status":"accepted"}\n'
 
 
 class Frames:
-    """Splits a request body into length-prefixed frames, buffering at most one frame and one
-    chunk."""
+    """Splits a request body into frames, each a length followed by one submitted transaction.
+    Buffers at most one frame and one chunk of the body."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
@@ -53,7 +53,7 @@ class Frames:
         self._buffer += chunk
 
     def __iter__(self) -> Iterator[bytes]:
-        """Yields the complete frames. Raises `InvalidMessage` if a frame's length is too large."""
+        """Yields each fully received submission. Raises `InvalidMessage` if one is too long."""
         while (frame := self._next()) is not None:
             yield frame
 

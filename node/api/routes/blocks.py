@@ -114,7 +114,7 @@ async def get_chain(call: Call) -> web.StreamResponse:
 
 @ROUTES.get(endpoints.GENESIS, COMMON_DATA)
 async def get_genesis(call: Call) -> Genesis:
-    """Returns the genesis file, against which receipts and exports are verified."""
+    """Returns the genesis file, against which receipts and chain exports are verified."""
     return call.backend.genesis
 
 
@@ -127,7 +127,8 @@ async def get_genesis(call: Call) -> Genesis:
 async def get_state_entry(call: Call) -> StateEntry:
     """Returns the current value of a state key, optionally with a proof.
 
-    Keys about a patient whom the caller may not see are denied whether or not they exist.
+    A request for a key about a patient whom the caller may not see is denied, whether or not the
+    key exists.
     """
     key, store = call.arguments["key"], call.backend.store
     await check_key(call, key)

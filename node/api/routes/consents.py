@@ -41,7 +41,7 @@ _READER: Final = (
 
 @ROUTES.get(endpoints.CONSENTS, PATIENT_DATA, PATIENT, *paginated(48))
 async def list_consents(call: Call) -> Page[ListedConsent]:
-    """Lists a patient's consents by grantee, including those that have ended."""
+    """Lists a patient's consents, sorted by grantee, including those that have ended."""
     owner = call.arguments["owner"]
     await check_owner(call, owner, "consent")
 
@@ -79,7 +79,7 @@ async def get_consent(call: Call) -> ListedConsent:
     *paginated(40),
 )
 async def list_accesses(call: Call) -> Page[ListedAccess]:
-    """Lists the logged accesses to a patient's records, by time."""
+    """Lists the logged accesses to a patient's records, oldest or newest first."""
     owner = call.arguments["owner"]
     await check_owner(call, owner, "consent")
     newest = call.arguments["order"] == "newest"
@@ -105,7 +105,7 @@ async def explain_record_decision(call: Call) -> ExplainedDecision:
 
 @ROUTES.get(endpoints.CATEGORY_DECISION, PATIENT_DATA, *CATEGORY_KEY, *_READER)
 async def explain_category_decision(call: Call) -> ExplainedDecision:
-    """Explains whether someone may read all of an author's records in a category now."""
+    """Explains whether someone may currently read all of an author's records in a category."""
     owner, category, author = (call.arguments[each.name] for each in CATEGORY_KEY)
     target = Target(owner, category, author, None, None)
     if not await _may_ask(call, target):
@@ -116,7 +116,8 @@ async def explain_category_decision(call: Call) -> ExplainedDecision:
 def exemptions_of(
     state: StateSnapshot, consent: bytes, entry: ConsentEntry
 ) -> tuple[ExplainedExemption, ...]:
-    """Returns the kinds of access that remain possible despite a consent that denies access."""
+    """Returns the kinds of access that remain possible although the consent `entry`, whose ID is
+    `consent`, denies access."""
     view = decoded(state)
     winning = overriding(view, consent, entry, state.header.timestamp_ms)
     return (
@@ -126,7 +127,7 @@ def exemptions_of(
 
 
 def listed_access(state: StateReader, access: bytes, entry: AccessEntry) -> ListedAccess:
-    """Adds the reader's identity and any dispute to a logged access."""
+    """Returns the access log `entry`, whose ID is `access`, with its reader and any dispute."""
     reader = describe_principal(state, owner_of(access), entry.actor, entry.organization)
     dispute = patient_queries.dispute(state, access)
     return ListedAccess(access, logged_ms(access), reader, entry, dispute)
@@ -148,7 +149,7 @@ def _consent(state: StateSnapshot, consent: bytes, entry: ConsentEntry) -> Liste
 
 
 async def _may_ask(call: Call, target: Target) -> bool:
-    """Returns whether the caller may ask about a reader's access to the records in `target`.
+    """Returns whether the caller may ask if a given reader can read the `target` records.
 
     Staff whose only tie to the patient is that their organization wrote the records may ask only
     about their own access, because the response lists the patient's consents for the reader.

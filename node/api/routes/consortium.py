@@ -82,9 +82,9 @@ async def list_staff(call: Call) -> Page[StaffMember]:
 async def get_principal(call: Call) -> PrincipalDetails:
     """Returns a principal with its public keys.
 
-    Any caller may look up staff, because patients find them in their access log. Staff may look up
-    any patient whose pseudonym they know, because they must seal an access request or the reason
-    for a break-glass access before they have any permission.
+    Any caller may look up staff, because staff appear in patients' access logs. Staff may look up
+    any patient by pseudonym, because an access request or the reason for a break-glass access must
+    be sealed to the patient's key before any permission exists.
     """
     principal = call.arguments["id"]
     found = await read_state(call, lambda state: queries.principal(state, principal))

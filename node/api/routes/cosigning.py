@@ -110,8 +110,9 @@ async def open_cosigning(call: Call) -> web.Response:
 async def get_cosigning(call: Call) -> web.Response:
     """Returns the state of a co-signing session.
 
-    Each device polls this route while it waits for the other. `effective_ms` is when the new keys
-    or the proxy appointment take effect. It comes from the ledger, so the sender cannot fake it.
+    Each device polls this route while it waits for the other. `effective_ms` is when the co-signed
+    patient keys or proxy appointment take effect. It comes from the ledger, so the transaction's
+    sender cannot fake it.
     """
     found = _found(call)
     if found.signature is not None:
@@ -124,8 +125,8 @@ async def get_cosigning(call: Call) -> web.Response:
 async def post_cosigning_card(call: Call) -> web.Response:
     """Sends the co-signer's card, which has their public keys (step 1 of co-signing).
 
-    Only the first card counts, so a bystander who scanned the session's code cannot replace it
-    unnoticed.
+    Only the first card counts, so a bystander who scanned the code for joining the session cannot
+    replace it unnoticed.
     """
     _found(call)
     card = from_document(GenesisPrincipal, await read_document(call.request))
@@ -154,7 +155,7 @@ async def post_cosigning_draft(call: Call) -> web.Response:
             "cosigning.other_action",
             "the action does not match this session's purpose, patient and card",
             field="body.action",
-            fix="wait for the card, and use its keys in the action",
+            fix="wait for the co-signer's card, and use its keys in the action",
         )
     return _take(call, "draft", draft)
 

@@ -44,7 +44,7 @@ _TRANSACTIONS_PER_WRITE: Final = 256
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """The last event that a client has received: a block, or a transaction within a block."""
+    """The last server-sent event that a client has received: a block or a transaction in one."""
 
     height: int
     index: int | None
@@ -66,7 +66,7 @@ def position_of(event_id: str) -> Position:
         raise _invalid_event_id("the event ID is malformed")
     height, index = match.groups()
     if index is not None and height == "0":
-        raise _invalid_event_id("the genesis block has no transactions")
+        raise _invalid_event_id("the event ID names a transaction in block 0, which has none")
     return Position(int(height), None if index is None else int(index))
 
 
@@ -139,7 +139,7 @@ class _Subscription:
 
 
 class _Stream:
-    """An open event stream with one writer at a time. A client that stops reading is dropped."""
+    """An open stream of server-sent events. Drops a client that stops reading."""
 
     def __init__(self, call: Call) -> None:
         self._request = call.request
@@ -171,7 +171,7 @@ async def _start(call: Call) -> Position:
         raise Problem(
             409,
             "events.ahead",
-            "this node has not reached that height",
+            "this node has not reached the block in Last-Event-ID",
             field="header.last-event-id",
             fix="retry when the node has caught up, or use another node",
         )

@@ -97,11 +97,11 @@ async def get_consensus(call: Call) -> web.Response:
     """Returns the consensus state, including which votes are missing and why.
 
     `height` is the latest block and `next_height` the one being decided. Each of the `validators`
-    has its latest `height` and its last `vote`. `hears` lists the validators to which it reports a
-    direct connection, and is null while it is unreachable. `prepared_view` is the highest view in
-    which it is known to have prepared the next block. `explanation` has sentences in English, and
-    `statements` has each one's `code` and `values` for translation. `reasons` lists why this node
-    is not ready.
+    has its latest `height` and its last `vote`. A validator's `hears` lists the validators to which
+    it reports a direct connection, and is null while it is unreachable. Its `prepared_view` is the
+    highest view in which it is known to have prepared the next block. `explanation` has sentences
+    in English, and `statements` has each one's `code` and `values` for translation. `reasons` lists
+    why this node is not ready.
     """
     return call.reply(call.backend.consensus())
 
@@ -209,7 +209,7 @@ async def get_smart_configuration(call: Call) -> web.Response:
     f"POST {TOKEN_PATH}", PUBLIC, _TOKEN, body=(Media(FORM, _TOKEN_FORM),), problems=(401, 503)
 )
 async def get_token(call: Call) -> web.Response:
-    """Exchanges a signed JWT, or an app's code or refresh token, for an access token."""
+    """Exchanges a JWT, or an app's authorization code or refresh token, for an access token."""
     return await sign_in(call)
 
 
@@ -225,8 +225,8 @@ async def get_token(call: Call) -> web.Response:
 async def get_token_of_member(call: Call) -> web.Response:
     """Issues an access token, at a path that identifies the network and this node's member.
 
-    A node without a public URL advertises this path, so that an assertion meant for it cannot be
-    replayed at another node with the same local address.
+    A node without a public URL advertises this path, so that an assertion meant for that node
+    cannot be replayed at another node with the same local address.
     """
     return await sign_in(call)
 

@@ -172,7 +172,8 @@ async def list_identity_changes(call: Call) -> Page[ListedChange]:
     """Lists the first keys, key recoveries, merges and separations of a patient, oldest first.
 
     The caller must be allowed to see the patient's consents, or be a proxy appointed as guardian.
-    If a change has an objection, privacy officers of organizations that treat patients qualify too.
+    If someone has objected to a change, the privacy officers of any organization that treats
+    patients may also see the list.
     """
     owner = call.arguments["owner"]
     if not await _may_see_changes(call, owner):

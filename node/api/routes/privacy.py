@@ -27,7 +27,8 @@ COUNTED_MAX: Final = 5_000
 """The most logged accesses that are counted for one page of access statistics."""
 _AUDIT: Final = scoped(Scope.LEDGER_AUDIT)
 _DATA_CONTROLLER: Final = scoped(Scope.LEDGER_AUDIT, Scope.LEDGER_READ)
-"""The access rule for erasure and legal hold lists: privacy officers, administrators, services."""
+"""The access rule for listing erasures and legal holds, which admits privacy officers,
+administrators and services."""
 _TIME_MAX: Final = 2**53 - 1
 PERIOD: Final = (
     number("from", 0, _TIME_MAX, "the start time, inclusive (UTC milliseconds)", 0),
@@ -85,8 +86,8 @@ async def count_staff_accesses(call: Call) -> AccessCountPage:
 
 @ROUTES.get(endpoints.CASES, _AUDIT, MEMBER, *PERIOD, *paginated(CURSOR_BYTES))
 async def list_cases(call: Call) -> Page[Case]:
-    """Lists the break-glass accesses, disputes and erasures of an organization's staff and patients
-    that began in a period, with their current status."""
+    """Lists the break-glass accesses, disputes and erasures that began in a given period and
+    involve an organization's staff or patients, with their current status."""
     rows = partial(cases_of, from_ms=call.arguments["from"], until_ms=call.arguments["until"])
     return await _task_page(call, rows, lambda case: case)
 
@@ -116,7 +117,7 @@ async def list_active_holds(call: Call) -> Page[Any]:
 
 
 def access_page(state: StateReader, member: str, filters: Mapping[str, Any]) -> Page[ListedAccess]:
-    """Returns a page of the logged accesses by `member`'s staff, given the request's `filters`."""
+    """Returns a page of the logged accesses by `member`'s staff that match the query `filters`."""
     view = decoded(state)
     found, following = _staff_accesses(view, member, filters["limit"], filters)
     return Page(tuple(listed_access(view, *each) for each in found.accesses), following)

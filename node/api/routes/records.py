@@ -123,7 +123,7 @@ async def list_categories(call: Call) -> Page[ListedCategory]:
     number("epoch", 0, 2**32 - 1, "the epoch; defaults to the current one"),
 )
 async def get_category(call: Call) -> ListedCategory:
-    """Returns one epoch of a category key."""
+    """Returns the ledger entry for one epoch of a category key, by default the current epoch."""
     owner, category, author = (call.arguments[each.name] for each in CATEGORY_KEY)
     epoch: int | None = call.arguments["epoch"]
 
@@ -155,7 +155,8 @@ async def list_key_grants(call: Call) -> Page[KeyGrant]:
 def describe_principal(
     state: StateReader, patient: bytes, principal: bytes, organization: str | None
 ) -> Reader:
-    """Describes someone who read or wrote one of the patient's records for `organization`."""
+    """Returns the kind of a `principal` who read or wrote a patient's record, the note with their
+    name, and the name of the `organization` for which they acted."""
     entry = queries.principal(state, principal)
     assert entry is not None, "the actor of a read or write is unknown"
     member = None if organization is None else queries.organization(state, organization)
@@ -198,8 +199,9 @@ async def _with_content(call: Call, page: Page[RecordPreview]) -> Page[RecordPre
 def _sealed_content(
     store: AttachmentStore, digest: bytes, content: str
 ) -> tuple[bytes | None, bytes | None]:
-    """Returns (None, whole ciphertext) for a small record if `content` is "inline", and otherwise
-    (start of the ciphertext, None). Returns (None, None) if this node has no copy."""
+    """Returns (header, ciphertext) for the attachment with the hash `digest`. Only the ciphertext
+    is set if `content` is "inline" and the attachment is small, and otherwise only the header, its
+    first bytes. Both are None if this node has no copy."""
     try:
         size = store.size(digest)
         if content == "inline" and size <= INLINE_BYTES_MAX:

@@ -28,7 +28,8 @@ ROUTES: Final = Router()
     number("expiring", 0, 36_500, "list only the lots that expire within this many days"),
 )
 async def list_stock(call: Call) -> StockList:
-    """Lists an organization's stock by product and by group, the fewest days of supply first."""
+    """Lists an organization's stock by product and by group of interchangeable products, the fewest
+    days of supply first."""
     member, days = await requested_organization(call), call.arguments["expiring"]
 
     def read(state: StateSnapshot) -> StockList:
@@ -72,7 +73,7 @@ async def get_group_stock(call: Call) -> GroupStock:
     endpoints.NOTICES, COMMON_DATA, named("after", matching("([0-9a-f]{2}){1,192}"), NEXT), LIMIT
 )
 async def list_notices(call: Call) -> Page[Notice]:
-    """Lists all members' needs, offers and shortages by product.
+    """Lists all members' needs, offers and shortages, sorted by product.
 
     A page can be empty without being the last.
     """

@@ -104,7 +104,7 @@ def _name(text: str, *, of_class: bool | None = None) -> str:
 
 
 def _code(text: str) -> str:
-    """Validates a scanned barcode. Raises `InvalidMessage`, which can point to a scanner fault."""
+    """Validates a scanned barcode. Raises `InvalidMessage`, naming any likely scanner fault."""
     scan(text, dt.datetime.now(dt.UTC).year, "query.code")
     return text
 
@@ -309,8 +309,8 @@ async def list_outcomes(call: Call) -> DerivedLots:
 
 
 def _derived(state: StateReader, lots: Iterable[tuple[str, str]]) -> tuple[DerivedLot, ...]:
-    """Describes lots that were made from other lots, given as (lot, source lot) pairs. Lots with no
-    recorded quantity are omitted."""
+    """Returns the manufacturer and quantity of each lot in `lots`, which are (lot, the lot it was
+    made from) pairs. Lots with no recorded quantity are omitted."""
     view = decoded(state)
     return tuple(
         DerivedLot(lot, source, manufacturer_of_class(view, lot), recalled.quantity_of(view, [lot]))
@@ -321,7 +321,8 @@ def _derived(state: StateReader, lots: Iterable[tuple[str, str]]) -> tuple[Deriv
 
 @ROUTES.get(endpoints.PRODUCT, COMMON_DATA, _GTIN)
 async def get_product(call: Call) -> ProductDetails:
-    """Returns a product's manufacturer, limits and recalls, and who can read its serial numbers."""
+    """Returns a product's manufacturer, temperature limits and recalls, and which members can read
+    its hidden serial numbers."""
     gtin = call.arguments["gtin"]
 
     def read(state: StateReader) -> ProductDetails:
@@ -405,7 +406,7 @@ async def dispensings_of(
     call: Call, member: str, index: Table[DispensingEntry, str, str, int] = DISPENSING
 ) -> Page[Dispensing]:
     """Returns a page of the events in which `member` dispensed goods that are affected by the
-    recall in the request's URL."""
+    recall in the request's URL. `index` is the state table in which to look for the events."""
     recall, limit, start = call.arguments["id"], call.arguments["limit"], recalled.BEGINNING
     if after := call.arguments["after"]:
         position, lot, event = after.split(" ")
@@ -430,8 +431,8 @@ async def dispensings_of(
 def _dispensed_items(
     state: StateReader, action_at: ActionAt, dispensing: recalled.Dispensing
 ) -> tuple[str, ...]:
-    """Returns the items in a dispensing event that belong to or contain a recalled lot. If no item
-    in the event matches, returns the container that the event names, if any."""
+    """Returns the items in a dispensing event that belong to or contain its recalled lot, or else
+    the event's container, if any. `action_at` finds the action that captured the event."""
     if not dispensing.pieces:
         return ()
     action = action_at(dispensing.event.transaction, dispensing.event.action_index)
@@ -448,7 +449,7 @@ def _dispensed_items(
 
 @ROUTES.get(endpoints.VERIFICATIONS, COMMON_DATA, *paginated(16))
 async def list_verifications(call: Call) -> Page[Any]:
-    """Lists the verification requests to manufacturers, with their responses."""
+    """Lists the requests that manufacturers verify a pack as genuine, with their responses."""
     return await read_page(call, summaries.verifications, endpoints.VERIFICATIONS.item)
 
 
@@ -459,7 +460,7 @@ async def list_verifications(call: Call) -> Page[Any]:
     ORGANIZATION,
 )
 async def list_supply_alerts(call: Call) -> SupplyAlerts:
-    """Lists an organization's open alerts, and rejected attempts to break supply-chain rules."""
+    """Lists an organization's open supply chain alerts, and rejected attempts to break a rule."""
     first, member, store = (
         call.arguments["from"],
         await requested_organization(call),
@@ -493,7 +494,7 @@ async def requested_organization(call: Call) -> str:
 def _open_alerts(
     state: StateSnapshot, member: str, now_ms: int
 ) -> tuple[tuple[SupplyAlert, ...], bool]:
-    """Returns the current alerts for `member`, and whether the list is truncated."""
+    """Returns `member`'s open alerts about goods and stock, and whether the list is truncated."""
     found: list[SupplyAlert] = []
     after = b""
     for _ in range(ALERT_PAGES_MAX):

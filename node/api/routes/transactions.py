@@ -131,7 +131,7 @@ async def _explained(call: Call, error: Rejected, raw: bytes) -> Problem:
     rate = next((each for each in RATES if each.code == error.code), None)
 
     def member(state: StateSnapshot) -> str:
-        """Returns the organization of the transaction's sender, who need not be the API caller."""
+        """Returns the organization of the transaction's sender, who may differ from the caller."""
         sender = principal(state, BODY.decode(SIGNED.decode(raw).body).sender)
         assert sender is not None, "a rule has rejected the transaction, so its sender exists"
         return sender.organization

@@ -42,7 +42,7 @@ STEPS: Final[Mapping[StepCode, str]] = {
     "compare_label": "compare the lot and expiry date with the label before you dispense",
     "dispense": "dispense the pack, and record that you did",
 }
-"""The advice on what to do with a scanned pack, by step code, most urgent first."""
+"""Maps the code of each next step for a scanned pack to its advice text, most urgent first."""
 _STEP_AFTER: Final[Mapping[FindingCode, StepCode]] = {
     "recalled": "follow_recall",
     "expired": "dispose",
@@ -59,7 +59,7 @@ _STEP_AFTER: Final[Mapping[FindingCode, StepCode]] = {
     "not_custodian": "ask_supplier",
     "packed": "unpack",
 }
-"""The advice for each problem with a pack, unless it depends on who scanned the pack."""
+"""The next step for each problem with a pack, where it is the same for every organization."""
 _SCANNER: Final = "check the scanner's settings"
 _NO_SEPARATOR: Final = f"a separator is missing after the {{}}: {_SCANNER}"
 
@@ -125,8 +125,8 @@ class Examiner:
         return Examined(findings, name, lot, _expiry_of(found), found.reasons, amendment, vouchers)
 
     def next_step(self, label: Scanned, examined: Examined) -> StepCode:
-        """Returns what the person who scanned `label` should do next, as a key of `STEPS`. If
-        `examined` has several problems, the advice is for the most urgent one."""
+        """Returns the code of the next step for the person who scanned `label`. If the check of
+        that label (`examined`) found several problems, the step is for the most urgent one."""
         steps = {self._step_after(each) for each in examined.findings}
         # An event with the disposition "stolen" appears as an ordinary quarantine.
         if any(each.reason == "stolen" for each in examined.reasons):
@@ -200,8 +200,8 @@ class Examiner:
         """Returns the finding for a pack that the ledger does not know.
 
         A scanner that drops the barcode's field separator makes the serial number run into the next
-        field. If the ledger knows the pack under the shorter number, the finding blames the
-        scanner.
+        field. If the ledger knows the pack by the first part of the scanned serial number, the
+        finding blames the scanner.
         """
         message, year = "the ledger does not know this pack", year_of(self.now_ms)
         for each in possible_splits(label.identifier.serial, year) if label.shows_serial else ():
@@ -248,7 +248,8 @@ class Examiner:
         return Finding("lot_differs", message)
 
     def _ended(self, status: FindingCode, found: ItemSummary) -> Finding:
-        """Returns a finding that says how, when and by whom a pack was taken out of circulation."""
+        """Returns a finding that says when and by whom the pack `found` was taken out of
+        circulation. `status` says how, for example by dispensing."""
         valid = [event for _, event in found.events if event.error is None]
         if found.custody.containers or not valid:
             # It was used up together with its container, whose events are not listed here.
@@ -260,8 +261,8 @@ class Examiner:
 
 
 def _fits(expires_ms: int | None, lot: LotEntry | None) -> bool:
-    """Returns whether the expiry date on a scanned label matches the current or an earlier expiry
-    date of its `lot`. A label without a date always matches."""
+    """Returns whether the expiry date on a scanned label matches the expiry date of its `lot`,
+    before or after any amendment. A label without a date always matches."""
     return expires_ms is None or (lot is not None and lot.is_labeled(expires_ms))
 
 

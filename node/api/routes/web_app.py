@@ -21,7 +21,7 @@ ROUTES: Final = Router()
 _FILE: Final = replace(named("file", str, "the file's path", "path"), has_slashes=True)
 _LOOPBACK: Final = re.compile(r"::1|(localhost|127\.0\.0\.1|\[::1\])(:[0-9]+)?")
 _FROM_ELSEWHERE: Final = ("Forwarded", "Origin", "Via", "X-Forwarded-For", "X-Real-IP")
-"""The headers that show that a request came through a proxy or from another website's script."""
+"""The headers that show that a request came from a reverse proxy or another website's script."""
 
 
 @ROUTES.get(endpoints.NETWORK, PUBLIC)
@@ -42,7 +42,7 @@ async def get_network(call: Call) -> NetworkInfo:
 
 @ROUTES.route("GET /app", PUBLIC, [ResponseSpec(308, "Moved to /app/")])
 async def open_web_app(_: Call) -> web.Response:
-    """Redirects to the web app. Its URLs are all relative, so a proxy may add a path prefix."""
+    """Redirects to the web app. Its URLs are relative, so a reverse proxy may add a path prefix."""
     return web.Response(status=308, headers={"Location": "app/"})
 
 
@@ -63,8 +63,8 @@ async def get_demo(call: Call) -> web.Response:
 
 
 def _is_local(call: Call) -> bool:
-    """Returns whether a request comes directly from this machine: not through a proxy, and not from
-    another website that is open in a local browser."""
+    """Returns whether a request comes directly from this machine: not through a reverse proxy, and
+    not from another website that is open in a local browser."""
     api, request = call.api, call.request
     return (
         api.public_url is None
@@ -84,7 +84,7 @@ def _is_local(call: Call) -> bool:
     any_query=True,  # An identity provider redirects back here with parameters for the app.
 )
 async def get_web_app_file(call: Call) -> web.Response:
-    """Returns a file of the web app. files.json lists all files with their SHA-256."""
+    """Returns a file of the web app. The file `files.json` lists all files with their SHA-256."""
     served = await call.backend.in_thread(files)
     if not served:
         raise Problem(

@@ -1,8 +1,8 @@
 """Identifies the source of a request, from its connection or from a trusted reverse proxy.
 
-A source is the address range that one party controls: one IPv4 address, or an IPv6 /64 (RFC 6177).
-Proxies name it in HTTP headers or, before the TLS handshake, with version 1 or 2 of the PROXY
-protocol (https://www.haproxy.org/download/3.0/doc/proxy-protocol.txt).
+A source is the address range that one client controls: one IPv4 address, or an IPv6 /64 (RFC 6177).
+Reverse proxies report it in HTTP headers or, before the TLS handshake, with version 1 or 2 of the
+PROXY protocol (https://www.haproxy.org/download/3.0/doc/proxy-protocol.txt).
 """
 
 import re
@@ -54,9 +54,10 @@ def party(request: web.Request, trusted: Sequence[Network]) -> str:
 
 
 def forwarded_party(received: bytes, proxy: str, trusted: Sequence[Network]) -> str:
-    """Returns the address range of the client behind the trusted reverse `proxy`, from the
-    forwarding headers in `received`, the first bytes of an HTTP request. Falls back to the proxy's
-    own range if the headers are incomplete or disagree."""
+    """Returns the address range of the client behind the reverse proxy at the address `proxy`, from
+    the forwarding headers in `received`, the first bytes of an HTTP request. Falls back to the
+    proxy's own range if the headers are incomplete or disagree. `trusted` has the networks of all
+    trusted reverse proxies."""
     head, end, _ = received.partition(b"\r\n\r\n")
     if not end:  # The proxy's own header may still follow one that the caller forged.
         return party_of(proxy)
@@ -77,7 +78,7 @@ def _source_behind(nearest: str, lists: Iterable[Sequence[str]], trusted: Sequen
 
 
 def is_trusted(text: str, trusted: Sequence[Network]) -> bool:
-    """Returns whether the address `text` belongs to a trusted proxy."""
+    """Returns whether the address `text` belongs to one of the `trusted` reverse proxies."""
     address = _address(text) if trusted else None
     return address is not None and any(address in network for network in trusted)
 

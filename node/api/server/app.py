@@ -1,7 +1,8 @@
 """Builds a node's web application from its routes.
 
-Cross-origin requests (CORS) from the configured origins can reach only `_CORS_PATHS`, and those
-from patients' apps only `_APP_PATHS`. Credentials are never allowed, so a caller needs a token.
+Cross-origin requests (CORS) from the configured origins can reach only FHIR, `/v1`,
+`/epcis/capture`, `/readyz` and sign-in. Those from patients' apps can reach only FHIR and sign-in.
+Browser credentials such as cookies are never allowed, so a caller needs a token.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -79,7 +80,9 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     `clock` returns Unix time in seconds. `development` enables fault injection, and `extension`
     adds the gateway's routes. `public_url` is the URL at which callers reach the node. Forwarding
     headers are accepted only from `trusted_proxies` (addresses or networks). Web apps at
-    `cors_origins` may use FHIR, `/v1` and `/epcis/capture`.
+    `cors_origins` may use FHIR, `/v1` and `/epcis/capture`. `registered` has the registered sign-in
+    keys, `demo_path` is a test network's key file, and `expiry_path` is the file that prevents the
+    replay of assertions after a restart.
     """
     served = [route for route in routes if development or not route.development]
     if extension is not None:

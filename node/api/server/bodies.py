@@ -49,7 +49,7 @@ async def read_bounded(request: web.Request, media_types: tuple[str, ...], bytes
 
 
 async def read_pairs(request: web.Request, bytes_max: int) -> list[tuple[str, str]]:
-    """Reads the fields of a form, in order."""
+    """Returns the (name, value) pairs of a URL-encoded form body, in order."""
     _media_type(request, (FORM,))
     raw = await _read(request, bytes_max)
     try:

@@ -47,8 +47,7 @@ JSON: Final = "application/json"
 CHAIN_BYTES: Final = 16
 """How many bytes of the genesis hash appear in the path of the token endpoint."""
 CONFIRM_TRIES_MAX: Final = 5
-"""The most attempts, of one second each, to confirm with the validators that this node is
-current."""
+"""The most one-second attempts to confirm with the validators that this node has every block."""
 
 
 class Slots:
@@ -133,13 +132,13 @@ class ApiState:
     exporting: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Locked while the node sends a chain export."""
     origins: set[str] = field(default_factory=set)
-    """The origins (scheme, host and port) at which clients can reach the API without a proxy."""
+    """The origins (scheme, host and port) at which clients can reach the API directly."""
     public_url: str | None = None
     """The configured URL at which callers reach the node, regardless of its listen address."""
     trusted_proxies: Sequence[Network] = ()
     cors_origins: frozenset[str] = frozenset()
     web_app_url: str | None = None
-    """The URL of the web app that invitation links open, or None for this node's own web app."""
+    """The URL of the web app that patients' invitations link to, or None for this node's own."""
     demo_path: Path | None = None
     """The file with a test network's demo keys, which only a development node serves."""
     started_s: float = field(init=False)
@@ -239,15 +238,15 @@ class Call:
         return self.caller
 
     def next_block_ms(self, state: StateSnapshot) -> int:
-        """Returns the earliest possible timestamp of the block after `state`."""
+        """Returns the earliest possible timestamp of the next block after the snapshot `state`."""
         return self.api.next_block_ms(state.header)
 
     def may(self, scope: Scope) -> bool:
         return self.caller is not None and self.caller.may(scope)
 
     async def is_current(self) -> bool:
-        """Returns whether a quorum confirms that this node has every committed block, and so knows
-        of every revoked permission. Makes up to `CONFIRM_TRIES_MAX` attempts of one second each."""
+        """Returns whether a quorum confirms that this node has every committed block, including any
+        that revokes a permission. Makes a few attempts of one second each."""
         for _ in range(CONFIRM_TRIES_MAX):
             if await self.backend.confirm_current():
                 return True

@@ -53,13 +53,13 @@ _HANDSHAKES_AT_ONCE: Final = 2
 """How many TLS handshakes are done before other tasks get a turn. It is small because each takes
 milliseconds, during which all requests wait."""
 _PEEKED_BYTES: Final = 8_192
-"""How much of a new connection's data is searched for a proxy's headers that name the real client.
-It is enough for an ordinary request's headers."""
+"""How much of a new connection's data is searched for a reverse proxy's headers that name the real
+client. It is enough for an ordinary request's headers."""
 _party_of: Final = lru_cache(4_096)(party_of)
 
 
 class RecentConnections:
-    """Counts the connections from each address range in the last one to two `window_s` periods."""
+    """Counts each address range's connections in the current and the previous time window."""
 
     def __init__(self, window_s: float, parties_max: int) -> None:
         self._window_s = window_s
@@ -75,13 +75,13 @@ class RecentConnections:
         self._now[party] = self._now.get(party, 0) + 1
 
     def of(self, party: str) -> int:
-        """Returns the number of recent connections by `party`."""
+        """Returns the number of recent connections from the address range `party`."""
         return self._now.get(party, 0) + self._before.get(party, 0)
 
 
 class Slot:
     """One open HTTP connection, as counted against the connection limit. It is anonymous until its
-    client presents a valid token. `party` is the client's address range."""
+    client presents a valid token. `party` is the IP address range that it comes from."""
 
     def __init__(self, limiter: "ConnectionLimiter", party: str) -> None:
         self.party = party
@@ -126,8 +126,8 @@ class ConnectionLimiter:
         connections_max: int,
         trusted_proxies: Sequence[Network] = (),
     ) -> None:
-        """`make_protocol` creates the protocol of each new connection. `context` enables TLS;
-        replacing it affects only later connections."""
+        """Accepts connections on `socket`. `make_protocol` creates the asyncio protocol of each.
+        `context` enables TLS; replacing it affects only later connections."""
         self.context = context
         self._socket = socket
         self._make_protocol = make_protocol
@@ -178,8 +178,8 @@ class ConnectionLimiter:
         self._socket.close()
 
     def identify(self, slot: Slot, caller: Party) -> None:
-        """Counts a connection as authenticated by `caller`. If there are then too many, closes a
-        connection of the caller that has the most."""
+        """Counts a connection as authenticated by `caller`. If that exceeds the limit for
+        authenticated connections, closes one of whichever caller has the most connections."""
         if slot.caller is not None:
             self._callers.pop(slot.caller, slot)
         elif slot in self._anonymous:
@@ -241,7 +241,7 @@ class ConnectionLimiter:
                 self._queued.pop()[1].close()
 
     def _admit(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
-        """Starts serving a few queued connections, first those of clients that rarely connect.
+        """Starts `tasks` for a few queued connections, preferring clients that rarely connect.
         Returns the tasks of the anonymous connections that were evicted to make room."""
         self._queued.sort(key=lambda each: self._rank(each[0]))
         count = min(_ADMITTED_AT_ONCE, max(1, self._anonymous_max // 16))
@@ -299,8 +299,8 @@ class ConnectionLimiter:
         return arrived
 
     def _count(self, accepted: sockets.socket, address: str, now_s: float) -> str:
-        """Counts a new connection and returns its client's address range. A proxy's clients must be
-        told apart, or one flood behind the proxy would lock out everyone else."""
+        """Counts the new socket `accepted` and returns its client's address range. The clients of a
+        reverse proxy must be told apart, or one client's flood would lock out all the others."""
         party = _party_of(address)
         if is_trusted(address, self._trusted_proxies):
             received = _peek(accepted)
@@ -324,8 +324,8 @@ class ConnectionLimiter:
         return max(self._recent.of(party), ANONYMOUS_CONNECTIONS_FEW), self._history.of(party)
 
     def _busiest(self) -> Slot:
-        """Returns, among the oldest anonymous connections, the one whose client connects most
-        often."""
+        """Returns the connection to evict: of the oldest anonymous connections, the one whose
+        client connects most often."""
         oldest = islice(self._anonymous, _COMPARED)
         return max(oldest, key=lambda slot: self._recent.of(slot.party))
 

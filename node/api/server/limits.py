@@ -8,10 +8,10 @@ ANONYMOUS_WINDOW_S: Final = 10.0
 """The window over which connections without a token are counted for each address range."""
 ANONYMOUS_HISTORY_S: Final = 60.0
 """How long anonymous connections are remembered for ranking clients by how often they connect. It
-exceeds `ANONYMOUS_WINDOW_S`, because in a large flood each address connects only rarely."""
+is long, because in a large flood each address connects only rarely."""
 ANONYMOUS_PARTIES_MAX: Final = 65_536
 ANONYMOUS_CONNECTIONS_FEW: Final = 5
-"""The most anonymous connections that a client can open within `ANONYMOUS_WINDOW_S` and still get
+"""The most anonymous connections that a client can open within about ten seconds and still get
 priority over clients that flood the port."""
 ANONYMOUS_REQUESTS_FREE: Final = 3
 """How many anonymous requests a client that rarely connects can send before responses are
@@ -25,7 +25,7 @@ IDLE_S_MAX: Final = 30.0
 complete."""
 HEADER_LINE_BYTES_MAX: Final = 8_190
 REQUEST_LINE_BYTES_MAX: Final = 1 << 14
-"""The longest HTTP request line. It exceeds the URL limit, so a long URL gets a clear error."""
+"""The longest HTTP request line. It allows overlong URLs, so that they get a specific error."""
 HEADER_LINES_MAX: Final = 64
 READ_BUFFER_BYTES: Final = 1 << 16
 SHUTDOWN_S_MAX: Final = 5.0
@@ -64,7 +64,7 @@ BATCH_RECHECK_S: Final = 5.0
 BLOCKS_PAGE_MAX: Final = 100
 RECORDS_PAGE_MAX: Final = 200
 RECORDS_SCAN_MAX: Final = 5_000
-"""The most entries that are scanned to fill one page when listing one category or author."""
+"""The most state entries scanned to fill a page of records filtered by category or author."""
 INLINE_BYTES_MAX: Final = 4_096
 """The largest attachment whose content is included in a list of records."""
 STATE_KEY_BYTES_MAX: Final = 256

@@ -79,8 +79,9 @@ class Runner:
         respond: Callable[[web.BaseRequest], Awaitable[web.Response]],
         connections_max: int,
     ) -> Coroutine[Any, Any, None]:
-        """Opens another port, which uses the API's certificate unless it is on loopback. Returns a
-        coroutine that serves it until canceled. Raises `OperatorError` (E011)."""
+        """Opens `listen` ("host:port") for the request handler `respond`, with the API's TLS
+        certificate unless the host is loopback. Returns a coroutine that serves the port until
+        canceled. Raises `OperatorError` if the address is unavailable."""
         host, port = _split(listen)
         connect = functools.partial(_make_connection, web.Server(respond))
         limiter = ConnectionLimiter(open_port(host, port), connect, None, connections_max)
@@ -123,8 +124,8 @@ async def serve(
 ) -> Runner:
     """Opens `listen` ("host:port"; port 0 picks a free one). Call `Runner.run` to start serving.
 
-    Raises `OperatorError`: E011 if the address is unavailable, E012 if it is reachable from the
-    network without TLS, or E004 if the certificate is unusable.
+    Raises `OperatorError` if the address is unavailable, if it is reachable from the network
+    without TLS, or if the TLS certificate is unusable.
     """
     host, port = _split(listen)
     if tls is None and not _is_loopback(host):
@@ -155,7 +156,7 @@ async def serve(
 
 
 def open_port(host: str, port: int) -> sockets.socket:
-    """Returns a nonblocking listening socket. Raises `OperatorError` (E011)."""
+    """Returns a nonblocking listening socket. Raises `OperatorError` if it cannot be opened."""
     try:
         address = sockets.getaddrinfo(host, port, type=sockets.SOCK_STREAM)[0]
         socket = sockets.create_server(address[4][:2], family=address[0], backlog=_BACKLOG)

@@ -42,7 +42,7 @@ def product_names(state: StateReader, response: object) -> dict[str, str]:
 
 async def with_product_names(call: Call, response: Any) -> Any:
     """Returns the API `response` with the names of the products that it mentions, in the field
-    `product_names`. A `Page` lacks that field, so it is converted to a `GoodsPage`."""
+    `product_names`. A plain page of a list is first converted to a type that has this field."""
     names = await read_state(call, lambda state: product_names(state, response))
     if isinstance(response, Page):
         return GoodsPage(response.items, response.next, names)
@@ -50,14 +50,16 @@ async def with_product_names(call: Call, response: Any) -> Any:
 
 
 def or_404(found: T | None, kind: str, field: str) -> T:
-    """Returns `found`, or raises a 404 `Problem` for this `kind` of resource if it is None."""
+    """Returns `found`, or raises a 404 `Problem` for this `kind` of resource if it is None. `field`
+    is the part of the request that identifies the resource, such as `path.id`."""
     if found is None:
         raise not_found(kind, field)
     return found
 
 
 def to_page(items: Sequence[T], limit: int, cursor: Callable[[T], str | int]) -> Page[T]:
-    """Builds a page from up to `limit + 1` items. The extra item shows that another page exists."""
+    """Builds a page from up to `limit + 1` items. The extra item shows that another page exists.
+    `cursor` returns the value with which a client continues after a given item."""
     return Page(tuple(items[:limit]), cursor(items[limit - 1]) if len(items) > limit else None)
 
 

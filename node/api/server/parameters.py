@@ -30,7 +30,7 @@ class Parameter:
     description: str
     default: Any = None
     has_slashes: bool = False
-    """Whether the parameter takes the rest of the path, which may be empty."""
+    """Whether this parameter matches all the rest of the URL path, which may be empty."""
 
 
 def identifier(name: str, size: int, description: str) -> Parameter:
@@ -40,7 +40,7 @@ def identifier(name: str, size: int, description: str) -> Parameter:
 
 
 def cursor(name: str, size: int, description: str) -> Parameter:
-    """Declares an optional ID or cursor in the query, as hex. The default is empty bytes."""
+    """Declares an optional query parameter of `size` bytes in hex. The default is empty bytes."""
     return replace(identifier(name, size, description), location="query", default=b"")
 
 
@@ -66,7 +66,7 @@ def choice(name: str, choices: Sequence[str], default: str, description: str) ->
 def named(
     name: str, parse: Callable[[str], str], description: str, location: Location = "query"
 ) -> Parameter:
-    """Declares a text parameter that `parse` converts to its canonical form."""
+    """Declares a path or query parameter whose text `parse` converts to its canonical form."""
     schema = {"type": "string", "minLength": 1, "maxLength": QUERY_TEXT_MAX}
     default = "" if location == "query" else None
     return Parameter(name, location, parse, schema, description, default)
@@ -84,7 +84,7 @@ def matching(pattern: str) -> Callable[[str], str]:
 
 
 def paginated(cursor_bytes: int) -> tuple[Parameter, Parameter]:
-    """Declares a list's pagination parameters: the cursor `after` and the page size `limit`."""
+    """Declares a list's parameters `after` (a cursor of `cursor_bytes`) and `limit` (page size)."""
     return cursor("after", cursor_bytes, NEXT), LIMIT
 
 

@@ -83,8 +83,8 @@ class Problem(Exception):  # noqa: N818 - RFC 9457's word
         }
 
     def explained(self, explain: "Explain") -> "Problem":
-        """Rewrites this error's `detail` and `fix` texts with the function `explain`, and returns
-        the error."""
+        """Replaces this error's `detail` and `fix` texts with those that `explain` returns, given
+        the status, code, detail and fix. Returns this error."""
         self.detail, self.fix = explain(self.status, self.code, self.detail, self.fix)
         return self
 
@@ -180,10 +180,10 @@ Respond = Callable[[Exception, Explain], web.StreamResponse]
 def _explain(
     reasons: Callable[[], Sequence[Reason]], status: int, code: str, detail: str, fix: str
 ) -> tuple[str, str]:
-    """Returns an error response's `detail` and `fix` texts, amended if the node's own condition may
-    have caused the error, so that callers do not look for a mistake in their request.
+    """Returns an error response's `detail` and `fix` texts, amended if the error may be due to the
+    node not being ready, so that callers do not look for a mistake in their request.
 
-    `reasons` returns why the node is not ready. That is no secret, as /readyz shows it to everyone.
+    `reasons` returns why the node is not ready. This reveals nothing, because /readyz is public.
     """
     is_unavailable = status in _UNAVAILABLE
     if is_unavailable and code.startswith(_OWN_FAULTS):

@@ -99,7 +99,8 @@ class Router(list[Route]):
     def get(
         self, endpoint: Endpoint[T], access: Access, *parameters: Parameter, **options: Any
     ) -> Callable[[Handler[T]], Handler[T]]:
-        """Returns a decorator that registers a GET handler for one of `client.endpoints`."""
+        """Returns a decorator that registers a GET handler for `endpoint`, which defines the path
+        and the response type for both client and server."""
 
         def register(handler: Handler[T]) -> Handler[T]:
             is_about_goods = hasattr(endpoint.response, "product_names")
@@ -127,7 +128,7 @@ class Router(list[Route]):
     ) -> Callable[[Respond], Respond]:
         """Returns a decorator that registers a handler for `request_line` ("METHOD /path").
 
-        The handler builds the HTTP response itself. `options` are further fields of `Route`.
+        The handler builds the HTTP response itself. Keyword arguments set the route's options.
         """
         method, path = request_line.split()
         if "{" in path:
@@ -148,9 +149,9 @@ class Router(list[Route]):
 class Extension:
     """The additions of a gateway to a node's API.
 
-    `error_handlers` maps a path prefix to the function that formats errors below it. `attach` adds
-    the routes' shared objects to the application. `reindex` rebuilds the indexes from the chain and
-    returns their sizes.
+    `error_handlers` maps a path prefix to the function that formats errors below it. `attach`
+    stores the objects that the gateway's handlers need in the aiohttp application. `reindex`
+    rebuilds the gateway's indexes from the chain and returns their sizes.
     """
 
     routes: Sequence[Route]
