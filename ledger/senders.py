@@ -8,9 +8,9 @@ from ledger.schema.identity import PrincipalEntry
 
 
 class Senders(Flag):
-    """The kinds of principal that may send an action. Leased keys need the flag `LEASED`.
+    """Flags for the kinds of principal that may send an action. `LEASED` also allows leased keys.
 
-    `SERVICE` admits every service, and `GATEWAY` only those on a member's card. Apps send nothing.
+    `SERVICE` admits every service, and `GATEWAY` only those on a member's card. Apps cannot send.
 
     Omit `LEASED` if the action registers or chooses a key for its sender or their organization,
     because that key would outlast the lease (invariant 19 of docs/ledger.md).

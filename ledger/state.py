@@ -139,8 +139,8 @@ class Overlay:
         self.write(key, codec, entry)
 
     def is_empty(self, prefix: bytes) -> bool:
-        """Returns True if the table under `prefix` is empty. The answer is reliable only for tables
-        that are always written with the `write_rare` method."""
+        """Returns True if the table under `prefix` is empty. Uncommitted entries are noticed only
+        if they were written with the `write_rare` method."""
         return prefix not in self._written_prefixes and self._base.is_empty(prefix)
 
     def scan(self, prefix: bytes, codec: Codec[T], after: bytes = b"") -> Iterator[tuple[bytes, T]]:

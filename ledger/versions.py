@@ -18,7 +18,7 @@ class RuleSet(NamedTuple):
     """One version of the rules. `release` is the first Medlock version that includes it.
 
     `actions` decodes only this version's actions, so that newer software rejects newer actions with
-    the same code and field as older software. `check` runs the stateless checks.
+    the same error as older software. `check` runs the stateless checks.
     """
 
     release: str
@@ -28,7 +28,8 @@ class RuleSet(NamedTuple):
 
 
 RULE_SETS: Final[dict[int, RuleSet]] = {1: RuleSet("0.1.0", ACTION, check_action, RULES)}
-"""The rules of each supported version. No rule may read this, because it varies between nodes."""
+"""The rules of each supported version. No rule may read this, because nodes that run different
+software have different entries."""
 
 
 def rule_set(version: int) -> RuleSet:

@@ -39,7 +39,7 @@ from ledger.supply.events.wellformed import check_capture, check_product, check_
 Ordered = TypeVar("Ordered", bytes, str)
 
 CITING: Final[tuple[BasisKind, ...]] = ("consent", "emergency")
-"""The grounds for an access that must come with the id of a consent or an emergency."""
+"""The grounds for reading records that require the access to name its consent or emergency."""
 
 
 def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912, PLR0915 - one match
@@ -147,7 +147,7 @@ def _check_access(action: AccessLog, field: str) -> None:
         raise InvalidMessage(
             "access.unclear_basis",
             f"{field}.cited",
-            "an access must cite an id if, and only if, it is based on a consent or an emergency",
+            "an access based on a consent or an emergency must give its id; others must give none",
         )
 
 
@@ -165,7 +165,7 @@ def _check_erasure(action: ErasureRequest, field: str) -> None:
         raise InvalidMessage(
             "erasure.unclear_scope",
             f"{field}.record",
-            "specify at most one category or one record of the patient",
+            "specify either a category or one of this patient's records, but not both",
         )
 
 

@@ -1,4 +1,4 @@
-"""Bounded tables, queues and budgets that give every user a fair share.
+"""Size-limited tables, queues and budgets that give each party, such as a member, a fair share.
 
-A user that exceeds its share loses its own entries or waits longer; other users are unaffected.
+A party that exceeds its share loses its own entries or waits longer. Others are unaffected.
 """

@@ -1,4 +1,4 @@
-"""A budget that several parties share fairly."""
+"""Divides a scarce resource, such as memory, fairly among the parties that use it."""
 
 from collections.abc import Hashable, Iterable
 from functools import lru_cache
@@ -7,7 +7,7 @@ from typing import TypeAlias
 from limits.usage import Producer, Usage
 
 Path: TypeAlias = tuple[Hashable, ...]
-"""Identifies who is charged: a party, optionally with a user, such as (member, principal)."""
+"""Identifies who uses part of a budget: (party,) or (party, user), such as (member, principal)."""
 
 
 class FairBudget:
@@ -42,8 +42,8 @@ class FairBudget:
         return self._used.get(path, 0)
 
     def usage(self, name: str, filled_by: Producer) -> Usage:
-        """Returns the amount in use, one party's limit and the total limit, as a row named `name`
-        for the node's status. `filled_by` says who can use up this capacity."""
+        """Returns the budget's current use, its limit per party and its total, as a row named
+        `name` in the node's status. `filled_by` says who can use up this capacity."""
         return Usage(name, filled_by, self.used, self.total // 2, self.total)
 
     def available(self, path: Path) -> int:
@@ -56,7 +56,7 @@ class FairBudget:
         return part - used
 
     def take(self, path: Path, amount: int) -> None:
-        """Charges `amount` to the party or user at `path`, even if it exceeds `available`."""
+        """Counts `amount` as used by `path`, a (party,) or (party, user), even beyond its share."""
         for prefix in _prefixes(path):
             used = self._used.get(prefix, 0) + amount
             if used:
@@ -65,7 +65,7 @@ class FairBudget:
                 self._used.pop(prefix, None)
 
     def give_back(self, path: Path, amount: int) -> None:
-        """Releases `amount` that was charged to the party or user at `path`."""
+        """Frees `amount` of the budget that `path`, a (party,) or (party, user), had taken."""
         self.take(path, -amount)
 
 

@@ -21,9 +21,9 @@ class _Waiting(Generic[Item]):
 class FairQueue(Generic[Owner, Item]):
     """A queue that takes turns among producers (owners), and serves each one's items in order.
 
-    The owner served least so far goes next. Sizes can be in any unit and default to 1. An owner may
-    queue at most `share`. However much one owner adds, another's next item waits for at most one
-    item from each owner.
+    The owner served least so far goes next. Each item has a size, in any unit, and one owner's
+    queued items may total at most `share`. However much one owner adds, another's next item waits
+    for at most one item from each owner.
     """
 
     def __init__(self, share: int) -> None:
@@ -40,8 +40,8 @@ class FairQueue(Generic[Owner, Item]):
         self._count = 0
 
     def put(self, owner: Owner, item: Item, size: int = 1) -> bool:
-        """Queues `item`. Returns False, changing nothing, if it would exceed its producer's share
-        of the queue."""
+        """Queues `item` for `owner`. Returns False, changing nothing, if its `size` would take the
+        total of that owner's queued items over the limit per owner."""
         own = self._owners.get(owner)
         if size + (own.size if own is not None else 0) > self.share:
             return False
@@ -55,7 +55,7 @@ class FairQueue(Generic[Owner, Item]):
         return True
 
     def take(self) -> tuple[Owner, Item] | None:
-        """Removes and returns the next (producer, item), or None if the queue is empty."""
+        """Removes the next item and returns (its owner, item), or None if the queue is empty."""
         while self._heap:
             served, _, owner, own = heappop(self._heap)
             if self._owners.get(owner) is not own:

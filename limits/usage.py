@@ -9,13 +9,13 @@ class Producer(Flag):
     """The parties that can add entries to one of a node's size-limited tables."""
 
     NODE = auto()
-    """Only the node itself adds entries."""
+    """Only the node itself can fill the table or queue."""
     MEMBERS = auto()
-    """Other members' nodes and principals add entries to the table."""
+    """Other members' nodes and principals can fill the table or queue."""
     CALLERS = auto()
-    """Clients of the HTTP API add entries."""
+    """Clients of the HTTP API can fill the table or queue."""
     SENDERS = auto()
-    """Clients of the HL7 v2 port add entries."""
+    """Clients of the HL7 v2 port can fill the table or queue."""
 
 
 class Usage(NamedTuple):

@@ -36,7 +36,7 @@ Corrections = Annotated[tuple[Signer, ...], Meta(max_length=CORRECTIONS_MAX)]
 
 class PatientJoin(Record, frozen=True, tag="patient.join"):
     """Proposes a join: the hospital's records about a patient without keys move to `into`, the id
-    on the same person's card. That person must permit `actor` to read for treatment.
+    on the same person's card. That person must permit `actor`, the proposer, to read for treatment.
 
     Sender: the gateway of the patient's hospital, after it has compared both ids' details.
     """
@@ -122,8 +122,8 @@ class IdentityChangeEntry(Record, frozen=True):
     - `agreed`: the ids of the patients who have agreed to the change
     - `signing_key`, `encryption_key`: the patient's new keys, for first keys or a key recovery
     - `records`: the records that a separation moves to the second id
-    - `due_ms`: depending on the status, when the proposal expires, the waiting period ends, an
-      objection can no longer be overruled to resume the change, or merged ids can get first keys
+    - `due_ms`: the next deadline. Depending on the status, it ends the time to approve, the waiting
+      period, the time to resume after an objection, or a merge's ban on first keys
     - `objected_by`: the patient who objected, in person or through a guardian
     - `withdrawal`: the first person who asked to withdraw provisional keys, which takes two people
     """

@@ -15,11 +15,11 @@ MovedRecords = Annotated[tuple[RecordId, ...], Meta(max_length=MOVED_RECORDS_MAX
 
 
 class PatientMerge(Record, frozen=True, tag="patient.merge"):
-    """Proposes that the patient and `into` are the same person. `into` is the id to use afterward.
+    """Proposes a merge of the patient into `into`, which is another id of the same person.
 
-    `actor` is None if a service sends the merge for the hospital's admission feed. Such a merge
-    takes effect at once if none of the patients involved has keys. Otherwise it is proposed like
-    any other.
+    `actor` is the proposer, or None if a service sends the merge for the hospital's admission feed.
+    Such a merge takes effect at once if none of the patients involved has keys. Otherwise it is
+    only proposed.
 
     Sender: an administrator, clinician or gateway of the hospital that registered both.
     """
@@ -30,12 +30,13 @@ class PatientMerge(Record, frozen=True, tag="patient.merge"):
 
 
 class PatientSeparate(Record, frozen=True, tag="patient.separate"):
-    """Proposes that the patient and `other` are different people, and that `records` are `other`'s.
+    """Proposes to separate the patient from `other`, and to move `records` to `other`.
 
-    The hospital must have written these records, and `actor` must be permitted to read them for
-    treatment. If records move, the patient's denials are copied to `other`. A further separation
-    of the same two patients can move more records, and any hospital that wrote some can propose it.
-    If `other` was joined to the patient, its hospital can undo the join in this way.
+    The hospital must have written these records, and the proposer, `actor`, must be permitted to
+    read them for treatment. If records move, the patient's denials are copied to `other`. A further
+    separation of the same two patients can move more records, and any hospital that wrote some can
+    propose it. If `other` was joined to the patient, the hospital of `other` can undo the join this
+    way.
 
     Sender: an administrator, clinician or gateway of the hospital that registered both.
     """
@@ -47,11 +48,11 @@ class PatientSeparate(Record, frozen=True, tag="patient.separate"):
 
 
 class RecordMove(Record, frozen=True, tag="record.move"):
-    """Erases a record that the completed separation or join `change` assigns to the other patient.
+    """Erases the original of a record that a separation or join moves to another patient.
 
-    Its author must first have rewritten all versions, up to `version`, under the id `to`. `access`
-    is a logged read of the record by the change's proposer, who must still be permitted to
-    read it.
+    `change` must be complete, and the author must have copied all versions, up to `version`, to the
+    new record `to`. `access` is a logged read of the record by the change's proposer, who must
+    still be permitted to read it.
 
     Sender: the gateway of the author's organization.
     """
@@ -74,7 +75,7 @@ whose records move has a `joined` link."""
 
 
 class PatientLink(Record, frozen=True):
-    """A merge, separation or join with the patient `other`, and the identity change behind it."""
+    """A patient's merge, separation or join with `other`, made by the identity change `change`."""
 
     other: PrincipalId
     kind: LinkKind

@@ -19,8 +19,8 @@ MINUTE_MS: Final = 60_000
 HOUR_MS: Final = 60 * MINUTE_MS
 DAY_MS: Final = 24 * HOUR_MS
 EMERGENCIES_MAX: Final = 200
-"""The most unreviewed emergencies that one organization can have, including those opened by
-clinicians whose keys have since been blocked."""
+"""A hard limit on one organization's unreviewed emergencies. Unlike the policy `emergencies_max`,
+it also counts those opened by clinicians who have since been blocked."""
 
 
 class Policies(Record, frozen=True):
@@ -30,9 +30,9 @@ class Policies(Record, frozen=True):
     - `duty_to_treat`: such an organization may read its own records for treatment despite a denial
     - `emergencies_max`: the limit on an organization's open or unreviewed emergencies
     - `clinician_emergencies_max`: each clinician's share of that limit
-    - `emergency_surge`: this many emergencies within `emergency_surge_ms` alert the hospitals
+    - `emergency_surge`: how many emergencies within `emergency_surge_ms` raise an alert
     - `retention_ms`: how long organizations' records are protected from erasure, or 0
-    - `staff_accesses_max`: the number of recent accesses listed per organization
+    - `staff_accesses_max`: how many recent reads by each organization's staff stay indexed
     """
 
     treating_roles: Annotated[tuple[Role, ...], Meta(max_length=8)] = ("clinic", "hospital")

@@ -30,7 +30,7 @@ Count = Annotated[int, Meta(ge=0, le=10**12)]
 class RecallOpen(Record, frozen=True, tag="recall.open"):
     """Recalls lots or whole products and, if `outcomes` is set, all lots made from them.
 
-    If one action cannot cover everything, sending it again continues the recall.
+    If there are too many derived lots for one action, send the same action again to continue.
 
     Sender: an administrator or auditor of a regulator or of the manufacturer of the whole `scope`.
     If a product has no manufacturer, a member can also recall the goods that it vouched for.
@@ -160,8 +160,8 @@ QualityAction: TypeAlias = (
 class Ahead(Record, frozen=True):
     """A cursor in a recall's search for lots that were made from the recalled goods.
 
-    The search resumes at the lot `outcome`, which was made from the lot or product at index
-    `position` in the list of those that the recall covers.
+    `position` is the index, in the recall's list of lots and products, of the one being searched.
+    `outcome` is the last lot found that was made from it, or "" if none has been found yet.
     """
 
     position: Unsigned
@@ -169,8 +169,8 @@ class Ahead(Record, frozen=True):
 
 
 class RecallEntry(Record, frozen=True):
-    """A recall. `lifted` means that it was closed as a mistake. `covered` counts the lots and
-    products it covers so far. `ahead` is where the search for derived lots resumes, or None."""
+    """A recall. `lifted` means that it was closed as a mistake. `covered` counts its lots and
+    products so far. `ahead` is where the search for derived lots resumes, or None if it is done."""
 
     organization: MemberId
     scope: Annotated[tuple[ItemClass, ...], Meta(max_length=RECALLED_MAX)]
@@ -191,7 +191,7 @@ class CoveredEntry(Record, frozen=True):
 
 
 class AcknowledgementEntry(Record, frozen=True):
-    """An organization's latest response to a recall: quantities affected and patients notified."""
+    """An organization's latest counts of recalled goods and affected patients for one recall."""
 
     held: Totals
     dispensed: Totals
@@ -202,7 +202,7 @@ class AcknowledgementEntry(Record, frozen=True):
 
 class QuarantineEntry(Record, frozen=True):
     """An active quarantine. `right` says whether the custodian, manufacturer or a regulator placed
-    it. If an event placed it, `reason` can be that event's term, such as `damaged`."""
+    it. If an event placed it, `reason` can be that event's disposition, such as `damaged`."""
 
     organization: MemberId
     right: Right

@@ -28,7 +28,7 @@ class CategoryOpen(Record, frozen=True, tag="category.open"):
 class RecordPut(Record, frozen=True, tag="record.put"):
     """Creates version 1 of a record, under the current epoch of the author's category key.
 
-    `actor` is the colleague for whom a service writes, or None if the sender writes for itself.
+    `actor` is the staff member for whom a service writes, or None if the sender writes for itself.
 
     Sender: a service, or a patient for self-reports.
     """
@@ -44,7 +44,8 @@ class RecordPut(Record, frozen=True, tag="record.put"):
 class RecordAmend(Record, frozen=True, tag="record.amend"):
     """Adds the next version of a record. `version` must be the current version plus one.
 
-    `actor` is as in `record.put`, and must be allowed to read the record for treatment.
+    `actor`, the staff member for whom a service acts, must be allowed to read the record for
+    treatment.
 
     Sender: a service of the author, or the patient for self-reports.
     """
@@ -61,7 +62,8 @@ class RecordAmend(Record, frozen=True, tag="record.amend"):
 class RecordRetract(Record, frozen=True, tag="record.retract"):
     """Marks a record as entered in error. The retraction is its last version.
 
-    `actor` is as in `record.put`, and must be allowed to read the record for treatment.
+    `actor`, the staff member for whom a service acts, must be allowed to read the record for
+    treatment.
 
     Sender: a service of the author, or the patient for self-reports.
     """
@@ -72,8 +74,8 @@ class RecordRetract(Record, frozen=True, tag="record.retract"):
 
 
 class RecordReseal(Record, frozen=True, tag="record.reseal"):
-    """Moves an earlier version of a restricted record into the restricted `category`, and erases
-    its previous ciphertext, `replaces`. The version keeps its author and time.
+    """Encrypts an old version of a now restricted record again, under the restricted `category`,
+    and erases the ciphertext `replaces`. The version keeps its author and time.
 
     Sender: the gateway of the author.
     """
@@ -144,9 +146,9 @@ class RecordContent(Record, frozen=True):
 class RecordEntry(Record, frozen=True):
     """One version of a record.
 
-    `organization` is the author, or None for a patient's self-report. `actor` made this version,
-    and `signer` signed it in `transaction`, at block time `timestamp_ms`. A version without
-    `content` is a retraction.
+    `organization` is the author, or None for a patient's self-report. `actor` wrote this version.
+    `signer`, who is the actor or a service acting for them, sent it in `transaction` at block time
+    `timestamp_ms`. A version without `content` is a retraction.
     """
 
     version: Version
@@ -177,10 +179,10 @@ class CategoryScope(Record, frozen=True):
 
 
 class ScopeEntry(Record, frozen=True):
-    """The effect of revocations and erasures on a patient's categories.
+    """Which of a patient's category keys are retired, and which of their data is erased.
 
-    A category key can encrypt new records only if it was created after both the patient's and the
-    category's `fresh_after_ms`. `erased` blocks all reads and writes of the patient's data.
+    A category key can encrypt new records only if it was created after `fresh_after_ms`, both here
+    and in its item of `categories`. `erased` blocks all reads and writes of the patient's data.
     """
 
     fresh_after_ms: Milliseconds
@@ -207,7 +209,8 @@ class ReleaseEntry(Record, frozen=True):
 
 
 class NoteEntry(Record, frozen=True):
-    """The time at which an action referenced a note. The entry's key has the note's hash."""
+    """Lists a note about a patient, so that an erasure finds it. `named_ms` is when an action
+    referenced the note, whose hash is in the entry's key."""
 
     named_ms: Milliseconds
 

@@ -14,8 +14,8 @@ from ledger.schema.table import Table, binary
 class PatientActivate(Record, frozen=True, tag="patient.activate"):
     """Proposes a patient's first keys, after an identity check.
 
-    Once approved, the keys work for the hospital's own records, and after a waiting period for all.
-    Keys approved in the transaction that registers the patient need no waiting period.
+    Once approved, the keys cover the hospital's own records, and after a waiting period all
+    records. Keys approved in the transaction that registers the patient need no waiting period.
 
     Sender: an administrator, clinician or gateway of the patient's hospital. The new key co-signs.
     """
@@ -39,7 +39,7 @@ class RecoveryOpen(Record, frozen=True, tag="recovery.open"):
 
 
 class KeyReseal(Record, frozen=True, tag="key.reseal"):
-    """Seals an existing category key to a patient's new encryption key, set at `changed_ms`.
+    """Seals an existing category key to the new encryption key that a patient got at `changed_ms`.
 
     Sender: the gateway of the author, or the patient for self-reports.
     """
@@ -71,7 +71,7 @@ class HeldKeysEntry(Record, frozen=True):
 
 
 KEY_CHANGE: Final = Table("key-change/", KeyChangeEntry, binary("reader"))
-"""The time at which each person last changed their encryption key, or each member was last
-restored. Key grants from before that time are sealed to an old key."""
+"""When each reader's encryption key was last replaced: by a person's key change, or by the vote to
+restore a member. Key grants from before that time are sealed to an old key."""
 HELD_KEYS: Final = Table("held-keys/", HeldKeysEntry, binary("proxy"))
 """The patients whose category keys each proxy has. A proxy's key change retires those keys."""

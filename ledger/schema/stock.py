@@ -1,4 +1,4 @@
-"""The state of each member's usage, and the notices with which members request and offer goods."""
+"""State entries for how fast members use up products, and for notices of needs and offers."""
 
 from typing import Annotated, Final, Literal
 
@@ -85,9 +85,9 @@ class UnnamedEntry(Record, frozen=True):
 
 
 UNNAMED: Final = Table("unnamed/", UnnamedEntry, terminated("member") + text("class"))
-"""The packs that each member gave to patients by lot, without their serial numbers."""
+"""The number of packs of each lot that a member gave to patients without naming serial numbers."""
 BLOCKED: Final = Table("blocked/", BlockedEntry, terminated("member") + text("class"))
-"""The part of each member's lots in hand that is blocked (see `ledger.supply.blocked`)."""
+"""How much of a member's stock of each lot is blocked by quality holds on items or containers."""
 USAGE: Final = Table("usage/", UsageEntry, terminated("member") + text("GTIN") + text("unit"))
 """Each member's recent use of a product. The entry remains when the stock is gone."""
 NOTICE: Final = Table(

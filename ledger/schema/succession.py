@@ -22,7 +22,7 @@ KeyHashes = Annotated[tuple[Hash, ...], Meta(max_length=HANDOVER_KEYS_MAX)]
 
 
 class KeyRange(Record, frozen=True):
-    """An organization's encryption keys from number `first` to number `last`, inclusive."""
+    """An inclusive range of an organization's encryption keys, which are numbered from 1."""
 
     first: Unsigned
     last: Unsigned
@@ -43,7 +43,8 @@ class HandoverOffer(Record, frozen=True, tag="handover.offer"):
 
 
 class HandoverAccept(Record, frozen=True, tag="handover.accept"):
-    """Confirms that the attachment `sealed` contains the offered keys, and applies the removal.
+    """Confirms that the attachment `sealed` contains a departing member's keys, and removes that
+    member as the approved `proposal` says.
 
     Sender: an administrator or the gateway of the successor.
     """
@@ -53,8 +54,8 @@ class HandoverAccept(Record, frozen=True, tag="handover.accept"):
 
 
 class KeyInherited(Record, frozen=True, tag="key.inherited"):
-    """Grants a category key of the former member `author` to a reader (as in `key.release`) or to a
-    patient's new key (as in `key.reseal`).
+    """Grants a category key of the former member `author` to a reader, or seals it to a patient's
+    new key. `action` is the grant that the author would have sent.
 
     Sender: the gateway of that member's successor.
     """
@@ -81,7 +82,7 @@ class HandoverEntry(Record, frozen=True):
 
 class FormerMemberEntry(Record, frozen=True):
     """An organization that was removed by vote. If it has a `successor`, its keys are sealed to
-    that member in the attachment `handover`. `loss` is the description from the proposal."""
+    that member in the attachment `handover`. `loss` says what data, if any, was lost with it."""
 
     organization: MemberId
     left_ms: Milliseconds
@@ -101,7 +102,7 @@ class GoneEntry(Record, frozen=True):
 GONE: Final = Table("gone/", GoneEntry, binary("organization"))
 """Members that were declared permanently gone. They count in no vote until they are reinstated."""
 ADMISSION: Final = Table("admission/", AdmissionEntry, binary("organization"))
-"""The time at which each organization was admitted by vote."""
+"""The time at which each organization joined the consortium by vote."""
 HANDOVER: Final = Table("handover/", HandoverEntry, binary("proposal"))
 """The keys of a departing member, sealed to its successor."""
 FORMER_MEMBER: Final = Table("former-member/", FormerMemberEntry, binary("organization"))

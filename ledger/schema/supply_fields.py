@@ -41,7 +41,7 @@ NESTED_LEVELS_MAX: Final = 8
 """The maximum number of nested containers around one item."""
 LOT_NUMBER_CHARACTERS_MAX: Final = 60
 """The maximum length of the lot number in a lot's name: GS1's 20 characters, each percent-encoded.
-With longer names, a shipment of `EVENT_LOTS_MAX` lots might not fit in its entry."""
+With longer names, a shipment of `EVENT_LOTS_MAX` lots might not fit in one state entry."""
 LOT_AMOUNT_MAX: Final = 10**9
 """The maximum total amount of a lot. It fits an `Amount` even with six decimal places."""
 MANTISSA_MAX: Final = 10**15

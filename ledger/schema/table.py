@@ -21,13 +21,13 @@ ENTRY_BYTES_MAX: Final = 65_536
 
 
 def number_bytes(number: int) -> bytes:
-    """Encodes a version, epoch or page number (below 2^32) for use in a key."""
+    """Encodes a version, epoch or page number (below 2^32) as part of a state key."""
     # Big-endian, so that key order is numeric order. Scans and pagination depend on it.
     return number.to_bytes(4, "big")
 
 
 def time_bytes(time: int) -> bytes:
-    """Encodes UTC milliseconds or an event number for use in a key, big-endian."""
+    """Encodes UTC milliseconds or an event number as part of a state key, big-endian."""
     return time.to_bytes(8, "big")
 
 
@@ -47,27 +47,27 @@ SINGLETON: Final[KeyFormat[*tuple[()]]] = KeyFormat()
 
 
 def binary(name: str) -> KeyFormat[bytes]:
-    """Declares a key part of fixed length, such as an id or a hash."""
+    """Declares a fixed-length part of a table's keys, such as an id or a hash."""
     return KeyFormat((name, "bytes", bytes))
 
 
 def text(name: str) -> KeyFormat[str]:
-    """Declares an ASCII key part that has a fixed length or ends the key."""
+    """Declares an ASCII part of a table's keys. It must have a fixed length or come last."""
     return KeyFormat((name, "text", str.encode))
 
 
 def terminated(name: str) -> KeyFormat[str]:
-    """Declares an ASCII key part of variable length, followed by a zero byte."""
+    """Declares a variable-length ASCII part of a table's keys, which ends with a zero byte."""
     return KeyFormat((name, "zero-terminated text", lambda part: part.encode() + b"\0"))
 
 
 def uint32(name: str) -> KeyFormat[int]:
-    """Declares a four-byte key part that sorts numerically."""
+    """Declares a four-byte integer part of a table's keys, which sorts numerically."""
     return KeyFormat((name, "uint32", number_bytes))
 
 
 def uint64(name: str) -> KeyFormat[int]:
-    """Declares an eight-byte key part that sorts numerically."""
+    """Declares an eight-byte integer part of a table's keys, which sorts numerically."""
     return KeyFormat((name, "uint64", time_bytes))
 
 
@@ -112,11 +112,10 @@ class Table(Codec[E], Generic[E, *Parts]):
     def scan(
         self, state: StateReader, owner: bytes = b"", after: bytes = b""
     ) -> Iterator[tuple[bytes, E]]:
-        """Yields (id, entry) in key order for keys that start with `owner`, resuming after id
-        `after`.
+        """Yields (id, entry) for the keys that start with the bytes `owner`, in key order.
 
-        If the table's keys have one part, the id is that whole part. If they have several, `owner`
-        is the encoded leading parts and the id is the rest of the key.
+        An id is the rest of the key after `owner` or, if keys have only one part, that whole part.
+        Only ids greater than `after` are included.
         """
         base = self.prefix + owner if len(self.parts) > 1 else self.prefix
         for key, raw in state.scan(self.prefix + owner, base + after if after else b""):
@@ -125,5 +124,6 @@ class Table(Codec[E], Generic[E, *Parts]):
     def page(
         self, state: StateReader, owner: bytes, limit: int, after: bytes = b""
     ) -> tuple[tuple[bytes, E], ...]:
-        """Returns the first `limit` (id, entry) pairs that the `scan` method yields."""
+        """Returns up to `limit` (id, entry) pairs for the keys that start with the bytes `owner`,
+        resuming after the id `after`."""
         return tuple(islice(self.scan(state, owner, after), limit))

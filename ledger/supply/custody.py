@@ -45,7 +45,8 @@ ORDER: Final[tuple[Hold, ...]] = ("recalled", "expired", "suspect", "excursion",
 """Quality holds from most to least serious. The most serious one determines the rejection code."""
 
 Origin = tuple[str | None, ...] | None
-"""The members that vouched for some goods, or None if the ledger cannot tell."""
+"""The members that brought goods in from outside the consortium or had exported them earlier, or
+None if the ledger cannot tell. An element is None if there was no such exporter."""
 
 
 class Custody(NamedTuple):
@@ -53,7 +54,7 @@ class Custody(NamedTuple):
 
     `containers` lists the containers around it, innermost first. `outermost` is the last container,
     or the item itself if it is unpacked, and `outer` is that one's state entry. `holds` (bit flags)
-    and `exposure_ms` (time out of temperature range) cover the item and its containers only.
+    and `exposure_ms` (time out of temperature range) leave out the item's lot and contents.
     """
 
     item: str
@@ -99,8 +100,8 @@ def container_of(state: EntryReader, item: str) -> ContainerEntry:
 
 
 def resolve_emptied(state: EntryReader, entry: ItemEntry, packed: Packed) -> ItemEntry:
-    """Brings an item's entry up to date if its container was emptied since it was packed. The item
-    becomes unpacked, with the container's custodian, quality holds and time out of range."""
+    """Updates an item's `entry` if its container, given by `packed`, has been emptied since. The
+    item becomes unpacked, with the container's custodian, quality holds and time out of range."""
     if container_of(state, packed.container).generation == packed.generation:
         return entry
     emptied = EMPTIED.get(state, packed.container, packed.generation)
@@ -120,9 +121,10 @@ def resolve_emptied(state: EntryReader, entry: ItemEntry, packed: Packed) -> Ite
 def exposure_inside(entry: ItemEntry, packed: Packed, outer_ms: int, cleared_ms: int) -> int:
     """Returns a packed item's *exposure*: its total time outside its temperature range.
 
-    `outer_ms` is the container's exposure now, and `cleared_ms` what it was when the manufacturer
-    last released the contents for use. Only exposure since that release counts if the item is known
-    to have been inside at the time, and has no contents or devices of its own.
+    The container's exposure was `packed.exposure_ms` when the item was packed, `cleared_ms` when
+    the manufacturer last released the contents for use, and is `outer_ms` now. Only exposure since
+    that release counts if the item is known to have been inside at the time, and has no contents or
+    devices of its own.
     """
     if packed.exposure_ms < cleared_ms and not entry.contains:
         return outer_ms - cleared_ms
@@ -234,15 +236,16 @@ def _is_lifted(state: EntryReader, recall: bytes) -> bool:
 def holds_of_class(
     state: EntryReader, item_class: str, now_ms: int, origin: Origin = None, member: str = ""
 ) -> tuple[Hold, ...]:
-    """Returns the quality holds that apply to a whole lot, or to all that `member` has of it, most
-    serious first."""
+    """Returns the quality holds on a whole lot or on `member`'s stock of it, most serious first.
+    `origin` lists the members that brought the goods in, because some recalls depend on that."""
     found = class_holds(state, item_class, origin, member)
     expired = found.expires_ms is not None and found.expires_ms <= now_ms
     return holds_in(found.bits, recalled=bool(found.recalls), expired=expired)
 
 
 def holds_in(bits: int, *, recalled: bool = False, expired: bool = False) -> tuple[Hold, ...]:
-    """Converts the bit flags in `bits` to the names of quality holds, most serious first."""
+    """Returns the names of the quality holds flagged in `bits`, most serious first. Recall and
+    expiry have no flag, so the caller passes them as `recalled` and `expired`."""
     found: list[Hold] = []
     if recalled:
         found.append("recalled")

@@ -12,7 +12,8 @@ NO_HISTORY: Final = History((), 0)
 
 
 def append_event(state: Overlay, subject: str, history: History, number: EventNumber) -> History:
-    """Appends event `number` to the history of the item or lot `subject`, unless already there."""
+    """Returns the `history` of the item or lot `subject` with event `number` appended, unless it is
+    already the last. If the list of recent events is full, saves it as a page first."""
     events = history.events
     if events and events[-1] == number:
         return history

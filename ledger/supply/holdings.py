@@ -47,7 +47,7 @@ def in_transit(sender: str, receiver: str) -> str:
 
 
 def ended(member: str, status: Status) -> str:
-    """Returns the stock location that represents a member's goods with a status like
+    """Returns the name of the location that counts a member's goods with a final `status`, such as
     `dispensed`."""
     return f"{member}!{status}"
 
@@ -63,7 +63,7 @@ def parts_of(location: str) -> tuple[str, str | None, Status]:
 
 
 def loose_at(state: EntryReader, item_class: str, location: str) -> int:
-    """Returns the unpacked amount of a lot at `location`, in millionths."""
+    """Returns the unpacked amount of a lot at `location`, in millionths of a unit."""
     sums = _sums(HOLDING.get(state, item_class, location))
     return sums.count - sums.packed
 
@@ -111,11 +111,11 @@ def hold_amount(state: Overlay, item_class: str, location: str, *, held: bool) -
 
 def _count_unnamed(state: Overlay, member: str, lot: str, given: Mapping[Status, int]) -> int:
     """Records packs that a member used without giving serial numbers, and returns the change in its
-    usage. `given` has the quantities by status. All are in millionths of a pack.
+    usage. `given` is keyed by "dispensed" and "administered". All figures are in millionths.
 
     One pack can be reported twice, such as dispensed with its serial number and administered
-    without. Reports without serial numbers therefore count only where they exceed the other
-    status's serialized packs, and never for more packs than the member has left unaccounted for.
+    without. So packs administered without serial numbers count only beyond the number dispensed
+    with them, and vice versa, and never exceed the packs that the member has left unaccounted for.
     """
     if (known := UNNAMED.get(state, member, lot)) is None and not given:
         return 0
@@ -207,8 +207,8 @@ class Moves:
         """Saves the new quantities, or raises `Rejected` if a location has too little stock.
 
         `fields` maps each lot to the field path to report in a rejection. Amounts on quality hold
-        move only if `held_too` is true, and remain on hold. They go before other amounts if
-        `held_first` is true, and otherwise after them.
+        move only if `held_too` is true, and remain on hold. They are taken from a location first if
+        `held_first` is true, and otherwise last.
         """
         state = request.state
         arrived: dict[tuple[str, str], int] = {}
@@ -253,8 +253,8 @@ class Moves:
         self._record_use(request, left)
 
     def _catch_up(self, request: Request, left: Mapping[tuple[str, str], "_Sums"]) -> None:
-        """Advances the members' daily usage figures to today. Call it before the event changes the
-        stock, which is used to work out on which past days a member had usable goods."""
+        """Advances the usage figures to today for each (lot, location) in `left`. Call it before
+        saving the new stock, because the old stock shows on which days there were usable goods."""
         for (item_class, location), sums in left.items():
             if parts_of(location)[0] == location and (gtin := gtin_of(item_class)):
                 for unit in dict.fromkeys(("", sums.unit or self._units.get(item_class, ""))):

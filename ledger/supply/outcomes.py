@@ -79,7 +79,7 @@ def all_outcomes(state: EntryReader, item_class: str, limit: int) -> tuple[list[
 
 
 def whole_product(gtin: str) -> str:
-    """Returns the index key that lists the lots made from any lot of a product."""
+    """Returns the name under which the state lists the lots made from any lot of a product."""
     return f"{product_name(gtin)}/"
 
 
@@ -94,12 +94,12 @@ def _with_products(sources: Iterable[str]) -> list[str]:
 
 
 def own_lot(number: int) -> str:
-    """Returns a lot identifier for goods without a GTIN that the event `number` made from
-    others."""
+    """Returns a generated lot name for the outputs without a GTIN of the transformation event
+    `number`."""
     return f"made/{number}"
 
 
 def shared_lot(organization: str, transformation: bytes) -> str:
     """Returns a placeholder lot that links the ingredients and products of a manufacturing step
-    that is reported in several events."""
+    that is reported in several events, which share the ID `transformation`."""
     return f"made/{organization}/{transformation.hex()}"

@@ -56,8 +56,8 @@ def _is_offered(entry: PartyEntry | ProductEntry | None, member: str) -> bool:
 
 
 def register_party(request: Request, action: PartyRegister) -> None:
-    """Registers a Global Location Number to the sender's organization, which must hold its prefix
-    or have been offered the number. This replaces the registration of a previous holder."""
+    """Registers a Global Location Number to the sender's organization, which must hold its company
+    prefix or have been offered the number. Any previous registration is replaced."""
     organization, known = request.member, party_at(request.state, action.gln)
     is_assigned = _is_offered(known, organization)
     if not is_assigned:
@@ -99,8 +99,8 @@ def register_product(request: Request, action: ProductRegister) -> None:
 def _swap_keys(request: Request, gtin: str, previous: str, seals: bytes) -> bytes:
     """Passes the key that hides a product's serial numbers to its new manufacturer, the sender.
 
-    The sender must already have been given a copy of the key. Returns the hash of that attachment.
-    The `previous` manufacturer keeps access through its own copy, the attachment `seals`.
+    The sender must already have a sealed copy of the key. Returns that copy's attachment hash. The
+    `previous` manufacturer keeps access through its own copy, the attachment `seals`.
     """
     share = PRODUCT_SHARE.get(request.state, gtin, organization_owner(request.member))
     if share is None:
@@ -112,7 +112,7 @@ def _swap_keys(request: Request, gtin: str, previous: str, seals: bytes) -> byte
 
 
 def assign(request: Request, action: RegisterAssign) -> None:
-    """Offers a registered GLN or GTIN to a member, replacing any previous offer."""
+    """Offers to transfer a registered GLN or GTIN to a member, replacing any previous offer."""
     state = request.state
     if (party := party_at(state, action.key)) is not None:
         offer = _offer(request, action, party.organization, party.assignment)
@@ -127,8 +127,8 @@ def assign(request: Request, action: RegisterAssign) -> None:
 def _offer(
     request: Request, action: RegisterAssign, owner: str | None, previous: Assignment | None
 ) -> Assignment | None:
-    """Returns the offer of a GLN or GTIN that `action` makes to a member. Returns None if that
-    member is the current `owner`, which withdraws the `previous` offer."""
+    """Returns the offer with which `action` lets a member take over a GLN or GTIN. Returns None if
+    that member is the current `owner`, which withdraws the `previous` offer."""
     is_owner = owner is not None and request.member == acting_for(request.state, owner)
     by_regulator = is_regulator(request)
     if by_regulator:

@@ -9,7 +9,8 @@ from ledger.supply.amounts import amount_of, millionths
 
 
 class Tally:
-    """Running totals of serialized items (`pieces`) and unserialized `amounts`, by lot."""
+    """Running totals by lot: the number of items with serial numbers (`pieces`), and the `amounts`
+    of goods without them, in millionths of a unit."""
 
     __slots__ = ("amounts", "blocked", "pieces", "units")
 

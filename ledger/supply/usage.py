@@ -18,11 +18,11 @@ from ledger.supply.custody import class_holds, origin_at
 from ledger.supply.naming import product_name
 
 PIECE: Final = 1_000_000
-"""One pack, in millionths."""
+"""The quantity that represents one pack, because quantities are counted in millionths of a unit."""
 COUNT_MAX: Final = (1 << 63) - 1
 _ALL_DAYS: Final = (1 << USAGE_DAYS) - 1
 _LOTS_READ_MAX: Final = 64
-"""The most lots of a product to check. A member that has more is assumed to have a usable one."""
+"""The most lots of a product to check for usable stock. Beyond that, some is assumed to exist."""
 
 
 @dataclass(slots=True)
@@ -36,7 +36,7 @@ class Flow:
 
 
 def by_unit(pieces: int, count: int, unit: str) -> dict[str, int]:
-    """Converts `pieces` packs and `count` millionths of `unit` to a total for each unit."""
+    """Returns millionths by unit for `pieces` packs plus `count` millionths of `unit`."""
     found = {"": pieces * PIECE} if pieces else {}
     if count:
         found[unit] = found.get(unit, 0) + count
@@ -47,7 +47,8 @@ def measures(holding: HoldingEntry, blocked: BlockedEntry | None) -> list[tuple[
     """Returns (unit, total, usable) for each unit of measure in a holding, in millionths of the
     unit.
 
-    `usable` excludes individual goods on quality hold, and ignores holds on the whole lot.
+    `usable` excludes the amount on quality hold and the `blocked` goods, which have a hold on the
+    item or its container. It ignores holds on the whole lot.
     """
     pieces, amount = holding.pieces * PIECE, holding.amount
     free_pieces = pieces if blocked is None else max(pieces - blocked.pieces * PIECE, 0)
@@ -91,8 +92,8 @@ def as_of(entry: UsageEntry, now_ms: int, usable_until_ms: int) -> UsageEntry:
 
 
 def catch_up(state: Overlay, key: tuple[str, str, str], now_ms: int) -> UsageEntry:
-    """Brings the usage entry for a (member, GTIN, unit) up to today, and returns it. Call it before
-    the stock changes, because the stock shows on which days the member had any to use."""
+    """Advances the usage entry for `key`, a (member, GTIN, unit), to today, and returns it. Call it
+    before the stock changes, because the old stock shows on which days there were usable goods."""
     entry = USAGE.get(state, *key)
     if entry is None:
         return UsageEntry(now_ms // DAY_MS, (0,), 0, 0, 0)

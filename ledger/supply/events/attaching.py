@@ -42,7 +42,7 @@ def attach(context: EventContext) -> None:
 
 
 def detach(context: EventContext) -> None:
-    """Detaches the listed devices and assets from the event's parent, or all if none is listed."""
+    """Detaches from the event's parent item the devices and assets listed, or all if none is."""
     action, parent = context.action, parent_of(context)
     if action.items or action.quantities or not _owns(context):
         unpack_named(context)

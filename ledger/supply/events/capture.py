@@ -45,7 +45,7 @@ from ledger.supply.quality.verdicts import (
 )
 
 _ADDING: Final = ("commission", "pack", "attach")
-"""Kinds of event that add an item or device. They take effect before their readings are applied."""
+"""Kinds of event that commission, pack or attach. Their temperature readings are applied last."""
 _REMOVING: Final = ("unpack", "detach")
 """Kinds of event that remove contents. Any quality hold that such an event reports is placed before
 the removal, so that the contents inherit it."""

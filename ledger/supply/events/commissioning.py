@@ -2,8 +2,8 @@
 
 Only the manufacturer of a GTIN can commission its packs. A container or asset with a GS1 key must
 first be commissioned by the holder of the company prefix. After it is decommissioned, any member
-can commission it again, and it keeps its quality holds and its time out of temperature range. An
-intake (`ledger.supply.events.vouching`) is exempt, and its goods are marked as vouched for.
+can commission it again, and it keeps its quality holds and its time out of temperature range. In an
+intake (`ledger.supply.events.vouching`), any member can commission goods by vouching for them.
 """
 
 from typing import Final
@@ -88,8 +88,8 @@ def _new_item(context: EventContext, lot: str, history: History) -> ItemEntry:
 
 
 def _recommissioned(new: ItemEntry, known: ItemEntry, history: History) -> ItemEntry:
-    """Returns the entry for a container that is commissioned again. It keeps the quality holds and
-    time out of range of its earlier entry, `known`, so that relabeling cannot clear them."""
+    """Returns a recommissioned container's entry, `new`, with `history` and the quality holds and
+    time out of range of its old entry, `known`, so that relabeling cannot clear them."""
     return replace(
         new,
         holds=known.holds,
@@ -106,8 +106,9 @@ def uncommission(
     items_field: str,
     quantities_field: str,
 ) -> list[str]:
-    """Reverses a commissioning, so that it can be repeated, and returns the affected lots. A lot
-    that ends up empty loses its expiry date."""
+    """Reverses the commissioning of the items in `groups` and of `quantities`, so that it can be
+    repeated. Returns the affected lots. A lot that ends up empty loses its expiry date.
+    `items_field` and `quantities_field` are the field paths for rejections."""
     pieces, loose = Tally(), Tally()
 
     def reverse_one(item: str) -> None:

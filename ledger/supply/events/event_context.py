@@ -232,7 +232,8 @@ class EventContext:
         return entry if packed is None else resolve_emptied(self.state, entry, packed)
 
     def in_hand(self, item: str) -> ItemEntry:
-        """Returns an item's entry. Rejects the event unless the item is unpacked and in hand."""
+        """Returns an item's entry. Rejects the event unless the item is unpacked and in the stock
+        of the event's organization."""
         entry = self.find(item)
         self.check_loose(entry)
         if entry.custodian != self.organization:
@@ -267,8 +268,8 @@ class EventContext:
         return inside.get(quantity.item_class, 0) >= millionths(quantity.amount)
 
     def save_container(self, item: str, container: ContainerEntry) -> None:
-        """Saves a container's entry, and updates the index that finds containers by the lots of the
-        goods without serial numbers directly inside them."""
+        """Saves the entry of the container `item`. Also indexes the container under each lot of
+        which it directly holds goods without serial numbers."""
         before, after = Tally(self.container(item).loose).amounts, Tally(container.loose).amounts
         for lot in before | after:
             if (lot in before) != (lot in after):
@@ -286,8 +287,8 @@ class EventContext:
             tally.blocked += blocked_in(self.state, item, entry)
 
     def check_free(self, item: str, entry: ItemEntry) -> None:
-        """Requires an unpacked item and its contents to be free of quality holds. Also rejects
-        shipping a partially dispensed pack."""
+        """Rejects the event if `item`, which is not inside a container, or anything in it is on
+        quality hold. Also rejects shipping a partially dispensed pack."""
         of_lot = self._class_hold(entry.lot, origin_of(entry)) if entry.lot else None
         if entry.holds:
             found = [holds_in(entry.holds)[0], of_lot]
@@ -312,7 +313,8 @@ class EventContext:
             reject_for_hold(hold, field)
 
     def _class_hold(self, item_class: str, origin: Origin) -> Hold | None:
-        """Returns the most serious quality hold on a lot. The result is cached."""
+        """Returns the most serious quality hold on the goods of a lot that the members in `origin`
+        brought into the consortium, or None. The result is cached."""
         if (item_class, origin) not in self._class_holds:
             holds = holds_of_class(self.state, item_class, self.now_ms, origin, self.organization)
             self._class_holds[item_class, origin] = holds[0] if holds else None
@@ -340,8 +342,8 @@ class EventContext:
 
     @property
     def _moves_held(self) -> bool:
-        """True if this event may move goods without serial numbers that are on quality hold. This
-        is never the case for a packing event."""
+        """Whether this event may move goods without serial numbers that are on quality hold. A
+        packing event may not, unless it is an error declaration."""
         rule, action = self.rule, self.action
         if rule.effect == "ship":
             return action.declares_error or self.ships_held
@@ -350,8 +352,8 @@ class EventContext:
 
     @property
     def ships_held(self) -> bool:
-        """True if this shipment may contain goods on quality hold, because it is part of an intake
-        or marks its goods as returned or unsellable. The goods stay on hold after arrival."""
+        """Whether the event may ship goods on quality hold: it is part of an intake, or marks its
+        goods as returned or unsellable. The goods stay on hold after arrival."""
         return self.action.disposition == RETURNED or self.verdict == "hold" or self.action.vouched
 
     def check_lots(self, lots: int) -> None:

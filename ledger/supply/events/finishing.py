@@ -61,7 +61,7 @@ def use(context: EventContext) -> None:
 
 
 def reverse_use(context: EventContext, number: int) -> None:
-    """Reverses a partial dispensing, regardless of what has happened to the rest since."""
+    """Reverses the partial dispensing event `number`, even if the pack has had later events."""
     context.guard = None
     used = Tally()
 
@@ -107,7 +107,7 @@ def index_non_binding(context: EventContext) -> None:
 
 
 def reverse_non_binding(context: EventContext, number: int) -> None:
-    """Removes the non-binding (log-only) event `number` from the dispensing index."""
+    """Removes the reversed non-binding event `number` from the dispensing index."""
     if _is_indexed(context):
         remove_dispensing(context, number, _stated(context))
 
@@ -151,9 +151,9 @@ def _check_dispenser(context: EventContext) -> None:
 def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]) -> Tally:
     """Gives the event's goods a final `status`, such as `destroyed`, and returns their quantities.
 
-    `before` lists the statuses that they may currently have. If the event is one that is allowed
-    despite a quality hold, such as destruction, then goods that the member has shipped cannot get
-    the status yet, and are put on quality hold instead.
+    `before` lists the statuses that they may currently have. Some events, such as destruction, are
+    allowed despite a quality hold. If such an event lists goods that the member has shipped, they
+    go on quality hold instead of getting the status.
     """
     tallies = {each: Tally() for each in before}
     found: dict[Status | None, None] = {}
@@ -206,7 +206,7 @@ def _has_to_wait(context: EventContext, item: str, entry: ItemEntry) -> bool:
 
 
 def reverse_finish(context: EventContext, number: int, before: Status) -> None:
-    """Reverses event `number`, changing its goods from a final status back to `before`."""
+    """Reverses event `number`, changing its goods from a final status to the status `before`."""
     restored = restore_all(context, context.rule.status, before)
     if context.rule.who == "dispenser":
         remove_dispensing(context, number, _sum(restored, _by_lot(context)))

@@ -1,10 +1,10 @@
-"""Performs the steps that an event omits, and skips those that the ledger already has.
+"""Performs the unpacking and receiving that an event implies, and skips what it only repeats.
 
 Events report what has already happened. If a member uses goods that are still packed, or still on
 their way to it, the ledger performs the missing unpacking or receipt. Goods about which an event
 only repeats what the ledger knows are skipped (`EventContext.skipped`).
 
-Nothing here grants custody that a receipt would not. Another member's item may be picked from its
+Nothing here grants custody that a receipt would not. Another member's item may be unpacked from its
 container too, but the event's own rule then rejects it, which discards all changes.
 """
 
@@ -47,7 +47,7 @@ _TAKING: Final = ("ship", "finish", "use", "transform", "pack", "attach")
 """The kinds of event whose goods without serial numbers must be unpacked and in hand."""
 _SKIPPED: Final = ImpliedEntry(None, 0)
 CONTAINERS_READ_MAX: Final = 1_024
-"""The most containers that one event searches for amounts to unpack."""
+"""The most containers searched for the goods without serial numbers that one event needs."""
 
 
 def imply(context: EventContext) -> None:
@@ -88,7 +88,7 @@ def is_repeat(context: EventContext) -> bool:
 def load_steps(context: EventContext, number: int) -> dict[str, list[str]]:
     """Loads the implied steps of event `number`, for the error declaration that reverses it.
 
-    Goods that the event skipped are added to `context.skipped`. Returns the items that were
+    Goods on which the event had no effect go into `context.skipped`. Returns the items that were
     unpacked for the event, by container.
     """
     picked: dict[str, list[str]] = {}
@@ -189,7 +189,7 @@ class _Steps:
         return None if shipment is None else read_shipment(self._context.state, shipment).receiver
 
     def _repeats(self, found: Custody) -> bool:
-        """Returns True if the ledger already knows what the event says about an item."""
+        """Returns True if the ledger already knows what the event says about the item `found`."""
         context, action, rule = self._context, self._context.action, self._context.rule
         if found.custodian != context.organization:
             return False
@@ -261,8 +261,8 @@ class _Steps:
             context.touch_containers(found.containers)
 
     def _pick(self, subjects: dict[str, None]) -> None:
-        """Performs the planned implied unpacking. If that empties a container in transit, the
-        container is received too, because its shipment would otherwise stay open."""
+        """Performs the planned implied unpacking. If that empties a container in transit that the
+        event does not list in `subjects`, also receives it, so that its shipment can close."""
         context = self._context
         for container, items in self._picked.items():
             pick(context, container, list(dict.fromkeys(items)))

@@ -1,9 +1,9 @@
 """Observations: events that move nothing and are only added to the items' histories.
 
 The custodian can observe its items. For goods in transit, both the custodian and the receiver can
-report them as unusable. Transport steps (`ledger.supply.events.steps`) can also be reported by
-these two, by carriers and by regulators. An organization whose device measured an item can observe
-it anywhere.
+report them as unusable. The custodian, the receiver, carriers and regulators can report the
+business steps of transport (`ledger.supply.events.steps`). An organization whose device measured an
+item can observe it anywhere.
 """
 
 from typing import Final
@@ -57,8 +57,8 @@ def skip_strays(context: EventContext) -> None:
 
 
 def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally:
-    """Returns the event's amounts of goods without serial numbers. Rejects the event if they are
-    not in stock or, with `check_held`, if their lot is on quality hold."""
+    """Checks and returns the quantities that an observation lists without serial numbers. Rejects
+    the event if they are not in stock or, with `check_held`, if they are on quality hold."""
     amounts = context.amounts(check_held=check_held)
     for index, quantity in enumerate(context.action.quantities):
         holding = HOLDING.get(context.state, quantity.item_class, context.organization)
@@ -74,7 +74,8 @@ def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally
 
 
 class Observer:
-    """Checks whether the organization may observe items, reading each container only once."""
+    """Checks whether an event's organization may report an observation of each item. It reads each
+    container only once."""
 
     def __init__(self, context: EventContext) -> None:
         self._context = context

@@ -68,9 +68,9 @@ def link_packaging(context: EventContext, change: int, *, is_new: bool = False) 
     cases reaches their contents. A `change` of -1 undoes that. A manufacturer links only its own
     products, because it could otherwise recall any lot by packing one pack of it.
 
-    An intake links a case only to packs of the same product. The intake marks the case's lot as
-    packaging only if the member vouched for the case and fills it for the first time (`is_new`).
-    Otherwise, a member could hide others' stock, because packaging does not count as stock.
+    An intake links a case only to packs of the same product. Packaging does not count as stock, so
+    a member could hide others' stock by marking it. An intake therefore marks the case's lot only
+    if the member vouched for the case and fills it for the first time (`is_new`).
     """
     state, member = context.state, context.organization
     parent = context.known(parent_of(context))
@@ -256,7 +256,7 @@ class Unpacker:
         self._loose = inside.contents()
 
     def close(self) -> None:
-        """Saves the container's remaining contents and totals to the state."""
+        """Saves what is left in the container after the unpacking."""
         left = Tally(self._container.contents)
         left.add(self._taken.contents(), -1)
         blocked = Tally(self._container.blocked)

@@ -63,7 +63,7 @@ def pick(context: EventContext, container: str, items: Sequence[str]) -> None:
 
 def put_back(context: EventContext, number: int, container: str, items: Sequence[str]) -> None:
     """Repacks `items` into `container` after event `number`, which implicitly unpacked them, was
-    reversed. An item stays unpacked if it or a container has had another event since."""
+    reversed. An item stays unpacked if it or any container involved has had another event since."""
 
     def is_untouched(item: str, entry: ItemEntry) -> bool:
         events = latest(context.state, item, entry.history, 2)

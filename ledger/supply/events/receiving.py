@@ -28,8 +28,9 @@ LOOSE_SHIPMENTS_MAX: Final = 64
 
 
 def receive(context: EventContext) -> None:
-    """Gives the receiver custody of the event's goods. Unlisted goods stay in transit. Returned
-    goods that are not in transit come back into stock (`ledger.supply.events.restocking`)."""
+    """Gives the receiver custody of the goods that the event lists. Other shipped goods stay in
+    transit. If the event is a return, goods that the member had dispensed, written off or exported
+    come back into its stock (`ledger.supply.events.restocking`)."""
     arrivals, restock = Arrivals(context, returning=False), Restock(context)
 
     def take(item: str) -> None:
@@ -76,7 +77,7 @@ def accept(context: EventContext) -> None:
 
 
 def void(context: EventContext) -> None:
-    """Returns shipped goods that have not been received to their sender."""
+    """Cancels the shipping of goods that have not been received, giving them back to the sender."""
     arrivals = Arrivals(context, returning=True)
     context.each_subject(arrivals.take)
     if context.action.quantities:
@@ -97,7 +98,8 @@ class _Arrival:
 
 
 class Arrivals:
-    """Collects the goods that an event receives, or returns to their sender if `returning`."""
+    """Collects the goods that an event receives. With `returning`, the event voids their shipment,
+    so they go back to their sender."""
 
     def __init__(self, context: EventContext, *, returning: bool) -> None:
         self._context = context
@@ -125,8 +127,8 @@ class Arrivals:
         """Marks the event's goods without serial numbers, shipped to `receiver`, as having arrived.
 
         If the event receives returned goods, they are matched first with shipments marked as
-        returns, then with goods that the member gave up earlier (`restock`), and only then with
-        ordinary deliveries, which may be on their way at the same time.
+        returns, then with goods that the member dispensed or wrote off (`restock`), and only then
+        with ordinary deliveries, which may be in transit at the same time.
         """
         wanted = self._context.amounts(check_held=False)
         for index, quantity in enumerate(self._context.action.quantities):
@@ -152,8 +154,8 @@ class Arrivals:
         return taken
 
     def _confirm(self, quantity: ClassQuantity, count: int) -> bool:
-        """Returns True if the event is a late report of goods that were received as an implied
-        step. If so, marks `count` (millionths of a unit) of those goods as reported."""
+        """Returns True if the event is a late report of `count` millionths of a unit of the lot in
+        `quantity`, already received as an implied step. If so, marks that amount as reported."""
         left = self._unconfirmed(quantity) - count
         if left < 0 or self._returning or self._context.action.disposition == RETURNED:
             return False
@@ -175,8 +177,9 @@ class Arrivals:
     def _draw(
         self, receiver: str, item_class: str, wanted: int, *, only_returns: bool = False
     ) -> int:
-        """Deducts up to `wanted` millionths of a lot from the shipments in transit to `receiver`,
-        oldest first. Returns the amount deducted."""
+        """Deducts up to `wanted` millionths of a unit of a lot from the shipments in transit to
+        `receiver`, oldest first, and returns the amount deducted. With `only_returns`, it skips
+        shipments that are not marked as returns."""
         state, found = self._context.state, 0
         route = in_transit(self._context.organization, receiver) if self._returning else receiver
         prefix = SHIPMENT_LOOSE.prefix_for(route, item_class)
@@ -249,7 +252,7 @@ class Arrivals:
 
 
 def _is_return(state: EntryReader, shipment: int) -> bool:
-    """Returns True if the sender marked a shipment's goods as returned or unsellable."""
+    """Returns True if the shipping event `shipment` marked its goods as returned or unsellable."""
     event = EVENT.get(state, shipment)
     assert event is not None, "a shipment's event is missing from the state"
     return event.disposition == RETURNED or verdict_of(event) == "hold"

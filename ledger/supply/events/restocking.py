@@ -1,8 +1,8 @@
 """Takes goods back into stock that a member dispensed, wrote off or exported.
 
-The event has the step `receiving` and the disposition `returned`. A member gets back only what it
-gave up itself, and never more (invariants 10 and 13 of docs/ledger.md). A patient who was given the
-goods stays in the dispensing index, and a dispensed pack counts as used, so it cannot be sold.
+The event has the step `receiving` and the disposition `returned`. A member gets back at most what
+left its own stock in these ways (invariants 10 and 13 of docs/ledger.md). A patient who was given
+the goods stays in the dispensing index, and a dispensed pack counts as used, so it cannot be sold.
 """
 
 from typing import Final
@@ -18,9 +18,9 @@ from ledger.supply.holdings import ended, loose_at
 from ledger.supply.tallies import Tally
 
 _RETURNED_FROM: Final[tuple[Status, ...]] = ("dispensed", "decommissioned")
-"""The statuses to search, in order, for an amount that is returned within the organization."""
+"""The final statuses, in order, from which an amount returned within the organization is taken."""
 _FOUND_IN: Final[tuple[Status, ...]] = ("decommissioned", "dispensed", "exported")
-"""The statuses to search, likeliest first, for extra goods that were found in a stock count."""
+"""The final statuses from which the surplus of a stock count is taken back, likeliest first."""
 
 
 class Restock:
@@ -56,7 +56,8 @@ class Restock:
         context.write(item, replace(entry, status="active", uses=uses))
 
     def take_amount(self, item_class: str, wanted: int, unit: str) -> int:
-        """Takes back up to `wanted` millionths of a lot. Returns the amount taken."""
+        """Puts up to `wanted` millionths of `unit` back in stock, from the goods of a lot that the
+        member dispensed, wrote off or exported. Returns the amount put back."""
         context, found = self._context, 0
         for status in self._order:
             source = ended(context.organization, status)
@@ -72,7 +73,7 @@ class Restock:
         return found
 
     def close(self) -> None:
-        """Moves the items that came back into the organization's stock."""
+        """Moves the returned items from their final status back into the member's stock."""
         context = self._context
         for status, tally in self._carried.items():
             context.moves.carry(tally, ended(context.organization, status), context.organization)

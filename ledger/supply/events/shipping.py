@@ -107,14 +107,14 @@ def write_shipment(state: Overlay, number: int, shipment: ShipmentEntry) -> None
 
 
 def write_loose(state: Overlay, number: int, item_class: str, amount: Amount | None) -> None:
-    """Saves the unpacked `amount` of a lot that is left in a shipment. None deletes the entry."""
+    """Saves the unpacked `amount` of a lot that is left in shipment `number`. None deletes it."""
     shipment, entry = read_shipment(state, number), None if amount is None else LooseEntry(amount)
     for route in (shipment.receiver, in_transit(shipment.sender, shipment.receiver)):
         SHIPMENT_LOOSE.put(state, route, item_class, number, entry=entry)
 
 
 def reverse_shipment(context: EventContext, number: int) -> None:
-    """Reverses a shipping event, provided that nothing has been received."""
+    """Reverses the shipping event `number`, provided that none of its goods have been received."""
     shipment, carried = read_shipment(context.state, number), Tally()
     if shipment.received or shipment.void or shipment.open != shipment.shipped:
         raise Rejected("supply.not_undoable", "event")

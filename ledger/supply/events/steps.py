@@ -26,13 +26,13 @@ Effect = Literal[
     "observe",
 ]
 Who = Literal["manufacturer", "custodian", "dispenser", "receiver", "sender", "party"]
-"""The party that may capture an event. `dispenser` is a custodian that is a hospital, clinic or
-pharmacy. `party` is the custodian, either side of the shipment, a carrier or a regulator."""
+"""Who may capture an event. `dispenser` is a custodian that is a hospital, clinic or pharmacy.
+`party` is the custodian, the shipment's sender or receiver, a carrier or a regulator."""
 
 
 class Rule(NamedTuple):
-    """What an EPCIS event does and who may capture it. With `held`, it may involve items on quality
-    hold. The event changes an item's status from one of those in `before` to `status`."""
+    """What an EPCIS event does and who may capture it. If `held` is true, its items may be on
+    quality hold. They must have one of the statuses in `before`, and end up with `status`."""
 
     effect: Effect
     who: Who
@@ -42,9 +42,9 @@ class Rule(NamedTuple):
 
 
 class Row(NamedTuple):
-    """A kind of EPCIS event and its `rule`. Empty `actions` match events without an action, and
-    empty `steps` match any step. If there are `dispositions`, the event must have one of them,
-    either directly or as a persistent disposition."""
+    """A pattern of EPCIS events, and the `rule` for those that match. Empty `actions` match events
+    without an EPCIS action, and empty `steps` match any business step. If there are `dispositions`,
+    the event must have one of them as its disposition or as a persistent disposition."""
 
     kinds: tuple[EventKind, ...]
     actions: tuple[EventAction, ...]
@@ -145,7 +145,7 @@ RETURNED: Final = "returned"
 """The EPCIS disposition (condition of goods) for returns, which may ship despite a quality hold."""
 
 SURPLUS: Final = "mismatch_quantity"
-"""The persistent disposition that marks returned goods as the surplus of a stock count."""
+"""The persistent disposition of a return event that books extra goods found in a stock count."""
 
 
 def rule_of(event: SupplyCapture | EventEntry) -> Rule:

@@ -35,7 +35,8 @@ def reverse_transformation(context: EventContext) -> None:
 
 
 def _link(context: EventContext, used: list[str], made: list[str], change: int) -> None:
-    """Links the input lots `used` to the output lots `made`, so that recalls reach the outputs."""
+    """Links the input lots `used` to the output lots `made`, so that recalls reach the outputs. A
+    `change` of 1 adds the links, and -1 removes them."""
     state, transformation = context.state, context.action.transformation
     if transformation is None:
         link(state, used, made, change)

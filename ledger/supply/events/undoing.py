@@ -82,7 +82,7 @@ def _check(context: EventContext, entry: EventEntry) -> None:
 
 
 class _Guard:
-    """Checks that all later events on an event's items are reversed, so that it can be too."""
+    """Prevents the reversal of an event while any of its items has a later, unreversed event."""
 
     def __init__(self, context: EventContext, number: int) -> None:
         self._context = context
@@ -147,8 +147,8 @@ def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # 
 
 
 def _mark(context: EventContext) -> None:
-    """Reverses an event that moved no goods, by adding the error declaration to the histories of
-    that event's items."""
+    """Reverses an event that moved no goods, by only adding the error declaration to each listed
+    item's history."""
     context.guard = None
 
     def touch(item: str) -> None:

@@ -79,8 +79,8 @@ def count_vouched(context: EventContext, goods: Tally, sign: int = 1) -> None:
 
 
 def take_exported(context: EventContext, item: str, found: Custody) -> None:
-    """Makes an exported item active again when an intake brings it back into the consortium. The
-    organization that vouches for it gets custody."""
+    """Makes an exported item active again when an intake brings it back into the consortium.
+    Custody passes from the exporter, named in `found`, to the event's organization."""
     exporter = found.custodian
     for container in (*reversed(found.containers), item):
         _break_up(context, container, exporter)
@@ -143,9 +143,9 @@ def _note_taken(context: EventContext, goods: Tally, exporter: str) -> None:
 def claim_again(context: EventContext, item: str, found: Custody) -> None:
     """Handles an intake of an item that, according to the ledger, is already in the consortium.
 
-    Nothing changes if the organization itself has the item. If another member took it in after an
-    export, one of the two has a counterfeit, so the item becomes suspect. Anything else is
-    rejected.
+    `found` is its current custody. Nothing changes if the organization itself has the item. If
+    another member took it in after an export, one of the two has a counterfeit, so the item becomes
+    suspect. Anything else is rejected.
     """
     member, vouch = context.organization, found.entry.vouch
     if found.status != "active":
@@ -162,7 +162,7 @@ def claim_again(context: EventContext, item: str, found: Custody) -> None:
 
 def dispute(context: EventContext, item: str, found: Custody) -> None:
     """Reports an item that a member brought in from outside the consortium as a suspected
-    counterfeit, because the current event claims the same serial number."""
+    counterfeit, because the current event claims the same serial number. `found` is its custody."""
     if not is_held_as_suspect(context.state, item):
         context.touch_containers(found.containers)
         cause = sha256(f"{context.number} {item}".encode()).digest()

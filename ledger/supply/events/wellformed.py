@@ -35,7 +35,11 @@ def check_product(action: ProductRegister, field: str) -> None:
     characters, or if its minimum temperature is above its maximum."""
     check_text(action.name, f"{field}.name")
     if action.range_mc is not None and action.range_mc[0] > action.range_mc[1]:
-        raise InvalidMessage("action.empty_period", f"{field}.range_mc", "the range is reversed")
+        raise InvalidMessage(
+            "action.empty_period",
+            f"{field}.range_mc",
+            "the minimum temperature is above the maximum",
+        )
 
 
 def check_capture(action: SupplyCapture, field: str) -> None:
@@ -111,19 +115,19 @@ def _check_kind(action: SupplyCapture, field: str) -> None:
         raise InvalidMessage("capture.no_parent", f"{field}.parent", "a container is required")
     if action.devices and action.kind != "association":
         raise InvalidMessage(
-            "capture.unfit_field", f"{field}.devices", "only associations have devices"
+            "capture.unfit_field", f"{field}.devices", "only association events have devices"
         )
     if action.declaration == action.event:
         raise InvalidMessage(
             "capture.unclear_declaration",
             f"{field}.declaration",
-            "an error declaration must not have the ID of the event that it corrects",
+            "an error declaration needs a different ledger key from the event that it corrects",
         )
 
 
 def _check_groups(groups: ItemGroups, field: str) -> int:
-    """Checks that an event's item identifiers are valid, sorted and unique. Returns their
-    number."""
+    """Checks that the item identifiers in `groups` are valid, sorted and unique. Returns how many
+    there are."""
     stems = [group.stem for group in groups]
     if stems != sorted(set(stems)):
         raise InvalidMessage(
@@ -179,7 +183,7 @@ def _check_item(item: str, field: str) -> None:
 def _check_quantities(quantities: ClassQuantities, field: str) -> None:
     classes = [each.item_class for each in quantities]
     if classes != sorted(set(classes)):
-        raise InvalidMessage("action.not_in_order", field, "classes are unsorted or repeated")
+        raise InvalidMessage("action.not_in_order", field, "the lots are unsorted or repeated")
     for index, quantity in enumerate(quantities):
         path = f"{field}[{index}]"
         item_class = quantity.item_class

@@ -19,8 +19,9 @@ from ledger.supply.histories import NO_HISTORY
 from ledger.supply.naming import gtin_of, is_product
 
 RECALLS_PER_MEMBER_MAX: Final = 8
-"""The maximum number of active recalls per organization on one lot or product. It keeps an
-ingredient's manufacturer from using all slots and blocking recalls of the finished product."""
+"""The maximum number of active recalls per organization on one lot or product. Without it, an
+ingredient's manufacturer could reach the total limit on the lots of a finished product, and so
+block other recalls of them."""
 
 
 def lot_or_new(request: Request, item_class: str) -> LotEntry:
@@ -34,7 +35,7 @@ def lot_or_new(request: Request, item_class: str) -> LotEntry:
 
 
 def recall_class(request: Request, item_class: str, recalled: Recalled, field: str) -> None:
-    """Marks a lot or product as recalled by the sender's organization."""
+    """Adds the recall `recalled`, by the sender's organization, to a lot's or product's entry."""
     opener = request.organization or ""
     if is_product(item_class):
         key = PRODUCT.key(item_class.removeprefix("01/"))
@@ -57,7 +58,7 @@ def own_holds(state: EntryReader, item_class: str) -> int:
 
 
 def change_holds(request: Request, item_class: str, *, bit: int, held: bool) -> None:
-    """Sets or clears one quality hold bit on a lot or product."""
+    """Sets the quality hold flag `bit` on a lot or product if `held` is true, or else clears it."""
     if is_product(item_class):
         key = PRODUCT.key(item_class.removeprefix("01/"))
         product = request.state.read(key, PRODUCT)
@@ -74,7 +75,7 @@ def with_recall(
     state: Overlay, recalls: tuple[Recalled, ...], recalled: Recalled, opener: str, field: str
 ) -> tuple[Recalled, ...]:
     """Returns those of a lot's `recalls` that are active, plus the new recall `recalled`. Raises
-    `Rejected` if the lot has too many, in total or from the member `opener`."""
+    `Rejected` if there are too many, in total or by `opener`, the member opening this one."""
     kept = active_recalls(state, recalls)
     entries = [RECALL.get(state, each.recall) for each in kept]
     own = sum([each is not None and each.organization == opener for each in entries])

@@ -126,7 +126,8 @@ def _around(context: EventContext) -> dict[str, None]:
 def limits_of(
     state: EntryReader, entry: ItemEntry, container: ContainerEntry | None
 ) -> Limits | None:
-    """Returns the strictest temperature limits of an item and its contents, or None."""
+    """Returns the strictest temperature limits of the item `entry` and its contents, which
+    `container` lists. Returns None if none of their products has limits."""
     classes = [entry.lot] if entry.lot else []
     if container is not None:
         classes.extend(content.item_class for content in container.contents)
@@ -247,8 +248,8 @@ def merge_period(
 
 
 def worst_of(entry: ItemEntry, container: ContainerEntry | None) -> int | None:
-    """Returns the longest time, in milliseconds, that an item or anything inside it has spent out
-    of temperature range. Returns None for an empty container that has no lot of its own."""
+    """Returns the most milliseconds that the item `entry` or its contents (`container`) spent out
+    of temperature range. Returns None for an empty container without a lot of its own."""
     own_ms = entry.exposure_ms if entry.lot else None
     if container is None or is_empty(container):
         return own_ms
@@ -257,7 +258,8 @@ def worst_of(entry: ItemEntry, container: ContainerEntry | None) -> int | None:
 
 
 def _raise_worst(state: Overlay, entry: ItemEntry, container: ContainerEntry) -> None:
-    """Updates the longest time out of range (`worst_ms`) of each container around an item."""
+    """Updates the longest time out of range (`worst_ms`) of each container around the item `entry`.
+    `container` describes that item's own contents."""
     worst_ms = worst_of(entry, container)
     if worst_ms is None:
         return

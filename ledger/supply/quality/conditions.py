@@ -123,7 +123,7 @@ _OPPOSITE: Final[Mapping[Verdict | None, Verdict | None]] = MappingProxyType(
 
 
 def verdict_of(event: SupplyCapture | EventEntry) -> Verdict | None:
-    """Returns whether an event puts its goods on quality hold or releases them, or None."""
+    """Returns "hold" or "release" if an event places or lifts a quality hold, or else None."""
     found = dict(_terms(event)).values()
     return "hold" if "hold" in found else "release" if "release" in found else None
 
@@ -137,8 +137,8 @@ def adverse_term(event: SupplyCapture | EventEntry) -> str | None:
 def terms_of(
     step: str, disposition: str | None, conditions: tuple[str, ...]
 ) -> Iterator[tuple[str, Verdict | None]]:
-    """Yields an event's disposition, conditions and business step, each with its effect on the
-    goods: "hold", "release" or None."""
+    """Yields (term, effect) for an event's disposition, its persistent dispositions and sensor
+    alerts (`conditions`), and its business step. The effect is "hold", "release" or None."""
     if disposition is not None:
         yield disposition, DISPOSITIONS.get(disposition)
     for term in conditions:

@@ -50,9 +50,9 @@ def dispose(request: Request, action: ExcursionDispose) -> None:
 
 
 def _reset_exposure(request: Request, item: str) -> None:
-    """Resets the time out of temperature range of an item and its contents. The contents' time is
-    computed from their container's, so a filled container keeps its time, and records it in
-    `cleared_ms` as the point from which to count again."""
+    """Resets the time out of temperature range of an item and its contents. A filled container's
+    own time is not set to zero, because the contents' times are computed from it. Instead, it is
+    copied to the container's `cleared_ms`, from which the contents count again."""
     entry = item_of(request.state, item)
     assert entry is not None, "the item must exist in the state before this call"
     container = CONTAINER.get(request.state, item)
@@ -64,7 +64,7 @@ def _reset_exposure(request: Request, item: str) -> None:
 
 
 def _inherited(request: Request, found: Custody) -> ExcursionEntry:
-    """Builds the excursion entry for an item whose quality hold came from its container."""
+    """Builds an excursion entry for the item `found`, which inherited its hold from a container."""
     return ExcursionEntry(
         found.custodian,
         device=None,

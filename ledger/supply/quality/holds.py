@@ -55,7 +55,7 @@ def place_hold(state: Overlay, item: Item, bit: int) -> None:
 
 
 def lift_hold(state: Overlay, item: Item, bit: int) -> None:
-    """Lifts a quality hold from a known item. Holds on its containers still apply."""
+    """Clears the quality hold flag `bit` on a known item. Holds on its containers still apply."""
     entry = item_of(state, item)
     assert entry is not None, "the item must exist in the state before this call"
     _set(state, item, entry.holds & ~bit)
@@ -94,7 +94,8 @@ def next_event(state: EntryReader) -> EventNumber:
 def place_excursion(state: Overlay, item: Item, excursion: ExcursionEntry) -> None:
     """Puts an item on quality hold after a temperature excursion or a measurement gap.
 
-    An earlier excursion is replaced only if it was released, so a decision to destroy is final.
+    The entry for an earlier excursion is replaced only if the manufacturer released the item for
+    use, so a decision to destroy it is final.
     """
     known = EXCURSION.get(state, item)
     if known is None or known.disposal == "release":

@@ -47,7 +47,7 @@ BITS: Final[Mapping[Right, int]] = MappingProxyType(
 
 
 def place(request: Request, action: QuarantinePlace) -> None:
-    """Quarantines an item, lot or product, as its regulator, manufacturer or custodian."""
+    """Quarantines an item, lot or product for a regulator, the manufacturer or the custodian."""
     organization = request.member
     rights = _rights(request, action.subject, organization)
     if not rights:
@@ -75,8 +75,8 @@ def release(request: Request, action: QuarantineRelease) -> None:
     it.
 
     A quarantine that an item inherited from its container can be lifted by any organization that
-    now has the same role, such as its new custodian. A custodian's action also lifts the holds that
-    its own events placed on the goods.
+    now has the same role, such as its new custodian. If the sender is the custodian, this also
+    lifts the quality holds that its events placed.
     """
     organization = request.member
     if not decides_for(request, action.organization):
@@ -104,8 +104,8 @@ def release(request: Request, action: QuarantineRelease) -> None:
 
 
 def _inherited(request: Request, subject: str, organization: str) -> tuple[Right, ...]:
-    """Returns the roles (custodian, manufacturer or regulator) whose quarantines an item inherited
-    from a container, limited to those that the sender may lift."""
+    """Returns the roles (custodian, manufacturer or regulator) whose quarantines the item `subject`
+    inherited from a container, and which the sender's `organization` may lift."""
     entry = None if is_class(subject) else item_of(request.state, subject)
     if entry is None:
         raise Rejected("quarantine.unknown", "subject")

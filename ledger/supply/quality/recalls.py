@@ -88,8 +88,9 @@ def _open(request: Request, action: RecallOpen, organization: str) -> RecallEntr
 
 
 def _as_voucher(request: Request, recalled: Recalled, item_class: str, field: str) -> Recalled:
-    """Limits a recall to the goods that the sender's organization brought in from outside the
-    consortium. Rejects it if there are none, or if the product's manufacturer is a member."""
+    """Returns the recall `recalled`, limited to the goods of `item_class` that the sender's
+    organization brought in from outside the consortium. Rejects it if there are none, or if the
+    product's manufacturer is a member."""
     state = request.state
     own, lot = VOUCHED.get(state, item_class, request.member), lot_of(state, item_class)
     if own is None or lot is None or manufacturer_of_class(state, item_class) is not None:
@@ -104,9 +105,9 @@ def _inherited(state: Overlay, recall: bytes, source: CoveredEntry, outcome: str
     """Returns the `Recalled` entry that extends a recall to the lot `outcome`, which was made from
     the recalled lot `source` or packed in it.
 
-    A member's recall of its own intake may cover only part of `source`, or only the cases. It then
-    alerts all holders of `outcome`, but blocks only the goods that this member brought in from
-    outside the consortium.
+    A member's recall of its own intake may cover only part of `source`, or `source` may be just the
+    shipping cases of `outcome`. The recall then alerts all holders of `outcome`, but blocks only
+    the goods that this member brought in from outside the consortium.
     """
     name = source.item_class
     # Derived goods without a lot number are named like their product, but are marked as a lot.
@@ -119,7 +120,8 @@ def _inherited(state: Overlay, recall: bytes, source: CoveredEntry, outcome: str
 
 
 def _follow(state: Overlay, recall: bytes, entry: RecallEntry, ahead: Ahead) -> RecallEntry:
-    """Extends a recall to the lots made from its goods, resuming the search at `ahead`."""
+    """Extends a recall to the lots made from its goods, resuming the search at the cursor `ahead`.
+    Returns the recall's `entry` with the new cursor and count."""
     covered, position, outcome = entry.covered, ahead.position, ahead.outcome
     for _ in range(FOLLOWED_MAX):
         if position == covered:
@@ -144,7 +146,7 @@ def _follow(state: Overlay, recall: bytes, entry: RecallEntry, ahead: Ahead) -> 
 
 
 def _links_of(covered: CoveredEntry) -> str:
-    """Returns the index key that lists the lots made from a recalled lot or product."""
+    """Returns the name under which the state lists the lots made from a recalled lot or product."""
     gtin = gtin_of(covered.item_class)
     named = covered.source is None and is_product(covered.item_class)
     return whole_product(gtin) if named and gtin is not None else covered.item_class

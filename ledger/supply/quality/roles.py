@@ -47,8 +47,8 @@ def require_active(state: EntryReader, item: str, field: str) -> Custody:
 
 
 def check_serial(state: EntryReader, item: str, field: str) -> None:
-    """Rejects `item` if it names a lot or product whose packs must be identified by serial number.
-    An unknown lot is accepted, because counterfeits often have one."""
+    """Rejects `item` if it names only a lot or product although the packs have serial numbers. An
+    unknown lot is accepted, because counterfeits often have one."""
     if not is_class(item):
         return
     lot = lot_of(state, item)
@@ -59,8 +59,8 @@ def check_serial(state: EntryReader, item: str, field: str) -> None:
 
 
 def manufacturer_of_class(state: EntryReader, item_class: str) -> str | None:
-    """Returns the manufacturer of a lot or product, or its successor. Returns None if the product
-    is not registered or its manufacturer is not a member."""
+    """Returns the member that manufactures a lot or product, or that member's successor. Returns
+    None if the product is not registered or its manufacturer is not a member."""
     gtin = gtin_of(item_class)
     product = None if gtin is None else PRODUCT.get(state, gtin)
     if product is None or product.manufacturer is None:
@@ -79,7 +79,7 @@ def manufacturer_of_all(state: EntryReader, classes: Iterable[str]) -> str | Non
 
 
 def classes_in(state: EntryReader, item: str, entry: ItemEntry) -> tuple[str, ...]:
-    """Returns the lots of an item and its contents."""
+    """Returns the lots of `item`, whose state entry is `entry`, and of its contents."""
     container = CONTAINER.get(state, item)
     inside = () if container is None else container.contents
     own = (entry.lot,) if entry.lot else ()

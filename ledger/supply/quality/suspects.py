@@ -78,8 +78,8 @@ def _hold(request: Request, report: SuspectEntry) -> None:
 def mark_suspect(
     request: Request, verification: bytes, manufacturer: str, item: str, reason: SuspectReason
 ) -> None:
-    """Files a suspect report and places a quality hold on an item, for example because its
-    manufacturer did not confirm it as genuine. The report's id is derived from `verification`."""
+    """Files a suspect report in the name of `manufacturer`, and puts the item on quality hold. The
+    report's id is derived from `verification`, the id of a failed verification or another cause."""
     report = sha256(_VERDICT + verification).digest()[:_ID_BYTES]
     entry = _keep(request, report, manufacturer, item, reason, None)
     found = custody_of(request.state, item)

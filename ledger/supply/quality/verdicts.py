@@ -102,7 +102,7 @@ def apply_verdict(context: EventContext) -> None:
 def _apply(context: EventContext, lots: list[str] | None, *, holds: bool) -> None:
     """Puts the event's goods on quality hold if `holds` is true, and otherwise releases them.
 
-    With `lots`, the hold is a custodian's quarantine that travels with the goods of those lots.
+    With `lots`, only their goods are affected, and the hold counts as a custodian's quarantine.
     """
     bit = HELD_BY_CUSTODIAN if lots else HELD_BY_EVENT
     if not (lots and context.verdict == "hold"):
@@ -133,7 +133,8 @@ def _apply(context: EventContext, lots: list[str] | None, *, holds: bool) -> Non
 
 
 def _apply_to_amounts(context: EventContext, lots: list[str] | None, *, holds: bool) -> None:
-    """Places or lifts the quality hold on the event's unpacked goods without serial numbers."""
+    """Puts the event's unpacked goods without serial numbers on quality hold, or releases them if
+    `holds` is false. If `lots` is given, only their goods are affected."""
     action, effect, location = context.action, context.rule.effect, context.organization
     if action.parent is not None or effect in {"finish", "use"}:
         # The amounts are either used up, or in a container whose verdict they inherit.

@@ -29,7 +29,7 @@ from ledger.supply.quality.suspects import clear, is_held_as_suspect, mark_suspe
 
 
 def request_verification(request: Request, action: VerificationRequest) -> None:
-    """Records a verification request for the item's manufacturer."""
+    """Records a request that asks an item's manufacturer whether the item is genuine."""
     organization = request.member
     if VERIFICATION.get(request.state, action.verification) is not None:
         raise Rejected("verification.exists", "verification")
@@ -56,8 +56,9 @@ def request_verification(request: Request, action: VerificationRequest) -> None:
 
 
 def _verifier(request: Request, item: str, entry: ItemEntry | None) -> str | None:
-    """Returns the member that must verify an item. If the manufacturer is not a member, a regulator
-    answers its own request, because nobody else could clear the goods of suspicion."""
+    """Returns the member that must verify `item` (`entry` is None if it is unknown): its
+    manufacturer. If that is not a member, returns the regulator that asks, because nobody else
+    could clear the goods of suspicion. Returns None if there is no such member."""
     product = product_of(request.state, item)
     if product is not None and product.manufacturer is None and is_regulator(request):
         return request.member
@@ -104,9 +105,9 @@ def _take_effect(request: Request, action: VerificationRespond, entry: Verificat
 
 
 def _find_genuine(request: Request, entry: VerificationEntry) -> None:
-    """Handles the response `genuine` to a verification request. From the manufacturer's quality
-    unit, it closes the item's suspect reports. From other staff, it is rejected for a suspect item,
-    because confirming that a serial number exists does not rule out a copy."""
+    """Handles the response `genuine` to the verification request `entry`. From the quality unit, it
+    closes the item's suspect reports. From other staff, it is rejected for a suspect item, because
+    confirming that a serial number exists does not rule out a copy."""
     item = item_of(request.state, entry.item)
     if request.principal.kind in QUALITY_KINDS:
         if _verifier(request, entry.item, item) == entry.manufacturer:

@@ -72,22 +72,23 @@ SupplyAlertKind = Literal[
     "notice.offer",
     "notice.need",
 ]
-"""The kind of an alert. The `recall.…` kinds say how recalled goods affect the member.
+"""The kind of an alert. Those that need explaining are:
 
-`recall.dispensed` and `recall.exported` last until the member acknowledges the recall.
-`recall.unclear` means that the recall has too many lots to check. `export.taken_in` means that, in
-the last 30 days, another member took in goods that this one had exported. `shipment.unannounced`
-reports an item or lot whose receipt was rejected because it was not shipped. Such alerts come from
-recent blocks, because a rejected event leaves no state. `stock.low` means less than seven days of
-supply. The `notice.…` kinds report a shortage of a medicine that the member uses, an offer of one
-that it needs or is low on, and another member's need for one that would otherwise expire in this
-member's stock."""
+- `recall.…`: how recalled goods affect the member. `recall.dispensed` and `recall.exported` last
+  until it acknowledges the recall. `recall.unclear` means that there are too many lots to check.
+- `export.taken_in`: in the last 30 days, another member took in goods that this one had exported
+- `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
+  alerts come from recent blocks, because a rejected event leaves no state.
+- `stock.low`: the member has less than seven days of supply
+- `notice.…`: a shortage of a medicine that the member uses, an offer of one that it needs or is low
+  on, or another member's need for one that would otherwise expire in this member's stock
+"""
 
 
 class SupplyAlert(NamedTuple):
     """An alert. `subject` is the hex id of a recall, report or verification, a shipment number, a
-    lot, or a held item or class. `since_ms` is when the cause began, or the expiry time. `details`
-    lists the first few lots, items or members involved."""
+    lot, or a held item or class. `since_ms` is when the cause began or, for an expiry alert, when
+    the lot expires. `details` lists the first few lots, items or members involved."""
 
     kind: SupplyAlertKind
     subject: str
@@ -103,7 +104,7 @@ class AlertPage(NamedTuple):
 
 
 class View(NamedTuple):
-    """The inputs for computing supply chain alerts: the state, the member to alert, and the
+    """What supply chain alerts are computed from: the state, the member to alert and the current
     time."""
 
     state: StateReader
@@ -288,7 +289,7 @@ def _taken_in(view: View, after: bytes) -> Found:
 
 
 def _has(view: View, subject: str) -> bool:
-    """Returns True if the member has the item `subject`, or any goods of that lot or product."""
+    """Returns True if `view.member` has the item `subject`, or any goods of that lot or product."""
     if not is_class(subject):
         found = custody_of(decoded(view.state), subject)
         return found is not None and found.status == "active" and found.custodian == view.member
@@ -300,7 +301,7 @@ def _has(view: View, subject: str) -> bool:
 
 
 def _is_involved(view: View, item: str) -> bool:
-    """Returns True if the member has custody of the goods or is their sole manufacturer."""
+    """Returns True if `view.member` has custody of `item` or is its sole manufacturer."""
     state = decoded(view.state)
     if is_class(item) and _has(view, item):
         return True
@@ -323,5 +324,5 @@ _SOURCES: Final[tuple[Source, ...]] = (
     _verifications,
     _taken_in,
 )
-"""The functions that find each kind of alert, in page order. Page cursors store an index into this
-tuple, so only append to it."""
+"""The functions that find each kind of alert, in the order that alerts are listed. Page cursors
+store an index into this tuple, so only append to it."""

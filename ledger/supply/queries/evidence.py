@@ -22,8 +22,8 @@ _HELD: Final = ("rejected.held", _LEAVING)
 _GONE: Final = ("rejected.not_free", ("finish", "use"))
 _WRONG_PARTY: Final = "rejected.wrong_party"
 UNANNOUNCED: Final = "shipment.unannounced"
-"""The alert for receiving goods that were not shipped. It goes to both sides, and is treated as a
-discrepancy rather than as attempted misuse."""
+"""The alert for receiving goods that were not shipped. It goes to the receiver and the custodian,
+and is treated as a discrepancy rather than as attempted misuse."""
 _COUNTERFEIT: Final = "rejected.counterfeit"
 
 EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType(
@@ -55,14 +55,16 @@ _PATH: Final = re.compile(
 
 
 class Attempt(NamedTuple):
-    """A suspicious rejected event: its kind (such as `rejected.counterfeit`) and its goods."""
+    """A rejected event that suggests counterfeit or misused goods. `kind` is the alert to raise,
+    such as `rejected.counterfeit`, and `subjects` are the items or lots that it failed on."""
 
     kind: str
     subjects: tuple[str, ...]
 
 
 def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attempt]:
-    """Yields an `Attempt` if a transaction's rejection suggests counterfeit or misused goods."""
+    """Yields an `Attempt` if a transaction's `result` is a rejection that suggests counterfeit or
+    misused goods. `actions` has the transaction's actions by index."""
     path = _PATH.match(result.field)
     if path is None or result.code not in EVIDENCE:
         return
@@ -77,7 +79,7 @@ def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attem
 
 
 def _subjects(action: SupplyCapture, path: re.Match[str]) -> tuple[str, ...]:
-    """Returns the item or lot that a rejected event failed on, or nothing if that is ambiguous."""
+    """Returns the item or lot at a rejection's parsed field `path`, or () if it is ambiguous."""
     match path["list"]:
         case "items":
             return _named(action.items, path)

@@ -96,8 +96,8 @@ def product(state: StateReader, gtin: str) -> ProductEntry | None:
 
 
 def product_shares(state: StateReader, gtin: str) -> tuple[tuple[bytes, ShareEntry], ...]:
-    """Returns (owner id, sealed key) for each organization that can read a product's serial
-    numbers."""
+    """Returns (owner ID, sealed product key) for each organization that was given the key to a
+    product's hidden serial numbers."""
     return tuple(PRODUCT_SHARE.scan(state, gtin.encode()))
 
 
@@ -167,7 +167,8 @@ def exports(
 def event_number(
     state: StateReader, event: bytes, organization: str, *, binding: bool
 ) -> int | None:
-    """Returns the sequence number of an organization's event, given its hashed ID, or None."""
+    """Returns the event number of an organization's event with the ledger key `event`, or None.
+    Binding and non-binding events can share a key, and `binding` selects which to find."""
     entry = EVENT_NUMBER.get(decoded(state), event, organization_owner(organization), binding)
     return None if entry is None else entry.number
 
@@ -199,7 +200,8 @@ def lots_in_stock(state: StateReader, member: str, limit: int) -> tuple[str, ...
 def shipments_from(
     state: StateReader, member: str, limit: int, after: int = 0
 ) -> tuple[tuple[int, ShipmentEntry], ...]:
-    """Returns a page of shipments in transit from `member`, with numbers greater than `after`."""
+    """Returns up to `limit` (event number, shipment) pairs for the shipments in transit from
+    `member`, starting after event number `after`."""
     start = SHIPMENT_FROM.key(member, after) if after else b""
     return _shipments(state, SHIPMENT_FROM.prefix_for(member), start, limit)
 
@@ -207,7 +209,8 @@ def shipments_from(
 def shipments_to(
     state: StateReader, member: str, limit: int, after: int = 0
 ) -> tuple[tuple[int, ShipmentEntry], ...]:
-    """Returns a page of shipments in transit to `member`, with numbers greater than `after`."""
+    """Returns up to `limit` (event number, shipment) pairs for the shipments in transit to
+    `member`, starting after event number `after`."""
     start = SHIPMENT_TO.key(member, after) if after else b""
     return _shipments(state, SHIPMENT_TO.prefix_for(member), start, limit)
 
@@ -233,8 +236,8 @@ def shipments_between(
     """Returns up to `limit` shipments from `sender` to `receiver` that are still in transit and
     were due before `at_ms`, earliest first.
 
-    An empty name matches any member. `after` is the (due time, number) of the last shipment on the
-    previous page.
+    An empty `sender` or `receiver` matches any member. `after` is the (due time, event number) of
+    the last shipment on the previous page.
     """
     indexes = [
         {

@@ -63,7 +63,7 @@ class Manifest:
         return event
 
     def origin(self, name: str) -> int:
-        """Returns the event number of the first event that took effect on the item or lot `name`,
+        """Returns the number of the first binding, unreversed event of the item or lot `name`,
         which normally commissioned it."""
         numbers = numbers_between(self._state, name, self._history(name), 0, self._shipping)
         return next((each for each in numbers if is_effective(self.event(each))), self._shipping)

@@ -89,7 +89,8 @@ def subject_of(key: bytes) -> str:
 
 
 def temperature_range(state: StateReader, name: str) -> tuple[int, int] | None:
-    """Returns the permitted range of an item and its contents, or of a lot, in millidegrees."""
+    """Returns the (lowest, highest) permitted temperature of an item and its contents, or of a lot,
+    in millidegrees Celsius. Returns None if there are no limits."""
     view = decoded(state)
     if (entry := item_of(view, name)) is not None:
         limits = limits_of(view, entry, container_of(view, name) if entry.contains else None)
@@ -106,13 +107,14 @@ def excursion(state: StateReader, item: str) -> ExcursionEntry | None:
 def excursions(
     state: StateReader, limit: int, after: str = ""
 ) -> tuple[tuple[str, ExcursionEntry], ...]:
-    """Returns up to `limit` (item, latest excursion) pairs, sorted by item."""
+    """Returns up to `limit` (item, latest excursion) pairs, sorted, after the item `after`."""
     found = EXCURSION.page(state, b"", limit, after.encode("ascii"))
     return tuple((item.decode("ascii"), entry) for item, entry in found)
 
 
 def excursions_of_event(state: StateReader, event: bytes, organization: str) -> tuple[str, ...]:
-    """Returns the items for which an organization's event revealed an excursion."""
+    """Returns the items for which an organization's event, given by its ledger key `event`,
+    revealed a temperature excursion."""
     number = event_number(state, event, organization, binding=True)
     if number is None:
         return ()

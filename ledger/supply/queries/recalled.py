@@ -43,8 +43,8 @@ the recalled one (`lot_unknown`), or it names no patient, as for ward stock (`no
 
 
 class DispensingCursor(NamedTuple):
-    """A position in the list of events that dispensed recalled goods: the last lot read, that lot's
-    index in the recall, and the last event read."""
+    """A position in the list of events that dispensed recalled goods: the last `lot` read, its
+    `position` in the recall's list of lots and products, and the last event's `number`."""
 
     position: int
     lot: str
@@ -55,7 +55,8 @@ BEGINNING: Final = DispensingCursor(0, "", 0)
 
 
 class Dispensing(NamedTuple):
-    """The `pieces` and `amount` of a lot that event `number` dispensed, wholly or in part."""
+    """What event `number` dispensed of a lot, wholly or in part: a count of packs with serial
+    numbers (`pieces`), and an `amount` without them."""
 
     lot: str
     number: int
@@ -119,8 +120,8 @@ _PLACES: Final[dict[str, Place]] = {
 def covered(
     state: StateReader, recall: bytes, position: int = 0
 ) -> Iterator[tuple[int, CoveredEntry]]:
-    """Yields (index, entry) for each lot or product in a recall, and then for the lots made from
-    them. Starts at the index `position`."""
+    """Yields (position, entry) from a recall's list of what it covers, starting at `position`. The
+    list has the recalled lots and products, and then the lots made from them."""
     prefix = RECALL_COVERED.prefix_for(recall)
     after = RECALL_COVERED.key(recall, position - 1) if position else b""
     for key, raw in state.scan(prefix, after):
@@ -130,8 +131,9 @@ def covered(
 def covered_lots(
     state: StateReader, recall: bytes, position: int = 0, after: str = ""
 ) -> Iterator[tuple[int, str]]:
-    """Yields (index, lot) for each distinct lot that a recall covers, expanding products into lots.
-    `position` and `after` are the index and lot at which an earlier call stopped."""
+    """Yields (position, lot) for each distinct lot that a recall covers, expanding products into
+    lots. A position is an index in the recall's list of lots and products. `position` and `after`
+    are the last pair that an earlier call yielded."""
     entry = RECALL.get(decoded(state), recall)
     scope = () if entry is None else entry.scope
     for at, each in covered(state, recall, position):
@@ -145,10 +147,11 @@ def covered_lots(
 def searched_lots(
     state: StateReader, recall: bytes, position: int = 0, after: str = ""
 ) -> Iterator[tuple[int, str, bool]]:
-    """Yields (index, name, is_recalled) for each name under which a recall looks for dispensings.
+    """Yields (position, name, is_recalled) for each name to look up in the dispensing index.
 
-    `is_recalled` is True for the recalled lots. It is False for their products and for `*`, under
-    which events with an unknown lot are indexed. The search resumes at `position` and `after`.
+    A position is an index in the recall's list of lots and products. `is_recalled` is True for the
+    recalled lots. It is False for their products and for `*`, under which events with an unknown
+    lot are indexed. The search resumes at `position`, after the name `after`.
     """
     if position == 0 and after < ANY_GOODS:
         yield 0, ANY_GOODS, False
@@ -206,7 +209,8 @@ def _place_of(
     goods: Inventory, manufacturer: str | None, answers: Mapping[str, AcknowledgementEntry | None]
 ) -> Place | None:
     """Classifies where recalled goods are, such as "held" or "returned". Returns None for goods
-    that a transformation consumed, because the lots made from them are counted instead."""
+    that a transformation consumed, because the lots made from them are counted instead. `answers`
+    has each member's acknowledgement of the recall."""
     if goods.state != IN_HAND:
         return _PLACES.get(goods.state)
     if goods.member == manufacturer:
@@ -251,8 +255,8 @@ def dispensings(
     after: DispensingCursor = BEGINNING,
     index: Table[DispensingEntry, str, str, int] = DISPENSING,
 ) -> DispensingsPage:
-    """Returns up to `limit` dispensings of recalled goods by `member`, one per event and lot. Pass
-    the table `EXPORT` as `index` to get the member's exports instead."""
+    """Returns up to `limit` dispensings of recalled goods by `member`, one per event and lot.
+    `after` is the previous page's cursor. Pass `EXPORT` as `index` to list exports instead."""
     found: list[Dispensing] = []
     cursor = after
     recalled = {each.item_class for _, each in covered(state, recall)}
@@ -286,7 +290,7 @@ def _is_superseded(
     state: StateReader, index: Table[DispensingEntry, str, str, int], lot: str, captured: EventEntry
 ) -> bool:
     """Returns True if `captured` is a non-binding event that was later captured again as binding.
-    Only the binding copy is listed, so that the dispensing does not appear twice."""
+    If `index`, the dispensing index, has both under `lot`, only the binding one is listed."""
     view, member = decoded(state), captured.organization
     twin = EVENT_NUMBER.get(view, captured.event, organization_owner(member), True)
     if captured.binding or twin is None or index.get(view, lot, member, twin.number) is None:
@@ -296,7 +300,7 @@ def _is_superseded(
 
 
 def _from(state: StateReader, recall: bytes, cursor: DispensingCursor) -> Iterator[tuple[int, str]]:
-    """Yields (index, lot) for a recall's lots, starting with the lot in `cursor`."""
+    """Yields (position in the recall, lot) for a recall's lots, starting at `cursor`."""
     if cursor.lot:
         yield cursor.position, cursor.lot
     yield from (each[:2] for each in searched_lots(state, recall, cursor.position, cursor.lot))

@@ -59,8 +59,8 @@ QUARANTINES_SHOWN_MAX: Final = 16
 
 class Reason(NamedTuple):
     """Why the item or class `subject` is on quality hold. `reason` is the one given in a quarantine
-    or suspect report, or an event's term such as `damaged`. `source` is the recalled lot or product
-    that the subject was made from. Fields that do not apply are None."""
+    or suspect report, or an event's disposition, such as `damaged`. `source` is the recalled lot or
+    product that the subject was made from. Fields that do not apply are None."""
 
     hold: Hold
     subject: str
@@ -110,7 +110,8 @@ def item_summary(state: StateReader, item: str, now_ms: int) -> ItemSummary | No
 def latest_events(
     state: EntryReader, item: str, custody: Custody
 ) -> tuple[tuple[int, EventEntry], ...]:
-    """Returns an item's latest events with their numbers, newest first."""
+    """Returns (number, event) for the latest events in the history of `item`, newest first. The
+    history is taken from the item's entry in `custody`."""
     numbers = latest(state, item, custody.entry.history, EVENTS_SHOWN)
     read = ((number, EVENT.get(state, number)) for number in numbers)
     return tuple((number, event) for number, event in read if event is not None)
@@ -141,8 +142,8 @@ def class_reasons(
     member: str = "",
     origin: Origin = None,
 ) -> Iterator[Reason]:
-    """Yields the reasons for quality holds that apply to a whole lot, or to the stock that `member`
-    has of it. `origin` lists the members that brought the goods into the consortium."""
+    """Yields the reasons for quality holds on the lot `item_class`, whose entry is `lot`, or on
+    `member`'s stock of it. `origin` lists the members that vouched for the goods."""
     gtin = gtin_of(item_class)
     product = PRODUCT.get(state, gtin)
     if lot.expires_ms is not None and lot.expires_ms <= now_ms:
@@ -207,8 +208,8 @@ def _reported(state: DecodedState, subject: str) -> Reason:
 
 
 def _event_reason(state: DecodedState, item: str) -> Reason | None:
-    """Returns the latest event that put an item on hold, or None if that event is not among the
-    item's last 16, or concerned one of its former containers."""
+    """Returns the hold reason from the latest event that put an item on quality hold. Returns None
+    if that event is not among the item's last 16, or concerned one of its former containers."""
     entry = item_of(state, item)
     assert entry is not None, "the item must exist in the state before this call"
     for number in latest(state, item, entry.history, EVENTS_SHOWN):

@@ -81,8 +81,8 @@ class Leg(Record, frozen=True):
 
 class Trace(Record, frozen=True):
     """The history of an item or lot, and of the goods that it was made from or went into. `cut` is
-    true if anything was omitted. `after` is the event number after which the traced goods' next
-    page starts."""
+    true if anything was omitted. `after` is the last event number listed for the item or lot itself
+    if the trace can be continued from there, or else None."""
 
     legs: Annotated[tuple[Leg, ...], Meta(min_length=1, max_length=LEGS_MAX)]
     cut: bool
@@ -128,8 +128,8 @@ class _Tracer:
         return Trace(tuple(self.legs), self.cut, last)
 
     def _leg(self, branch: _Branch, after: int) -> list[_Branch]:
-        """Adds the events of the item or lot in `branch` to the trace. Returns the goods to trace
-        next: those that it was made from or went into."""
+        """Adds to the trace the events of the item or lot in `branch` that follow event number
+        `after`. Returns the goods to trace next: those that it was made from or went into."""
         steps: dict[int, Step] = {}
         self._follow(branch.subject, 0, _Packing("", after + 1, _FOREVER, emptied=False), steps)
         kept = tuple([steps[number] for number in sorted(steps)][: self.left])
@@ -216,7 +216,8 @@ class _Tracer:
             yield self._ended(*inside, last)
 
     def _inside_before(self, subject: str, history: History, first: int) -> tuple[str, int] | None:
-        """Returns the item's container before event `first`, and the event that packed it."""
+        """Returns (container, number of the packing event) for the item `subject` just before event
+        number `first`, or None if it was not packed."""
         before = numbers_before(self.state, subject, history, first)
         for number in islice(before, LOOK_BACK_MAX):
             event = EVENT.get(decoded(self.state), number)
@@ -226,8 +227,8 @@ class _Tracer:
         return None
 
     def _ended(self, container: str, start: int, last: int) -> _Packing:
-        """Returns the period that an item spent in `container`, from event `start` to event `last`.
-        The period ends earlier if the container's history shows that it was emptied."""
+        """Returns the period that an item spent in `container`, from event number `start` to
+        `last`. The period ends earlier if the container's history shows that it was emptied."""
         history = history_of(self.state, container)
         if history is not None and self._was_emptied(container):
             for number, event in self._events(container, history, start + 1, last):
@@ -269,7 +270,7 @@ class _Tracer:
 
 def trace(state: StateReader, subject: str, action_at: ActionAt, after: int = 0) -> Trace | None:
     """Traces an item or lot through up to 512 events, starting after event number `after`. Returns
-    None if it is unknown."""
+    None if it is unknown. `action_at` loads an event's action from its transaction."""
     base = decoded(state)
     if history_of(base, subject) is None:
         return None
@@ -278,7 +279,8 @@ def trace(state: StateReader, subject: str, action_at: ActionAt, after: int = 0)
 
 def is_unmeasured(state: StateReader, subject: str, action_at: ActionAt) -> bool:
     """Returns True if no temperature was ever reported for an item or lot, or for the containers
-    that it was in. Returns False if there are more than 512 events to check."""
+    that it was in. Returns False if there are more than 512 events to check. `action_at` loads an
+    event's action from its transaction."""
     return _Tracer(decoded(state), action_at).is_unmeasured(subject)
 
 
@@ -295,8 +297,8 @@ def history_of(state: StateReader, subject: str) -> History | None:
 def numbers_between(
     state: StateReader, subject: str, history: History, first: int, last: int
 ) -> Iterator[int]:
-    """Yields a history's event numbers from `first` to `last`, locating the page by binary
-    search."""
+    """Yields the event numbers from `first` to `last` in the `history` of the item or lot
+    `subject`."""
     base = decoded(state)
 
     def page(index: int) -> tuple[int, ...]:
@@ -319,7 +321,7 @@ def numbers_between(
 
 
 def numbers_before(state: StateReader, subject: str, history: History, first: int) -> Iterator[int]:
-    """Yields a history's event numbers below `first`, in descending order."""
+    """Yields the event numbers below `first` in the `history` of `subject`, newest first."""
     base = decoded(state)
     for index in range(history.pages, -1, -1):
         numbers = history.events
