@@ -56,8 +56,8 @@ class MachineCollector(Collector):
 def monitor(
     backend: Backend, directory: Directory, config: NodeConfig, api: Runner
 ) -> list[Coroutine[Any, Any, None]]:
-    """Registers the process and disk metrics, and opens the metrics port if one is configured.
-    Returns the coroutines that serve the port. Raises `OperatorError`."""
+    """Registers the process and disk metrics, and adds the metrics port, if configured, to the HTTP
+    server `api`. Returns the coroutines that serve the port. Raises `OperatorError`."""
     ProcessCollector(registry=backend.registry)
     backend.registry.register(MachineCollector(directory, config, api))
     if config.metrics_listen is None:

@@ -33,7 +33,7 @@ def load_batch_verifier(path: Path = LIBRARY) -> BatchVerifier | None:
 def _load(path: Path) -> BatchVerifier:
     # Compare before loading, because a damaged library can crash the process.
     if sha256(path.read_bytes()).hexdigest() != Path(f"{path}.sha256").read_text().strip():
-        raise ValueError("the file does not match its checksum")
+        raise ValueError("the native library does not match its checksum")
     function = ctypes.CDLL(str(path)).all_valid
     function.argtypes, function.restype = (ctypes.c_char_p, ctypes.c_size_t), ctypes.c_bool
 

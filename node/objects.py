@@ -43,8 +43,8 @@ T = TypeVar("T")
 READERS: Final = 8
 ROUND_S: Final = 0.5
 LISTED_PER_S: Final = 2_000
-"""`ObjectMover` lists all attachments that wait to be moved in each round. Their number divided by
-this value is added to the pause between rounds, in seconds."""
+"""The pause between rounds of uploads grows by one second for this many attachments that wait to be
+moved to the object store, because every round lists them all."""
 CHECK_ROUNDS: Final = 60
 """How often an idle node checks the object store, in rounds of `ROUND_S` seconds."""
 RETRIED_MAX: Final = 128
@@ -52,16 +52,16 @@ RETRIED_MAX: Final = 128
 ERASURE_ROUNDS: Final = 40
 """How many rounds of `ROUND_S` seconds to wait for the object store to confirm an erasure."""
 RECONCILE_ROUNDS: Final = 172_800
-"""The half-second rounds (one day) between comparisons of all objects with the attachment store,
-which detect that either was restored from a backup."""
+"""How often all objects are compared with the attachment store, to detect that either store was
+restored from a backup: once a day, counted in half-second rounds."""
 FRESH_ROUNDS: Final = 600
-"""For how many half-second rounds (five minutes) a comparison of all objects with the attachment
-store is recent enough to attest an erasure."""
+"""Attesting an erasure requires a recent comparison of all objects with the attachment store. This
+is the comparison's maximum age: five minutes, counted in half-second rounds."""
 RETRY_ROUNDS: Final = 14_400
-"""For how many half-second rounds (two hours) a comparison of all objects with the attachment store
-stays valid after attesting an erasure has timed out. The retry can be an hour later."""
+"""If attesting an erasure times out, the retry can be an hour later. So the comparison of objects
+with the attachment store then stays valid for this many half-second rounds (two hours)."""
 GUEST_S: Final = 0.2
-"""How long an ordinary worker thread waits for its turn to read from the object store."""
+"""How long a thread outside the object store's own pools waits for its turn to read an object."""
 LOCAL: Final = "local"
 """The value to pass to `medlock node declare-storage` if a node has no object store."""
 _THREADS: Final = "medlock-objects"
@@ -127,7 +127,7 @@ class ObjectMover:
 
     def work(self, *, may_move: bool = True) -> None:
         """Deletes the objects of erased attachments and, if `may_move`, moves large attachments to
-        the object store. Blocking. A failure is reported by `warnings`, not raised."""
+        the object store. Blocking. A failure becomes a node warning instead of an exception."""
         waiting = self._attachments.movable()
         self.backlog, self._may_move = len(waiting), may_move
         self._rounds += 1
@@ -158,12 +158,12 @@ class ObjectMover:
             self._problem = None
 
     def request_comparison(self, erased_ms: int, tip_ms: int) -> None:
-        """Requests a comparison of all objects with the attachment index, because restoring the
+        """Requests a comparison of all objects with the attachment store, because restoring the
         object store from a backup can bring erased objects back.
 
-        `finish_erasures` then waits for a recent comparison that began after `erased_ms`, the block
-        time at which an erasure ended. Listing all objects can take minutes, so all erasures up to
-        the block time `tip_ms` share one comparison.
+        The comparison must begin after `erased_ms`, the block time at which an erasure ended. It
+        can take minutes, so it also serves all other erasures up to `tip_ms`, the latest block
+        time.
         """
         if self._rounds > self._fresh_until:
             self._is_reconciled = False
@@ -340,12 +340,13 @@ def _declaring(location: str) -> str:
 
 
 def connect(directory: Directory, config: NodeConfig, member: str) -> "ObjectStore | None":
-    """Returns the configured object store without contacting it. Raises `OperatorError`."""
+    """Returns a client for the configured object store without contacting it, or None if there is
+    no such store. Raises `OperatorError` if the settings are invalid."""
     url, path = config.storage_objects, config.storage_objects_credentials_file
     if url is None or path is None:
         if directory.objects_path.exists():
             raise ObjectsLeftBehind(
-                f"storage.objects is not set, but {directory.objects_path} exists"
+                f"storage.objects is not set, but {directory.objects_path} shows past use of it"
             )
         return None
     try:
@@ -373,7 +374,9 @@ def open_mover(
     objects = connect(directory, config, member)
     if objects is None:
         if any(attachments.moved()) or attachments.erased_objects():
-            raise ObjectsLeftBehind("storage.objects is not set, but attachments/ names objects")
+            raise ObjectsLeftBehind(
+                "storage.objects is not set, but some attachments were moved to an object store"
+            )
         yield None
         return
     with closing(ObjectMover(attachments, objects, directory.objects_path)) as mover:

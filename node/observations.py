@@ -80,8 +80,8 @@ class Observations:
         return now_s - self._last_block_s
 
     def refused(self, now_s: float) -> Refused | None:
-        """Returns the latest decided block if this node had found it invalid when it was
-        proposed."""
+        """Returns the height, error code and age of the latest decided block if this node had found
+        its proposal invalid, and otherwise None."""
         if self._refused is None:
             return None
         height, code, at_s = self._refused
@@ -94,8 +94,8 @@ class Observations:
         return Unaccepted(self._unaccepted_count, now_s - self._unaccepted_s)
 
     def late(self, missing: int, is_awaited: Callable[[bytes], bool], now_s: float) -> int:
-        """Returns how many committed attachments are overdue: the count `missing`, minus those that
-        were committed so recently that they may still be on their way."""
+        """Returns how many of the `missing` committed attachments are overdue, excluding recent
+        ones that may be in transit. `is_awaited` tells whether a given hash is still missing."""
         since_s = now_s - ATTACHMENT_GRACE_S
         in_transit = [it for it in self._recent if it[0] >= since_s and is_awaited(it[1])]
         self._recent = deque(in_transit, maxlen=RECENT_ATTACHMENTS_MAX)

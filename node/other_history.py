@@ -24,7 +24,7 @@ class HistoryWatch:
         self._warning: NodeWarning | None = None
 
     async def compare(self, member: str, certificate: Certificate) -> None:
-        """Starts warning if `certificate` is valid and contradicts a stored block."""
+        """Sets a node warning if `certificate` is valid and contradicts a stored block."""
         height = certificate.height
         header = self._store.header(height)
         if self._warning is not None or header is None or header.hash == certificate.block_hash:

@@ -27,8 +27,8 @@ _TLS: Final = frozenset(("api_tls_certificate", "api_tls_key"))
 
 
 class Outcome(msgspec.Struct, frozen=True):
-    """The outcome of a reload. `changed` lists the node.toml settings that were applied, and
-    `restart` those that need a restart. `error` has the fields of an `OperatorError`."""
+    """The outcome of reloading a node's configuration. `changed` lists the settings that were
+    applied, and `restart` those that need a restart. `error` describes the failure, if any."""
 
     pid: int
     number: int
@@ -38,7 +38,7 @@ class Outcome(msgspec.Struct, frozen=True):
 
 
 def read_outcome(directory: Directory) -> Outcome | None:
-    """Returns the outcome of the last reload in `directory`, or None if there was none."""
+    """Returns the outcome of the node's last configuration reload, or None if there was none."""
     try:
         return msgspec.json.decode(directory.reload_path.read_bytes(), type=Outcome)
     except (FileNotFoundError, msgspec.DecodeError):
@@ -66,8 +66,9 @@ class Reloader:
         runner: Runner,
         readdress: Callable[[Mapping[str, str]], None],
     ) -> None:
-        """`config` is the configuration in use, and `reread` loads it again from disk. `readdress`
-        is called with the peer addresses that override those on the chain."""
+        """`config` is the configuration in use, and `reread` loads it again from disk. A reload
+        also checks the `registered` keys, renews the TLS certificate of the HTTP server `runner`,
+        and calls `readdress` with the peer addresses that override those on the chain."""
         self._directory = directory
         self._config = config
         self._reread = reread
@@ -108,7 +109,7 @@ class Reloader:
         return Outcome(os.getpid(), self._count, changed, restart)
 
     def _prepare(self) -> _Prepared:
-        """Loads and validates all files. Runs in a thread, because disk I/O can be slow."""
+        """Loads and validates the configuration and the files that it names. Blocking."""
         config = self._reread()
         self._registered.check()
         files = tls_files(config)

@@ -29,9 +29,8 @@ def installed_software() -> SoftwareVersion:
 def check_software(
     software: SoftwareVersion, version: int, activation: ActivationEntry | None
 ) -> None:
-    """Raises `OperatorError` (E037) if `software` does not support `version`, the rules version
-    that the next block requires. `activation` is the rules upgrade that the members last
-    approved."""
+    """Raises `UpgradeRequired` if `software` does not support `version`, the rules version that the
+    next block requires. `activation` is the rules upgrade that the members last approved."""
     if version > software.rules_version:
         needs = f"this chain needs version {version} of the rules"
         if activation is not None:
@@ -45,7 +44,8 @@ def warnings_of(
     activation: ActivationEntry | None,
     peers: Sequence[PeerView],
 ) -> Iterator[NodeWarning]:
-    """Yields a warning for each incompatible peer, and for upcoming rules that `software` lacks."""
+    """Yields a warning for each incompatible peer, and one if `software` does not support
+    `activation`, the rules upgrade that the members last approved."""
     if activation is not None and activation.version > software.rules_version:
         yield NodeWarning(
             "software.too_old",

@@ -24,7 +24,7 @@ CHOSEN: Final = ContextVar[Workers]("workers")
 
 @contextmanager
 def using(workers: Workers) -> Iterator[None]:
-    """Makes `Backend.in_thread` use `workers` in the current task and any tasks that it starts."""
+    """Makes the current task, and any tasks that it starts, run blocking calls in `workers`."""
     token = CHOSEN.set(workers)
     try:
         yield

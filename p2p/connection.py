@@ -24,7 +24,7 @@ Socket = web.WebSocketResponse[Literal[False]] | ClientWebSocketResponse[Literal
 FRAME_COST_BYTES: Final = 256
 """The bytes that each received frame counts toward the rate limit, in addition to its size."""
 LONG_S: Final = 0.001
-"""If handling a frame takes longer than this, the connection lets other tasks run."""
+"""If handling a frame takes more seconds than this, the connection lets other tasks run."""
 CLOSE_GOING_AWAY: Final = 1001
 CLOSE_POLICY: Final = 1008
 
@@ -97,7 +97,8 @@ class Connection:
         return True
 
     def close(self, reason: str, *, fault: InvalidMessage | None = None) -> None:
-        """Starts closing the connection. If called repeatedly, the first `reason` is kept."""
+        """Starts closing the connection. `fault` is the peer's protocol violation, if that is the
+        cause. Only the first call has an effect."""
         if self.ended is None:
             self.ended = reason
             self.fault = fault

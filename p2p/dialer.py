@@ -38,7 +38,8 @@ class Backoff:
 async def dial(
     session: ClientSession, address: str, channel: Channel, context: SSLContext, limits: Limits
 ) -> tuple[ClientWebSocketResponse[Literal[False]], bytes | None]:
-    """Connects to "host:port" and returns the WebSocket and the peer's DER certificate.
+    """Connects to `address` ("host:port") with the TLS `context`. Returns the WebSocket and the
+    peer's DER certificate.
 
     Raises only `aiohttp.ClientError` or `OSError`. The caller must apply a timeout.
     """

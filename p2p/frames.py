@@ -35,7 +35,8 @@ def encode(frames: Sequence[Frame], version: int) -> bytes:
 
 
 def decode(raw: bytes, frames_max: int, version: int) -> list[Frame]:
-    """Returns the frames in a WebSocket message. Raises `InvalidMessage` (`frame.*`)."""
+    """Returns the frames in a WebSocket message. Raises `InvalidMessage` if the message is
+    malformed, has too many frames, or does not use the agreed wire `version`."""
     if len(raw) < HEADER_BYTES:
         raise InvalidMessage("frame.malformed", "frame", "the frame is shorter than its header")
     if raw[0] != version:
@@ -66,7 +67,9 @@ def _decode_batch(raw: bytes, frames_max: int) -> list[Frame]:
         if position > len(raw):
             raise InvalidMessage("frame.malformed", "frame.batch", "a batched payload is truncated")
         if kind < FIRST_KIND:
-            raise InvalidMessage("frame.malformed", "frame.batch", "a control frame in a batch")
+            raise InvalidMessage(
+                "frame.malformed", "frame.batch", "control frames cannot be batched"
+            )
         if len(frames) == frames_max:
             raise InvalidMessage(
                 "frame.too_many", "frame.batch", f"a batch can have at most {frames_max} frames"

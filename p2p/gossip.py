@@ -27,7 +27,7 @@ class GossipLimits:
 
     full_push_validators_max: int = 8
     batch_bytes_max: int = 1 << 20
-    """The size limit of a batch. A single transaction may exceed it."""
+    """The most bytes of transactions in one message. A single transaction may exceed it."""
     batch_items_max: int = 1_024
     waiting_ids_max: int = 65_536
     asked_ids_max: int = 8_192
@@ -138,7 +138,7 @@ class Gossip:
                 self._enqueue(peer.full, identifier)
 
     def forget(self, identifier: bytes) -> None:
-        """Stops requesting a transaction that was committed, rejected or has expired."""
+        """Stops requesting a transaction because it was committed or rejected, or has expired."""
         if self._wanted:
             self._settle(identifier)
 

@@ -28,7 +28,7 @@ class Hello(Record, frozen=True, tag="hello", forbid_unknown_fields=False):
 
 
 class Rejection(Record, frozen=True, tag="refusal"):
-    """The reason that a node gives for rejecting a peer's connection (`hello.*`, `codec.*`)."""
+    """A node's reply to a Hello that it rejects, with an error code and an explanation."""
 
     code: RejectionCode
     cause: Annotated[str, Meta(max_length=256)]

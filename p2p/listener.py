@@ -48,7 +48,8 @@ class Listener:
     def __init__(
         self, listen: tuple[str, int], limits: Limits, context: Callable[[], SSLContext]
     ) -> None:
-        """`context` returns the current TLS context, so that membership changes apply at once."""
+        """`listen` is the (host, port) to bind. `context` returns the current TLS context, so that
+        membership changes apply at once."""
         self.refused_count = 0
         self._listen = listen
         self._limits = limits

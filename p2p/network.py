@@ -81,8 +81,9 @@ class Network:
         limits: Limits,
         events: NetworkEvents,
     ) -> None:
-        """Creates the peer network of member `me`. `clock` returns monotonic seconds, and `wall_ms`
-        UTC milliseconds. `rng` randomizes retry delays and the ID that reveals a restart."""
+        """Creates the peer network of member `me`, to `listen` on a (host, port). `clock` returns
+        monotonic seconds, and `wall_ms` UTC milliseconds. `rng` randomizes retry delays and
+        generates this process's instance ID, by which peers detect a restart."""
         self.me = me
         self._identity = identity
         self._clock = clock
@@ -342,7 +343,8 @@ class Network:
     # Connections.
 
     def _supersedes(self, dialer: str, instance: bytes, old: Connection) -> bool:
-        """Returns whether a new connection replaces `old`.
+        """Returns whether a new connection, opened by the member `dialer`, replaces `old`.
+        `instance` is the peer's random ID, which changes when it restarts.
 
         A peer dials only when it has no connection, so if it dials again or has restarted, `old` is
         dead. If both sides dialed at once, the connection from the smaller member ID is kept.
@@ -441,8 +443,8 @@ class Network:
     # Inbound.
 
     async def _accept_handshake(self, arrival: Arrival) -> Serve | None:
-        """Exchanges Hellos with a peer that has connected to this node. Returns the function that
-        serves the connection, or None if the handshake was rejected."""
+        """Exchanges Hellos on the inbound connection `arrival`. Returns the function that serves
+        the connection, or None if the handshake was rejected."""
         member = self._trusted.member_of(arrival.certificate_der)
         if member is None:
             raise ConnectionRefusedError("the TLS certificate does not belong to a member")
@@ -520,8 +522,8 @@ class Network:
                 pass
 
     async def _dial(self, peer: _Peer, link: _Link) -> Connection | None:
-        """Makes one attempt to connect to `peer`, using its addresses in turn from call to call.
-        Returns None on failure."""
+        """Makes one attempt to open the channel `link` to `peer`. Each call tries the peer's next
+        address. Returns the connection, or None on failure."""
         assert self._session is not None, "not started"
         address = peer.address.addresses[peer.dial_count % len(peer.address.addresses)]
         peer.dial_count += 1

@@ -47,7 +47,8 @@ class Outbox:
         return len(self._control) + len(self._kept) + len(self._droppable)
 
     def put(self, frame: Frame, due_s: float, *, droppable: bool = False) -> bool:
-        """Queues `frame`. Returns False if it does not fit."""
+        """Queues `frame` to be sent no earlier than `due_s`. Returns False if it does not fit. A
+        `droppable` frame may later be evicted to make room for others."""
         entry = self._entry(frame, due_s)
         if self.bytes - self._droppable_bytes + entry.size > self._bytes_max:
             return False
@@ -58,7 +59,8 @@ class Outbox:
         return True
 
     def put_control(self, frame: Frame, due_s: float) -> bool:
-        """Queues a ping or pong ahead of all other frames. Returns False if it does not fit."""
+        """Queues a ping or pong, due at the time `due_s`, ahead of all other frames. Returns False
+        if it does not fit."""
         entry = self._entry(frame, due_s)
         if self._full(entry):
             return False

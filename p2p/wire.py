@@ -100,7 +100,7 @@ class BlockRequest(Record, frozen=True):
 
 
 class BlockByHashRequest(Record, frozen=True):
-    """A request for one block, decided or not. The response is a `BlockRange` of at most one."""
+    """A request for a block, decided or not. The response is a `BlockRange`, empty if unknown."""
 
     request: RequestNumber
     block_hash: BlockHash

@@ -54,8 +54,9 @@ class Administrators:
         get_readiness: Callable[[], tuple[SignedReadiness, ...]],
         attempts: Attempts,
     ) -> None:
-        """Opens `proposal` if it is not on the chain yet. If it is open, makes each member that has
-        not voted yet vote for it."""
+        """Opens the proposal with ID `proposal` for the change `subject` or, if it is already open,
+        makes the remaining members vote for it. `get_readiness` returns the readiness statements
+        for each vote, and `attempts` tracks each member's last submission."""
         entry = self.read(PROPOSAL.key(proposal))
         if entry is None:
             proposer = self._rng.choice(self._cluster.consortium.names)
@@ -65,7 +66,8 @@ class Administrators:
                 self.act(voter, ProposalVote(proposal, "for", get_readiness()), attempts)
 
     def _voters(self, proposal: bytes, subject: Subject) -> list[str]:
-        """Returns the members that may vote on `proposal` but have not yet, in random order."""
+        """Returns, in random order, the members that have not voted on `proposal`, except for the
+        member that the proposed change, `subject`, is about."""
         voters = [
             name
             for name in self._cluster.consortium.names
@@ -115,7 +117,7 @@ class Administrators:
         return tuple(found)
 
     def readiness_of_validators(self, excluding: str | None = None) -> tuple[SignedReadiness, ...]:
-        """Returns the readiness statements of the current validators."""
+        """Returns the current validators' readiness statements, except that of `excluding`."""
         validators = self._cluster.validators.current
         return self.readiness(
             {each.member: each.public_key for each in validators if each.member != excluding}

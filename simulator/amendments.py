@@ -27,13 +27,13 @@ class Amendments:
         self._pending: list[Amendment] = []
 
     def change(self, **values: int) -> None:
-        """Makes the members vote to set the given parameters."""
+        """Makes the members vote to set the network parameters given as keyword arguments."""
         named = sorted(values.items())
         self._cluster.fault("parameters", "", " ".join(f"{name}={each}" for name, each in named))
         self._request(ParametersChange(tuple(ParameterValue(*each) for each in named)))
 
     def activate(self, subject: RulesActivate) -> None:
-        """Makes the members vote to activate a rules version, even if too few are ready for it."""
+        """Makes the members vote for the rules activation `subject`, even if too few support it."""
         self._cluster.fault("activation", "", "forced" if subject.forced else "")
         self._request(subject)
 

@@ -33,7 +33,8 @@ def run_campaign(
     real_signatures: bool = False,
     progress: Callable[[Report], None] = lambda _: None,
 ) -> Report:
-    """Runs the seeds from `first` to `last`, inclusive."""
+    """Simulates the seeds from `first` to `last`, inclusive, in `jobs` worker processes. Calls
+    `progress` with the report so far after each run."""
     runs = [Run(seed) for seed in range(first, last + 1)]
     return run_all(runs, jobs=jobs, real_signatures=real_signatures, progress=progress)
 
@@ -46,7 +47,7 @@ def run_all(
     progress: Callable[[Report], None] = lambda _: None,
 ) -> Report:
     """Executes the simulation `runs` in `jobs` worker processes and returns their report, which is
-    partial if the user interrupts."""
+    partial if the user interrupts. Calls `progress` with the report so far after each run."""
     report = Report(runs[0].seed, runs[-1].seed, current_commit())
     began_s = time.monotonic()
     try:
@@ -65,7 +66,8 @@ def run_all(
 
 
 def _outcomes(runs: Sequence[Run], jobs: int, *, real_signatures: bool) -> Iterator[Outcome | str]:
-    """Yields each run's result, and an error message for each worker that died at startup."""
+    """Executes `runs` in `jobs` worker processes. Yields each run's result, and an error message
+    for each worker that died at startup."""
     if min(jobs, len(runs)) == 1:
         yield from map(partial(run_checked, real_signatures=real_signatures), runs)
         return
@@ -86,8 +88,8 @@ def _outcomes(runs: Sequence[Run], jobs: int, *, real_signatures: bool) -> Itera
 def prepare_worker() -> None:
     """Disables logging and makes garbage collection rare in a worker process.
 
-    Nodes log heavily under faults, and the trace already records the important events.
-    `run_and_clean_up` collects the garbage once after each run instead.
+    Nodes log heavily under faults, and the trace already records the important events. Garbage is
+    collected explicitly after each run.
     """
     logging.disable(logging.CRITICAL)
     gc.collect()
@@ -105,7 +107,7 @@ def run_and_clean_up(run: Run, *, real_signatures: bool = False) -> Outcome:
 
 
 def run_checked(run: Run, *, real_signatures: bool = False) -> Outcome:
-    """Executes `run`. Every `TWICE_EVERY`th seed runs twice to check that it is deterministic."""
+    """Executes `run`. For one seed in `TWICE_EVERY`, repeats it to check for determinism."""
     began_s = time.monotonic()
     outcome = run_once(run, real_signatures=real_signatures)
     if run.seed % TWICE_EVERY == 0 and not outcome.harness_error:

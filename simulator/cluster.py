@@ -189,9 +189,9 @@ class Cluster:
         return EPOCH_MS + (self.loop.now_us + self.loop.skipped_us) // 1_000
 
     def signing_ms(self, *nodes: str) -> int:
-        """Returns the time, in Unix milliseconds, from which a client of the given nodes calculates
-        a transaction's expiry: the virtual time, or the timestamp of those nodes' latest block if
-        that is later (ADR 0034)."""
+        """Returns the Unix time, in milliseconds, from which a client calculates a transaction's
+        expiry. This is the virtual time or, if later, the latest block time on any of the nodes
+        named in the arguments (ADR 0034)."""
         processes = [self.machines[name].process for name in nodes]
         tips = [process.store.tip() for process in processes if process is not None]
         return max([self.now_ms, *(tip.header.timestamp_ms for tip in tips if tip is not None)])
@@ -224,8 +224,8 @@ class Cluster:
         return self.position(name, transaction_id) is not None
 
     def position(self, name: str, transaction_id: bytes) -> tuple[int, int] | None:
-        """Returns a transaction's block height and index at a node, or None if down or not
-        found."""
+        """Returns a transaction's (block height, index in the block) at node `name`, or None if the
+        node is down or has not committed it."""
         process = self.machines[name].process
         return process.store.find_transaction(transaction_id) if process is not None else None
 

@@ -66,7 +66,8 @@ class Consortium:
     def transaction(
         self, sender: str, now_ms: int, *actions: Action, valid_ms: int = VALID_MS
     ) -> bytes:
-        """Returns a signed transaction with `actions`. The default action enrolls a principal."""
+        """Returns a signed transaction with the actions passed as further arguments. By default, it
+        has one action, which registers a new principal."""
         nonce = self._next_nonce()
         return self._signed(sender, nonce, now_ms, actions or (enroll_action(nonce),), (), valid_ms)
 

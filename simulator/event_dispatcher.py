@@ -1,4 +1,4 @@
-"""Forwards machine events to the trace and the observers."""
+"""Forwards the events of simulated machines to the trace and to listeners, such as checkers."""
 
 from collections.abc import Callable, Sequence
 

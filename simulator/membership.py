@@ -94,8 +94,8 @@ class Membership:
         return self._pending
 
     def reachable(self, *more: tuple[ChangeKind, str]) -> list[frozenset[str]]:
-        """Returns every validator set that could result if any of the pending admissions and
-        removals, or those in `more`, take effect."""
+        """Returns every validator set that could result from the pending admissions and removals.
+        The arguments are further (kind, member) changes to treat as pending."""
         sets = [frozenset(self._cluster.validators.current.members)]
         for kind, member in (*((each.kind, each.member) for each in self.pending), *more):
             if kind == "admit":
@@ -111,7 +111,8 @@ class Membership:
         return all(len(each.intersection(faulty)) <= faults_max(len(each)) for each in sets)
 
     def draw_change(self, rng: Random) -> tuple[ChangeKind, str] | None:
-        """Picks a random change for a member that has none pending. Returns None if it cannot."""
+        """Picks a random membership change, as (kind, member), for a member that has none pending.
+        Returns None if too many changes are pending or none is possible."""
         validators = self._cluster.validators.current.members
         busy = [each.member for each in self.pending]
         if len(busy) >= PENDING_MAX:

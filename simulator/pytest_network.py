@@ -108,11 +108,12 @@ class MedlockNetwork(AbstractContextManager["MedlockNetwork"]):
         self.simulation.crash(name, loss)
 
     async def restart(self, *names: str) -> None:
-        """Starts the given nodes, by default all stopped ones."""
+        """Starts the nodes named in the arguments, by default all stopped ones."""
         self.simulation.start(*names)
 
     def transaction(self, member: str, *actions: Action) -> bytes:
-        """Returns a transaction signed by `member`. Without `actions`, it enrolls a principal."""
+        """Returns a transaction signed by `member`, with the actions passed as further arguments.
+        By default, it has one action, which registers a new principal."""
         at_ms = self.simulation.signing_ms(*self.simulation.running)
         return self.simulation.consortium.transaction(member, at_ms, *actions)
 

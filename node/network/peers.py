@@ -21,7 +21,8 @@ def known_members(store: Store, later: MemberList | None) -> tuple[OrganizationE
 def peer_addresses(
     known: Iterable[OrganizationEntry], me: str, addresses: Mapping[str, str]
 ) -> list[PeerAddress]:
-    """Returns the other members' nodes. `addresses` overrides the addresses on the chain."""
+    """Returns how to reach the node of each `known` member other than `me`. `addresses` overrides
+    the addresses on the chain, by member ID."""
     return [
         PeerAddress(
             member.id,

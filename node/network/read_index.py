@@ -67,9 +67,9 @@ class ReadIndex:
             self.advance()
 
     def advance(self) -> None:
-        """Starts a round of asking the validators for their heights, if reads are waiting and a
-        quorum has answered the previous round. Also lets the reads of a round proceed once a quorum
-        has reported no height above this node's tip."""
+        """Releases the waiting reads for which a quorum of validators has reported no height above
+        this node's tip. If more reads are waiting and a quorum has answered the previous round of
+        requests, asks the validators for their heights again."""
         replica = self._replica()
         validators, tip = replica.tip.validators, replica.tip.header.height
         latest = self._rounds.get(self._begun)

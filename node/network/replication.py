@@ -57,15 +57,15 @@ WANTED_OWNER_MAX: Final = 16_384
 """The most attachments queued for download for one member's transactions. The same limit applies to
 the attachments of committed blocks."""
 OFFERS_MEMBER_MAX: Final = 1_024
-"""The most queued offers from one peer to copy an attachment that a client uploaded to it."""
+"""The queue limit for one peer's offers, which invite this node to copy a new attachment."""
 INITIAL_HASHES_MAX: Final = 1 << 14
 OFFER_HINTS: Final = 16
 """An offer to copy an attachment counts as this many announcements toward a peer's rate limit."""
 FLOOD_POINTS: Final = 10
 FAULT_POINTS: Final = 20
 DOWNLOADS_OWNER_MAX: Final = 4
-"""The most concurrent multi-chunk downloads from one peer for one member's transactions, so that no
-peer or member can block the others."""
+"""The limit on concurrent downloads of large attachments, for each pair of serving peer and
+submitting member. It keeps any one peer or member from blocking the others."""
 OBJECT_SERVERS: Final = 4
 OBJECT_READS_MEMBER_MAX: Final = 8
 """The most requests from one peer that wait for the object store. Excess ones are dropped."""
@@ -115,10 +115,11 @@ class Replication:
         declared_size: Callable[[bytes], int | None],
         bytes_max: Callable[[], int],
     ) -> None:
-        """`workers` fetch for votes and blocks; the separate `serving` pool handles peers' requests
-        and offers. `arrived` is called with the hashes of attachments that this node or a peer now
-        has. `declared_size` returns an attachment's size according to its transaction, and
-        `bytes_max` the largest size allowed."""
+        """Of the two thread pools, `workers` handles downloads for votes and blocks, and `serving`
+        handles peers' requests and offers. `objects` reads from the object store. `arrived` is
+        called with the hashes of attachments that this node or a peer now has. `declared_size`
+        returns an attachment's size according to its transaction, and `bytes_max` returns the
+        largest size allowed."""
         self._me = me
         self._mesh = mesh
         self._attachments = attachments
@@ -253,7 +254,7 @@ class Replication:
         self._votes.clear()
 
     def resolved(self, hashes: Sequence[bytes]) -> None:
-        """Stops fetching attachments that have arrived or were erased, and wakes those who wait."""
+        """Stops fetching attachments that arrived or were erased. Wakes the tasks awaiting them."""
         self._arrived(hashes)
         for done, waiting in self._readers.items():
             waiting.difference_update(hashes)
@@ -393,7 +394,7 @@ class Replication:
                         await self._woken.wait()
 
     async def _read_list(self) -> None:
-        """Queues more missing committed attachments for fetching when few are left in the queue."""
+        """Refills the download queue, if it is short, with the store's awaited attachments."""
         here = self._wanted.count(COMMITTED)
         if here >= min(self.missing, WANTED_OWNER_MAX // 2) or self._now_s() < self._next_round_s:
             return
@@ -485,7 +486,8 @@ class Replication:
     def _partition(
         self, asked: Mapping[bytes, _Reason]
     ) -> tuple[dict[bytes, _Reason], list[bytes]]:
-        """Splits `asked` into attachments still to fetch and those now stored or erased."""
+        """Splits the requested attachments, `asked`, into those still to fetch and the hashes of
+        those now stored or erased."""
         open_, closed = {}, []
         for digest, reason in asked.items():
             if self._attachments.has(digest) or self._attachments.erased(digest):
@@ -509,8 +511,8 @@ class Replication:
     async def _request(
         self, member: str, peer: Source, request: AttachmentRequest
     ) -> AttachmentChunk | None:
-        """Requests attachments from a peer. Returns the response, or None if it is late or
-        malformed."""
+        """Requests attachments from `member`, and updates `peer`, the record of how well that
+        member responds. Returns the response, or None if it is late or malformed."""
         begun_s = self._now_s()
         response = await self._requests.ask(member, request)
         now_s = self._now_s()
@@ -528,7 +530,7 @@ class Replication:
     def _store_parts(
         self, asked: Mapping[bytes, _Reason], parts: Sequence[AttachmentPart]
     ) -> _Received:
-        """Verifies the attachment data that a peer sent, and stores the complete attachments."""
+        """Verifies a peer's `parts` of the attachments `asked` for, and stores complete ones."""
         whole: dict[bytes, bytes] = {}
         cut: tuple[bytes, AttachmentPart] | None = None
         fault: str | None = None
@@ -548,7 +550,8 @@ class Replication:
         return _Received(kept, cut, hashes[len(parts) :], fault)
 
     def _put(self, whole: Mapping[bytes, bytes], accounts: Mapping[bytes, bytes]) -> list[bytes]:
-        """Stores as many attachments as the quota allows and returns their hashes."""
+        """Stores as many of the attachments in `whole` as the quota allows, and returns their
+        hashes. `whole` maps each hash to its content, and `accounts` to its quota account."""
         try:
             self._attachments.put_many(whole.items(), accounts)
         except (AttachmentErased, QuotaExceeded):
@@ -568,7 +571,8 @@ class Replication:
         first: AttachmentPart,
         workers: Workers,
     ) -> None:
-        """Fetches the rest of an attachment whose `first` part has arrived."""
+        """Fetches from `member` the rest of an attachment whose `first` part has arrived. `asked`
+        says, by hash, why each attachment was requested."""
         reason = asked[digest]
         # A download reserves the size that the peer claims, so a wrong size is charged to the peer.
         is_agreed = reason.account == NOBODY or first.size == self._declared_size(digest)
@@ -619,8 +623,8 @@ class Replication:
         return False
 
     def _keep(self, kept: Sequence[bytes], asked: Mapping[bytes, _Reason]) -> None:
-        """Stops fetching the attachments in `kept`, which were just stored. If this node is a
-        validator, it also announces the uncommitted ones to the other validators."""
+        """Stops fetching the attachments in `kept`, which were just stored. A validator also
+        announces the uncommitted ones. `asked` says, by hash, why each was requested."""
         if not kept:
             return
         self._round_s, self._next_round_s = ROUND_S_MIN, 0.0

@@ -15,7 +15,7 @@ from p2p.rate import Bucket
 from p2p.wire import ASKED_ATTACHMENTS_MAX, CHUNK_BYTES_MAX
 
 HOLDINGS_MEMBER_MAX: Final = 16_384
-"""How many hashes are remembered of the attachments that one peer says it stores."""
+"""The maximum number of announced attachment hashes that this node remembers per peer."""
 HOLDING_S: Final = 86_400.0
 """The minimum time for which this node remembers that a peer has announced an attachment."""
 HINTS_PER_S: Final = 1 << 15
@@ -65,7 +65,7 @@ class Source:
         self.ignored_until_s = 0.0
 
     def holds(self, hashes: Iterable[bytes], now_s: float) -> list[bytes]:
-        """Records that the peer stores these attachments, and returns the newly learned hashes."""
+        """Records that the peer announced these attachments at `now_s`. Returns the new hashes."""
         new = []
         for each in hashes:
             if self.holdings.pop(each, None) is None:

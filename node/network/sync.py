@@ -59,9 +59,9 @@ class Sync:
         candidate: Callable[[bytes], Block | None],
         validators: Callable[[], Collection[str]],
     ) -> None:
-        """`workers` decode fetched blocks, `deliver` passes them to the engine, and `serving` reads
-        blocks for peers. `height` returns the height being decided, and `candidate` looks up an
-        undecided block by hash."""
+        """Of the two thread pools, `workers` decodes fetched blocks, and `serving` reads blocks for
+        peers. `deliver` passes a fetched block to the engine, `height` returns the height being
+        decided, and `candidate` looks up an undecided block by hash."""
         self._mesh = mesh
         self._store = store
         self._requests = requests
@@ -90,15 +90,15 @@ class Sync:
 
     def wake(self, certificate: Certificate, source: str) -> None:
         """Starts fetching blocks up to the height of `certificate`, which the peer `source` sent.
-        That peer is asked first if the certificate is for the current height, the only one at which
-        it could be verified."""
+        That peer is asked first only if the certificate is for the height being decided, because
+        certificates for later heights cannot be verified yet."""
         self._target = max(self._target, certificate.height)
         if certificate.height == self._height():
             self._source = source
         self._woken.set()
 
     def poll_peers(self) -> None:
-        """Asks peers for the next block, without any proof that it has been decided."""
+        """Asks peers for the next block, in case it was decided without this node noticing."""
         self._woken.set()
 
     async def run(self) -> None:

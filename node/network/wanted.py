@@ -27,8 +27,8 @@ OVERDUE_S: Final = 1.0
 VOTE_OVERDUE_S: Final = 0.25
 """How long a request for attachments that a vote needs may stall before another peer is asked."""
 UNVERIFIED_S_MAX: Final = 30.0
-"""How long a low-priority download may continue from peers that are not known to be honest, before
-another peer is asked."""
+"""The time after which another peer is asked for an attachment that no vote needs, even though the
+download is progressing. It applies only if none of the sending peers is known to be honest."""
 BACKOFF_S_MIN: Final = 0.5
 BACKOFF_S_MAX: Final = 8.0
 
@@ -50,7 +50,8 @@ class _Want:
 
 
 class Wanted:
-    """The attachments to fetch: at most `own_max` for each member, plus those that votes need."""
+    """The queue of attachments to fetch. Each member's transactions can add up to `own_max`
+    attachments. Those that a vote needs are not limited."""
 
     def __init__(self, own_max: int) -> None:
         self.own_max = own_max
@@ -80,9 +81,8 @@ class Wanted:
 
     @property
     def owners_count(self) -> int:
-        """The number of members for which attachments are being fetched. Fetches for votes, for
-        committed blocks and for readers belong to no member, and each of these groups counts as
-        one."""
+        """The number of groups of attachments being fetched. There is one group for each member's
+        transactions, and one each for votes, committed blocks and readers."""
         return len(self._counts)
 
     def reason(self, digest: bytes) -> tuple[str, bytes]:
@@ -92,7 +92,8 @@ class Wanted:
         return want.owner, want.account
 
     def add(self, digest: bytes, owner: str, account: bytes) -> None:
-        """Queues an attachment for fetching, unless the member `owner` has too many queued."""
+        """Queues an attachment for fetching, unless the member `owner` has too many queued. Its
+        disk space will be charged to the quota `account`."""
         want = self._wants.get(digest)
         if want is not None and want.owner != VOTE and (want.owner, owner) != (COMMITTED, READ):
             return
@@ -104,7 +105,7 @@ class Wanted:
             self._enqueue(digest, want)
 
     def prioritize(self, digest: bytes, account: bytes) -> None:
-        """Marks an attachment as needed for a vote."""
+        """Marks an attachment as needed for a vote, queuing it under the quota `account` if new."""
         want = self._wants.get(digest)
         if want is None:
             want = self._wants[digest] = _Want(VOTE, account)
@@ -113,8 +114,8 @@ class Wanted:
         self._urgent[digest] = None
 
     def clear_priorities(self) -> None:
-        """Ends the priority of attachments needed for a vote, and drops those not needed
-        otherwise."""
+        """Unmarks the attachments that were needed for a vote, and stops fetching those that
+        nothing else needs."""
         for digest in self._urgent:
             if self._wants[digest].owner == VOTE:
                 self._release(self._wants.pop(digest))
@@ -210,8 +211,8 @@ class Wanted:
             self._asked.move_to_end(digest)
 
     def missed(self, digests: Sequence[bytes], now_s: float) -> None:
-        """Queues attachments that a peer failed to deliver for another request. If every peer has
-        been asked, the request is delayed."""
+        """Requeues attachments that a peer failed to deliver. If every peer has been asked for one,
+        the next request for it is delayed."""
         for digest in digests:
             want = self._wants.get(digest)
             if want is None:

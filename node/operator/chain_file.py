@@ -108,7 +108,7 @@ _PAGE: Final = Codec[StatePage](StatePage, name="state", bytes_max=ENTRY_BYTES_M
 
 
 def export_chain(store: Store, genesis: Genesis, first: int = 1) -> Generator[bytes]:
-    """Yields the frames of an export from block `first`. Later commits do not affect it."""
+    """Yields a chain export, as chunks of bytes, from height `first` to the current tip."""
     with store.snapshot() as state:
         heights = range(first, state.header.height + 1)
         yield from export_frames(store, genesis, heights, state.scan(b""))
@@ -120,7 +120,8 @@ def export_frames(
     heights: range,
     state: Iterable[tuple[bytes, bytes]],
 ) -> Iterator[bytes]:
-    """Yields the frames of an export with the blocks at `heights`, and the `state` after them."""
+    """Yields a chain export as chunks of bytes: the blocks at `heights`, followed by `state`, the
+    keys and values that result from the last block."""
     head = ChainHead("medlock-chain", genesis.chain_id, genesis.hash, heights.stop - 1)
     yield msgpack.packb(_HEAD.encode(head))
     for height in heights:
@@ -162,7 +163,7 @@ class ChainReader:
             raise VerificationFailed("the export and the genesis file belong to different networks")
 
     def blocks(self) -> Iterator[tuple[int, ChainEntry]]:
-        """Yields each block with the height that it must have."""
+        """Yields (expected height, block) for each block in the export."""
         for height in range(self._first, self.head.height + 1):
             self.place = f"block {height}"
             yield height, self._next(_ENTRY)
@@ -247,8 +248,8 @@ def execute_export(
     checkpoint: Checkpoint | None,
     parent: Path | None = None,
 ) -> VerifiedChain:
-    """Verifies a chain export by executing its blocks from `genesis` in a temporary store, which is
-    created in the directory `parent`. See `verify_chain` for the other arguments."""
+    """Verifies a chain export by executing its blocks from `genesis` in a temporary store in the
+    directory `parent`. The chain must contain `checkpoint` and the `trusted` (height, hash)."""
     reader.check_network(genesis)
     with tempfile.TemporaryDirectory(prefix="medlock-verify-", dir=parent) as scratch:
         store = create_store(Path(scratch) / "state", genesis.parameters.state_buckets)

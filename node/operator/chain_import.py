@@ -1,7 +1,7 @@
 """Imports a chain export into a stopped node, without executing its transactions.
 
 The source is not trusted. A quorum's certificate vouches for each header, and the headers' roots
-cover the transactions, the results, the validator sets and the state. Every index is derived here.
+cover the transactions, results, validator sets and state. The store's indexes are rebuilt locally.
 """
 
 from collections.abc import Callable, Iterator
@@ -32,7 +32,8 @@ class ChainImport:
     def __init__(
         self, directory: Directory, config: NodeConfig, trusted: tuple[int, bytes] | None
     ) -> None:
-        """`trusted` is a (height, block hash) that the chain must contain. Raises `ChainExists`."""
+        """`trusted` is a (height, block hash) that the chain must contain. Raises `ChainExists` if
+        `directory` already has a chain."""
         if directory.data_path.exists():
             raise ChainExists(f"{directory.data_path} already exists")
         self._genesis, self._members = directory.genesis(), directory.members()
@@ -50,7 +51,7 @@ class ChainImport:
         self._validators = ValidatorSet.decode(stored) if stored else self._genesis.validators
 
     def add_blocks(self, reader: ChainReader, progress: Callable[[int], None]) -> None:
-        """Verifies and stores the blocks after `tip`. `progress` gets each height."""
+        """Verifies and stores the blocks not yet imported. Calls `progress` with each height."""
         reader.check_network(self._genesis)
         if self._store.genesis() != GENESIS.encode(self._genesis):
             raise VerificationFailed(f"{self._store.path} belongs to another network")
@@ -85,8 +86,8 @@ class ChainImport:
 
     def finish(self, progress: Callable[[int], None]) -> bool:
         """Returns whether the imported state matches the last block's state root. If it does, makes
-        the imported store the node's `data/` directory. `progress` is called with the number of
-        steps done, out of a total of `storage.unfinished.PARTS`."""
+        the imported store the node's `data/` directory. The state is hashed in
+        `storage.unfinished.PARTS` parts, and `progress` is called with the number done."""
         return self._store.finish(progress)
 
     def reject_state(self, progress: Callable[[int], None]) -> NoReturn:

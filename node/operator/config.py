@@ -182,7 +182,7 @@ def _networks(value: Any) -> tuple[str, ...]:
 
 
 def _origins(value: Any) -> tuple[str, ...]:
-    """Normalizes origins to the form that browsers send, since they are compared exactly."""
+    """Normalizes web origins to the form that browsers send, since they are compared exactly."""
     expected = "origins of the form https://HOST[:PORT] (http:// only for loopback)"
     try:
         urls = [urlsplit(public_url(each).lower()) for each in _strings(value)]
@@ -622,8 +622,8 @@ class Loaded:
 def load(directory: Path, flags: Mapping[str, object], environ: Mapping[str, str]) -> Loaded:
     """Loads the configuration of the node in `directory`. Raises `OperatorError`.
 
-    `flags` maps attributes to values, or to None if the flag was not given. Relative paths in
-    node.toml are resolved against `directory`.
+    `flags` maps setting names to their command-line values, or to None if not given. Relative paths
+    in node.toml are resolved against `directory`.
     """
     path = directory / "node.toml"
     if not path.is_file():
@@ -632,7 +632,7 @@ def load(directory: Path, flags: Mapping[str, object], environ: Mapping[str, str
 
 
 def load_file(path: Path, flags: Mapping[str, object], environ: Mapping[str, str]) -> Loaded:
-    """Loads a node's configuration from the TOML file at `path`, the environment and `flags`."""
+    """Loads a node's settings from a TOML file, the environment and command-line `flags`."""
     values: dict[str, Any] = {}
     origins = dict.fromkeys(SETTINGS, "default")
     for toml, value in _flatten(_parse(path)).items():

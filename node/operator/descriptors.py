@@ -54,8 +54,8 @@ def mllp_connections(limit: int) -> int:
 
 
 def allocate_descriptors(limit: int, peers: int, others: int = 0) -> ConnectionLimits:
-    """Returns the connection limits that fit in `limit` file descriptors, given the peer count and
-    the number of descriptors that `others`, such as the metrics port, may use."""
+    """Returns the connection limits that fit in `limit` file descriptors. `peers` is the number of
+    peers, and `others` the number of descriptors reserved for other uses, such as metrics."""
     reserved = OWN_MAX + peers * PEER_MAX + others
     least = reserved + HANDSHAKES_MIN + CONNECTIONS_MIN * FILES_PER_CONNECTION
     if limit < least:

@@ -151,7 +151,8 @@ class Directory:
 
     @contextlib.contextmanager
     def lock(self, api: str) -> Iterator[None]:
-        """Locks the directory for this process. Raises `DirectoryInUse` if another has it."""
+        """Locks the directory for this process, and records `api`, the base URL of its HTTP API, in
+        the lock file. Raises `DirectoryInUse` if another process has the lock."""
         try:
             descriptor = os.open(self.lock_path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
@@ -182,7 +183,7 @@ class Directory:
         return None
 
     def has_passphrase(self, config: NodeConfig) -> bool:
-        """Returns whether the keys' passphrase file exists. Its volume may not be mounted."""
+        """Returns whether the keys' passphrase file exists. It may be on an unmounted volume."""
         return (config.keys_passphrase_file or self.keys_path / PASSPHRASE).exists()
 
     def passphrase(self, config: NodeConfig) -> bytes:
@@ -228,7 +229,7 @@ def read_genesis(path: Path) -> Genesis:
 
 
 def read_members(path: Path, genesis: Genesis) -> MemberList:
-    """Reads a member list and verifies its checkpoint. Raises `InvalidCheckpoint`."""
+    """Reads a member list file. Raises `InvalidCheckpoint` if it fails verification."""
     try:
         return load_members(path, genesis)
     except InvalidMessage as error:

@@ -46,7 +46,7 @@ class OperatorError(Exception):
     why: str
     fix: str
     details: Mapping[str, object] = MappingProxyType({})
-    """Further fields for `--json`."""
+    """Extra fields to include when a command prints this error as JSON (`--json`)."""
 
     def __init__(
         self, cause: str | None = None, *, why: str | None = None, fix: str | None = None

@@ -33,7 +33,7 @@ def make_genesis(
 ) -> Genesis:
     """Returns a validated genesis for the members in `cards`. Raises `InvalidMemberCard`.
 
-    Parameters default to `NEW_NETWORK`, and the first proposer to the first validator.
+    `parameters` overrides the defaults. `first_proposer` defaults to the first validator.
     """
     members = tuple(sorted((card.member for card in cards), key=lambda member: member.id))
     for one, next_one in pairwise(members):

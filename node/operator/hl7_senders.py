@@ -32,11 +32,11 @@ class Sender:
     certificate: str | None = None
     """The PEM file with the sender's TLS certificate, relative to the node's directory."""
     application: str | None = None
-    """The sender's MSH-3.1. Without TLS, nothing else identifies the sender."""
+    """The sender's application name (field MSH-3.1), which identifies it if TLS is off."""
     master: bool = False
     """Whether the sender may change and merge patients."""
     numbers: Mapping[str, str] = field(default_factory=dict)
-    """The identifier system for each assigning authority of record numbers (PID-3.4)."""
+    """Maps each issuer of patient numbers, as named in field PID-3.4, to its FHIR system URI."""
     code_systems: Mapping[str, str] = field(default_factory=dict)
     """The URI for each of the sender's local coding systems."""
     charset: str = "UNICODE UTF-8"
@@ -48,7 +48,7 @@ class Sender:
 
 
 def parse_senders(value: Any) -> dict[str, Sender]:
-    """Returns the senders in a TOML table by name. Raises `ValueError` or `OperatorError`."""
+    """Parses a TOML table into a {name: sender} dict. Raises `ValueError` or `OperatorError`."""
     if not isinstance(value, dict) or not all(isinstance(each, dict) for each in value.values()):
         raise ValueError("a table for each sender, such as [hl7v2.senders.laboratory]")
     return {name: _sender(name, table) for name, table in value.items()}
@@ -80,9 +80,9 @@ def _sender(name: str, table: dict[str, Any]) -> Sender:
 
 
 def check_senders(senders: Mapping[str, Sender], systems: tuple[str, ...], *, tls: bool) -> None:
-    """Checks that each HL7 v2 sender can be identified, by its certificate with `tls` and otherwise
-    by its application name, and that its patient numbers map to the gateway's identifier `systems`.
-    Raises `OperatorError` (E004)."""
+    """Raises `InvalidSetting` unless each HL7 v2 sender can be identified and its patient numbers
+    map to the gateway's identifier `systems`. A sender is identified by its certificate if `tls` is
+    true, and otherwise by its application name."""
     for name, sender in senders.items():
         where = f"hl7v2.senders.{name}"
         if not (sender.certificate if tls else sender.application):

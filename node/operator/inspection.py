@@ -28,9 +28,9 @@ from storage.leveldb import LevelKeyValues
 from storage.votes import VoteStore
 
 STEPS: Final = 256
-"""The total number of steps in which an inspection reports its progress."""
+"""The number of steps in which progress is reported while checking attachments for damage."""
 SCRATCH_BYTES_MIN: Final = 256 << 20
-"""The free space that an inspection needs to keep its temporary files in the node's directory."""
+"""The free space needed to put temporary files in a node's directory while checking it."""
 LISTED_MAX: Final = 10
 """The most damaged attachments that a report lists."""
 

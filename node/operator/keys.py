@@ -125,8 +125,8 @@ def new_organization(
 def for_restore(
     organization: Organization, genesis_hash: bytes, previous: Wallet | None, random: Random
 ) -> Organization:
-    """Adapts the newly generated wallets in `organization` for a restore, the vote that gives a
-    suspended member new keys. Each wallet's principal ID is derived from its signing key.
+    """Returns `organization`, whose wallets are newly generated, adapted for the vote that restores
+    a suspended member. Each wallet's principal ID is derived from its signing key.
 
     The new service wallet gets a new organization key, plus those in the `previous` service wallet,
     which decrypt earlier records. Raises `WalletError` if that is too many keys.
@@ -149,7 +149,7 @@ def node_entry(keys: NodeKeys, addresses: tuple[str, ...]) -> NodeEntry:
 
 
 def new_node_keys(member: str, random: Random) -> NodeKeys:
-    """Generates a consensus key and a transport identity."""
+    """Generates the consensus key and the transport key for the node of `member`."""
     return NodeKeys(member, (SigningKey(random(32)),), Identity(SigningKey(random(32))))
 
 
@@ -160,7 +160,8 @@ def save_organization(
     random: Random,
     limits: KdfLimits = MODERATE,
 ) -> None:
-    """Saves all keys in `keys_path`. Without a `passphrase`, generates one and saves it there."""
+    """Saves all keys in `keys_path`. Without a `passphrase`, generates one and saves it there.
+    `limits` sets the time and memory cost of hashing a supplied passphrase."""
     if passphrase is None:
         limits = RANDOM_PASSPHRASE
         passphrase = new_passphrase(random)
@@ -176,7 +177,8 @@ def save_organization(
 def save_node_keys(
     keys_path: Path, keys: NodeKeys, passphrase: bytes, random: Random, limits: KdfLimits
 ) -> None:
-    """Encrypts the node's keys and atomically replaces its key file."""
+    """Encrypts the node's keys and atomically replaces its key file. `limits` sets the time and
+    memory cost of hashing the passphrase."""
     seeds = tuple(key.seed for key in keys.consensus)
     secrets = _Secrets(keys.member, seeds, keys.transport.key.seed)
     write_atomically(keys_path / NODE_KEYS, _encrypt(secrets, passphrase, limits, random))
@@ -185,7 +187,7 @@ def save_node_keys(
 def add_node(keys_path: Path, keys: NodeKeys, passphrase: bytes | None, random: Random) -> None:
     """Saves node keys for an existing member, whose wallets may be stored elsewhere.
 
-    If `passphrase` is None, stores a random one with the keys.
+    If `passphrase` is None, generates a passphrase and stores it next to the keys.
     """
     stored = keys_path / PASSPHRASE
     if passphrase is None:
@@ -212,12 +214,12 @@ def find_passphrase(keys_path: Path, configured: Path | None = None) -> bytes:
 
 
 def read_secret(path: Path) -> bytes:
-    """Reads a one-line secret. Raises `OperatorError` if it is unreadable or not private."""
+    """Reads a one-line secret. Raises `OperatorError` if unreadable or open to other users."""
     return _read_private(path).removesuffix(b"\n").removesuffix(b"\r")
 
 
 def load_node_keys(keys_path: Path, passphrase: bytes) -> NodeKeys:
-    """Decrypts the node's keys. Raises `OperatorError`."""
+    """Decrypts the node's keys. Raises `OperatorError` for a bad key file or passphrase."""
     path = keys_path / NODE_KEYS
     if not path.exists():
         raise NotANodeDirectory(
@@ -228,7 +230,8 @@ def load_node_keys(keys_path: Path, passphrase: bytes) -> NodeKeys:
 
 
 def decrypt_node_keys(path: Path, raw: bytes, passphrase: bytes) -> NodeKeys:
-    """Decrypts `raw`, the content of the key file at `path`. Raises `OperatorError`."""
+    """Returns the keys in `raw`, the content of the key file at `path`. Raises `OperatorError` if
+    the content is malformed or the passphrase is wrong."""
     secrets = _decrypt(path, raw, passphrase)
     consensus = tuple(map(SigningKey, secrets.consensus_seeds))
     return NodeKeys(secrets.member, consensus, Identity(SigningKey(secrets.transport_seed)))

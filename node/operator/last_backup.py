@@ -14,7 +14,7 @@ _FIX: Final = "run medlock backup create FILE --dir DIR --passphrase-file FILE"
 
 
 class LastBackup(msgspec.Struct, frozen=True):
-    """The time of a backup in UTC milliseconds, and the hash of each of its files by name."""
+    """When a node was last backed up (UTC milliseconds), and each saved file's hash by name."""
 
     time_ms: int
     hashes: dict[str, bytes]

@@ -95,7 +95,7 @@ def configure(config: NodeConfig, log_path: Path) -> None:
 
 
 def open_sink(config: NodeConfig, log_path: Path) -> logging.Handler:
-    """Opens a new handler for the configured destination. Raises `OSError`."""
+    """Opens a logging handler for stderr or a file in `log_path`. Raises `OSError`."""
     sink: logging.Handler
     if config.log_target == "file":
         sink = logging.handlers.RotatingFileHandler(

@@ -17,12 +17,12 @@ from simulator.simulation import Simulation
 _STEP_S_MIN: Final = 0.001
 _STEP_S_MAX: Final = 1.0
 BURST_ADMISSIONS: Final = 240
-"""The size of a burst of load: the number of transactions multiplied by the number of
-validators."""
+"""The total number of mempool admissions that a burst of transactions causes. It is divided by the
+number of validators to get the number of transactions."""
 OUTAGE_HOURS: Final = (0.1, 0.6, 2.5, 30.0, 120.0)
 """The outage lengths to try: shorter and longer than the expiry of transactions and uploads."""
 OUTAGE_ATTACHMENT_BYTES: Final = (2_000, 2_000, 300_000)
-"""Attachment sizes to submit before an outage. The largest needs a separate upload."""
+"""The possible sizes of the attachment submitted before an outage. The largest cannot be inline."""
 PERIODIC_TASKS_S: Final = 1.5
 """How long to run after skipping time, so that each node's periodic tasks see the new time."""
 FILTERED: Final = (
@@ -270,8 +270,8 @@ class Chaos:
                 self._simulation.fail_syncs(name)
 
     def _fail_disk(self) -> None:
-        """Injects a disk fault into a machine from the fault profile's `disk_failures`. The fault
-        wipes or corrupts the disk, or takes a backup and later reverts the disk to that backup."""
+        """Picks a machine whose disk is meant to fail in this run, and wipes or corrupts the disk,
+        or takes a backup and later reverts the disk to that backup."""
         name = self._rng.choice(list(self._profile.disk_failures))
         simulation, rng = self._simulation, self._rng
         machine, kind = simulation.machines[name], self._profile.disk_failures[name]

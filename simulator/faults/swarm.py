@@ -57,13 +57,14 @@ class FaultProfile:
     disk_errors: float = 0.0
     """ENOSPC and EIO errors per minute. Each stops a node until it is repaired."""
     disk_failures: dict[str, str] = field(default_factory=dict)
-    """The members whose disk fails, each with one of `DISK_FAILURES`. They count toward f."""
+    """Maps each member whose disk fails to how it fails: "wipe", "rot" (corruption) or "backup"
+    (rollback). These members count toward f."""
     byzantine: dict[str, str] = field(default_factory=dict)
     """Maps each Byzantine member to an adversary name, or `TWINS` for two machines with one key."""
     standbys: int = 0
-    """The number of members beyond `n` that have a machine but do not start as validators."""
+    """The number of additional members that have a machine but do not start as validators."""
     membership: float = 0.0
-    """Node announcements, key rotations and validator admissions or removals per minute."""
+    """Membership changes per minute: node announcements, key rotations, admissions and removals."""
     bursts: float = 0.0
     """Bursts of transactions per minute, each sent to a single node."""
     outages: float = 0.0

@@ -32,7 +32,7 @@ PARTITIONS: Final = tuple(
     tuple(name for index, name in enumerate(PROCESSES[1:]) if bits >> index & 1)
     for bits in range(1 << len(PROCESSES) - 1)
 )
-"""Every way to split the machines in two. Each item lists the machines cut off from `a`."""
+"""Every way to split the machines in two. Each item lists those cut off from the first machine."""
 CHOICES: Final = len(LEADERS) * len(PARTITIONS)
 SCENARIOS: Final[int] = CHOICES**ROUNDS
 _STRIDE: Final = 2_654_435_769_443
@@ -153,7 +153,7 @@ def _machines(member: str) -> tuple[str, ...]:
 
 
 def _arrange(simulation: Simulation, each: Round) -> None:
-    """Sets up the partition and the primary for one step of a twins scenario."""
+    """Sets up the partition and the primary for `each`, one round of a twins scenario."""
     simulation.heal()
     away = set(each.apart)
     hidden = {frozenset((TWIN, f"{TWIN}2"))}

@@ -21,7 +21,7 @@ EVENTS_MAX: Final = 20_000
 MARKS_MAX: Final = 10_000
 """The most events other than messages, such as new blocks and crashes, shown on the timeline."""
 SPANS_MAX: Final = 5_000
-"""The maximum number of time spans drawn for each of views, node downtime and partitions."""
+"""The most bars of each kind (views, node downtime and partitions) shown on the timeline."""
 NOTE_CHARS_MAX: Final = 300
 
 ARRIVED, DROPPED, NEVER, COPY, LATE = range(5)
