@@ -167,7 +167,7 @@ def heal_core(
     """Picks a quorum of honest validators (the core), ends their faults and returns their names.
 
     `prepare` is called with the names first. All other machines are stopped, except adversaries
-    that are set to keep attacking during recovery.
+    that are set to keep attacking after the faults end.
     """
     simulation.membership.stop()
     simulation.amendments.stop()
@@ -307,7 +307,7 @@ def _require_pending_commits(simulation: Simulation, core: list[str]) -> None:
 def _submit_and_wait(simulation: Simulation, core: list[str]) -> Submission:
     """Submits a transaction and waits until all `core` nodes commit it, or it fails or expires.
 
-    It can expire if an earlier block, proposed while the clocks were an hour fast, commits first.
+    It can expire if a block that was proposed during an injected clock jump commits first.
     """
     submission = simulation.submit(core[0])
     end_ms = simulation.signing_ms(core[0]) + VALID_MS
@@ -400,7 +400,8 @@ def _all_run_at_one_tip(simulation: Simulation, names: list[str]) -> bool:
 
 
 def require_receipts(simulation: Simulation, honest: list[str]) -> None:
-    """Checks that each node can produce a valid receipt for the last acknowledged transaction."""
+    """Checks that each node can produce a valid receipt for the latest transaction for which a
+    client got one."""
     receipts = simulation.acknowledged
     if not receipts:
         return

@@ -239,7 +239,8 @@ class Simulation(Cluster):
         self, name: str, effects: int, kind: str | None = None, loss: Loss = "torn"
     ) -> None:
         """Cuts a machine's power after `effects` more sends, writes, syncs or worker jobs. If
-        `kind` is given (`send`, `write`, `sync` or `work`), only operations of that kind count."""
+        `kind` is given (`send`, `write`, `sync` or `work`), only operations of that kind count.
+        `loss` says whether unsynced writes are `kept`, `lost` or `torn`."""
         process = self.machines[name].process
         assert process is not None, f"{name} is down"
         self._loss[name] = loss
@@ -374,7 +375,8 @@ class Simulation(Cluster):
         self._cut_links(pairs, label, abrupt=abrupt)
 
     def isolate(self, *names: str, abrupt: bool = False) -> None:
-        """Cuts each of `names` off from all other machines."""
+        """Cuts each of `names` off from all other machines. Connections time out, or break
+        immediately if `abrupt`."""
         rest = {each for each in self.names if each not in names}
         self.partition(rest, *({name} for name in names), abrupt=abrupt)
 
@@ -433,8 +435,9 @@ class Simulation(Cluster):
     ) -> Submission:
         """Submits a transaction to `node`, by default a random running one, and does not wait.
 
-        Pass `raw` and `attachments` to submit an existing transaction. With `by_node_clock`, the
-        client signs with the node's wall time, even if that is wrong.
+        Pass `raw` and `attachments` to submit an existing transaction. Otherwise, one is generated,
+        with an attachment if `attachment_bytes` is not 0. With `by_node_clock`, the client signs
+        with the node's wall time, even if that is wrong.
         """
         if node is None:
             node = self.streams["clients"].choice(self.running)
@@ -484,7 +487,8 @@ class Simulation(Cluster):
         self.fault("hours", "", f"{hours:g}")
 
     def until(self, condition: Callable[[], bool], within_s: float = WAIT_S) -> None:
-        """Lets virtual time pass until `condition` is true. Raises `NotReached` or `Violation`."""
+        """Lets virtual time pass until `condition` is true. Raises `NotReached` after `within_s`,
+        or `Violation` if an invariant is violated."""
         if not self._run(self.loop.now_us + round(within_s * 1e6), condition):
             raise NotReached(
                 f"condition not met within {within_s:g} virtual seconds, at {self.now_s:.3f} s"

@@ -47,7 +47,8 @@ def results(
 ) -> Iterator[Result | WorkerFailure[Task]]:
     """Yields the result of `work` for each task, in order of completion.
 
-    Each worker calls `prepare` once, and is killed if a task takes longer than `seconds_max`.
+    At most `jobs` workers run. Each calls `prepare` once, and is killed if a task takes longer than
+    `seconds_max`.
     """
     pool = _Pool(list(reversed(tasks)), work, prepare, seconds_max)
     try:

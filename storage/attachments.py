@@ -1,7 +1,8 @@
 """A content-addressed store for attachments, which are pending until a block commits them.
 
-Writes are unsynced until `sync`, which flushes the content before the index, so the index never
-points to bytes that a crash could lose. Every full read verifies the hash. Erasure is permanent.
+A LevelDB index maps each hash to its content's location. Writes are unsynced until `sync`, which
+flushes the content first, so the index never points to bytes that a crash could lose. Every full
+read verifies the hash. Erasure is permanent.
 """
 
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
@@ -47,7 +48,7 @@ INDEX_BUFFER_BYTES: Final = 8 << 20
 ERASED_BATCH_MAX: Final = 128
 """The most attachments erased in one batch, which limits how long the store stays locked."""
 _ERASED: Final = b""
-"""The index value that marks an attachment as permanently erased."""
+"""Stored in place of an attachment's location to mark it as permanently erased."""
 
 
 class _Pack:
@@ -72,7 +73,7 @@ class AttachmentStore:
         clock_ms: Callable[[], int],
         pending_bytes_max: int,
     ) -> None:
-        """Initializes the store. Callers use `create` or `open` instead."""
+        """Use `create` or `open` instead. `files` has the content, and `pairs` is its index."""
         self._index = pairs
         self._files = files
         self._disk = disk
@@ -139,7 +140,8 @@ class AttachmentStore:
         pairs: KeyValues | None = None,
     ) -> "AttachmentStore":
         """Opens a store, repairing torn writes and finishing interrupted erasures. Raises
-        `StoreProblem` if it is missing, in use or damaged."""
+        `StoreProblem` if it is missing, in use or damaged. A database passed as `pairs` replaces
+        its LevelDB index."""
         disk = disk or RealDisk()
         pairs = pairs or LevelKeyValues.open(
             directory / "index", compression, INDEX_CACHE_BYTES, INDEX_BUFFER_BYTES
@@ -238,7 +240,7 @@ class AttachmentStore:
             yield held
 
     def put(self, digest: bytes, raw: bytes, owner: bytes = NOBODY) -> None:
-        """Stores the attachment `raw` under its hash, unsynced, charged to `owner`'s quota."""
+        """Stores the attachment `raw` under its hash, unsynced, using uploader `owner`'s quota."""
         self.put_many([(digest, raw)], {digest: owner})
 
     def put_many(
@@ -268,8 +270,9 @@ class AttachmentStore:
             return stored
 
     def writer(self, digest: bytes | None, size: int, owner: bytes = NOBODY) -> "AttachmentWriter":
-        """Returns a writer for streaming an attachment in, charged to `owner`. Pass None as
-        `digest` if it is not known yet. Raises `AttachmentErased` or `QuotaExceeded` up front."""
+        """Returns a writer that streams an attachment into the store, and reserves `size` bytes of
+        the quota of uploader `owner`. Pass None as `digest` if the hash is not known yet. Raises
+        `AttachmentErased` or `QuotaExceeded` up front."""
         with self.lock:
             reserved = size
             if digest is not None and not self._subject_to_quota(self._wanted([digest])):
@@ -356,7 +359,7 @@ class AttachmentStore:
             self._claimed.update(hashes)
 
     def release_claims(self) -> None:
-        """Ends the exemption of proposed blocks' attachments from expiry and the quota."""
+        """Undoes `claim`: the attachments of proposed blocks can expire and use quota again."""
         with self.lock:
             self._claimed.clear()
 
@@ -404,7 +407,8 @@ class AttachmentStore:
 
     def drop(self, hashes: Iterable[bytes]) -> None:
         """Deletes the given attachments if they are uncommitted. They can be stored again later.
-        Large ones take seconds to overwrite, so that is left to `finish_erasures`."""
+        Their content is overwritten on disk, for large ones only by a later `finish_erasures` call,
+        because that takes seconds."""
         with self.lock:
             pending = [each for each in dict.fromkeys(hashes) if each in self._pending]
             self._overwrite(self._unlist(pending, marker=None), defers_files=True)
@@ -464,7 +468,7 @@ class AttachmentStore:
 
     def mark_moved(self, digest: bytes, size: int) -> None:
         """Durably records that the object store has an intact copy of a committed attachment, and
-        overwrites its file. Does nothing if the attachment was erased meanwhile."""
+        overwrites the local copy. Does nothing if the attachment was erased meanwhile."""
         with self.lock:
             self.sync()
             changes: Changes = [
@@ -606,7 +610,8 @@ class AttachmentStore:
         sizes: Mapping[bytes, int],
         owners: Mapping[bytes, bytes],
     ) -> None:
-        """Records that attachments were written to file number `pack` but are not yet synced."""
+        """Records that attachments were written to file number `pack` but are not yet synced. The
+        mappings are by hash, and `owners` has the uploaders whose quota is used."""
         now_ms, committed = self._clock_ms(), set(self.absent_among(locations))
         self._unsynced.update(locations)
         self._unsynced_files.add(pack)
@@ -627,7 +632,7 @@ class AttachmentStore:
             self.sync()
 
     def _adopt(self, digest: bytes, size: int, path: Path, owner: bytes) -> None:
-        """Adds a completely received and synced attachment file to the store."""
+        """Adds the complete, synced file `path` to the store, in the quota of uploader `owner`."""
         with self.lock:
             location = Location(OWN_FILE, 0, size, digest)
             if self._wanted([digest]):
@@ -642,8 +647,9 @@ class AttachmentStore:
     def _unlist(
         self, hashes: Sequence[bytes], marker: bytes | None, *, is_lost: bool = False
     ) -> list[Location]:
-        """Replaces the attachments' index entries with `marker`, and returns the locations of their
-        content, which the caller must pass to `_overwrite`.
+        """Removes attachments from the store's index, and returns the locations of their content,
+        which the caller must pass to `_overwrite`. Unless it is None, `marker` is stored in place
+        of each location.
 
         The locations are durably recorded, so that the content is overwritten even after a crash.
         With `is_lost`, the attachments become awaited in the same write.
@@ -740,7 +746,7 @@ class AttachmentStore:
         return ((key[len(prefix) :], raw) for key, raw in pairs)
 
     def _recover(self) -> None:
-        """Makes the index and the attachment files consistent after a shutdown or crash."""
+        """Reconciles the attachment files with their recorded locations after a stop or crash."""
         for name in self._disk.names(self._files.incoming):
             self._files.wipe(self._files.incoming / name)
         for name in self._disk.names(self._files.large):
@@ -781,8 +787,8 @@ class AttachmentWriter:
         path: Path,
         reserved: tuple[bytes, int],
     ) -> None:
-        """Initializes the writer. Callers use `AttachmentStore.writer` instead. `reserved` is the
-        ID of the uploader whose quota was charged, and the number of bytes charged."""
+        """Use `AttachmentStore.writer` instead. `path` is the temporary file to write, and
+        `reserved` is (uploader ID, bytes reserved in that uploader's quota)."""
         self._store = store
         self._digest = digest
         self._size = size

@@ -44,7 +44,8 @@ def block_changes(
     transactions_before: int,
 ) -> Changes:
     """Returns the database writes that store a block, except for its state changes and the new tip.
-    `transactions_before` is the number of transactions already on the chain."""
+    `transactions_before` is the number of transactions already on the chain. `validators` is the
+    next height's encoded validator set, or None if the block did not change it."""
     height = block.header.height
     assert len(transaction_ids) == len(block.transactions) == len(results)
     prefix = keyspace.transaction(transactions_before // ERA_TRANSACTIONS, b"")

@@ -80,7 +80,7 @@ class BucketFile:
         return run
 
     def append(self, run: Sequence[bytes]) -> None:
-        """Appends buckets. If this raises `OSError`, none of them counts as written."""
+        """Appends the consecutive buckets in `run`. After an `OSError`, none counts as written."""
         raw = b"".join(run)
         self._file.write_at(self._ends[-1], raw)
         self._unsynced += len(raw)

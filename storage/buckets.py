@@ -74,7 +74,8 @@ class Buckets:
         count: int,
         folder: BucketFolder | None,
     ) -> None:
-        """Starts with `count` empty buckets (a power of 2); `load` reads the stored ones.
+        """Starts with `count` empty buckets (a power of 2). `load` then reads the journal from the
+        database `pairs`, and the bucket file from `folder`.
 
         Without a `folder`, as for in-memory stores, all changes stay in the journal.
         """
@@ -159,7 +160,8 @@ class Buckets:
     def step(self, height: int, changes: Mapping[int, Pairs]) -> Step:
         """Writes part of the next bucket file and returns the database writes for block `height`.
 
-        This does not make `changes` visible to readers, so it can be retried after an `OSError`.
+        `changes` has the block's state changes, by bucket. They are not made visible to readers, so
+        the call can be retried after an `OSError`.
         """
         journal = b"".join(changes.values())
         # `height - 1`: the file will not contain this block's changes, so its journal must stay.
@@ -180,7 +182,7 @@ class Buckets:
         return Step(batch, height, file)
 
     def apply(self, step: Step, changes: Mapping[int, Pairs]) -> None:
-        """Makes a block's `changes` visible to readers, once its database writes are stored."""
+        """Makes a block's `changes` visible to readers, once the writes in `step` are stored."""
         if step.file is not None:
             self._switch_to(step.file)
         self._add_pending(changes)

@@ -41,8 +41,8 @@ def create_store(
     cache_bytes: int = BLOCK_CACHE_BYTES,
     disk: Disk | None = None,
 ) -> LedgerStore:
-    """Creates a ledger store and the file that records its highest block, or raises
-    `StoreExists`."""
+    """Creates a ledger store and the file that records its highest block, or raises `StoreExists`.
+    `buckets` is the number of buckets in the state tree."""
     pairs = LevelKeyValues.create(directory, compression, cache_bytes)
     try:
         return create_over(pairs, directory, buckets, disk or RealDisk())
@@ -59,7 +59,8 @@ def create_over(
     *,
     cycle_changes: int = CYCLE_CHANGES,
 ) -> LedgerStore:
-    """Creates a ledger store on a key-value database that is already open."""
+    """Works like `create_store`, but on the key-value database `pairs`, which is already open.
+    Writing a bucket file is spread over at least `cycle_changes` state changes."""
     path = mark_path(directory)
     disk.remove(path)
     mark = HighWaterMark.create(disk, path, Mark(0, ZERO_HASH))
@@ -107,7 +108,8 @@ def open_over(
     cycle_changes: int = CYCLE_CHANGES,
     use_digests: bool = False,
 ) -> LedgerStore:
-    """Works like `open_store`, but on the key-value database `pairs`, which is already open."""
+    """Works like `open_store`, but on the key-value database `pairs`, which is already open.
+    Writing a bucket file is spread over at least `cycle_changes` state changes."""
     try:
         mark = HighWaterMark(disk, mark_path(directory))
         folder = BucketFolder(disk, directory, cycle_changes=cycle_changes)
@@ -123,7 +125,8 @@ def open_over(
 def check_store(
     store: LedgerStore, genesis_hash: bytes, blocks: int = CHECKED_BLOCKS_DEFAULT
 ) -> None:
-    """Raises `StoreDamaged` if the store is inconsistent, or `StoreMissing` if it has no blocks."""
+    """Raises `StoreDamaged` if the store is inconsistent, or `StoreMissing` if it has no blocks.
+    `blocks` is the number of recent headers to check."""
     tip = store.tip()
     if tip is None:
         if store.mark is not None and store.mark.note != ZERO_HASH:
@@ -167,7 +170,7 @@ def _check_mark(store: LedgerStore, tip: Header) -> None:
     if mark.note != ZERO_HASH and (marked is None or marked.hash != mark.note):
         raise StoreDamaged(
             "store.other_history",
-            f"block {mark.number} differs from the one that had been written to disk",
+            f"block {mark.number} differs from the one that this node stored earlier",
         )
 
 

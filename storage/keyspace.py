@@ -25,8 +25,8 @@ VALIDATORS: Final = b"v"
 """The key prefix for changed validator sets, by the height of the block that changed them."""
 HEIGHT_OF_BLOCK: Final = b"n"
 TRANSACTION: Final = b"t"
-"""The key prefix for each transaction's position, by era and ID. IDs are random, so grouping them
-into eras of consecutive blocks keeps compaction from rewriting old entries."""
+"""The key prefix for each transaction's height and index in its block, by era and ID. An era is a
+range of blocks. IDs are random, so without eras LevelDB would keep rewriting old entries."""
 EVIDENCE: Final = b"e"
 """The key prefix for evidence of equivocation, by offender, height, view and vote type."""
 STATE: Final = b"s"
@@ -62,8 +62,8 @@ def height_in(key: bytes) -> int:
 
 
 def transaction(era: int, transaction_id: bytes) -> bytes:
-    """Returns the database key that stores a transaction's height and index in its block. `era`
-    numbers the range of blocks that contains it; each range has its own section of the index."""
+    """Returns the database key that stores a transaction's height and index in its block. These
+    keys are grouped by ranges of consecutive blocks, and `era` is the number of the range."""
     return TRANSACTION + era.to_bytes(4, "big") + transaction_id
 
 

@@ -1,8 +1,8 @@
 """High-water marks: a number that only increases, synced to a small file of its own.
 
 A database that has lost its newest entries opens without error; a separate mark reveals the loss.
-Writes alternate between two slots, so a torn write loses only the newest mark, which nothing has
-relied on yet.
+Writes alternate between two copies in the file, so a torn write loses only the newest mark, which
+nothing has relied on yet.
 """
 
 import struct
@@ -34,7 +34,7 @@ class HighWaterMark:
     """A file that durably stores a number that only increases. Only one thread may write it."""
 
     def __init__(self, disk: Disk, path: Path) -> None:
-        """Opens the file. Raises `StoreMissing`, or `StoreDamaged` if both copies are corrupt."""
+        """Opens the file. Raises `StoreMissing`, or `StoreDamaged` if it has no intact mark."""
         self.path = path
         try:
             self._file: DiskFile = disk.open(path)

@@ -21,7 +21,7 @@ from minio.error import S3Error
 from storage.errors import AttachmentDamaged, AttachmentErased, ObjectStoreProblem
 
 TIMEOUT_S: Final = 8.0
-"""How long the object store may take for a request, in addition to the time for its content."""
+"""The base timeout of an object store request. Time to transfer the content is added to it."""
 BYTES_PER_S_MIN: Final = 1 << 20
 MARKER: Final = "medlock-owner"
 """The name of the S3 object that records which node may store attachments under its prefix."""
@@ -57,8 +57,8 @@ class ObjectStore:
         """Whether the latest `check` passed, and no read has failed since."""
 
     def check(self, *, may_claim: bool = False) -> None:
-        """Checks that the S3 bucket retains no copies of deleted objects, and that the prefix in
-        `url` belongs to this node. With `may_claim`, a prefix without an owner becomes this
+        """Checks that the S3 bucket retains no copies of deleted objects, and that the configured
+        S3 prefix belongs to this node. With `may_claim`, a prefix without an owner becomes this
         node's."""
         try:
             self._check_bucket()

@@ -90,7 +90,7 @@ class PackFiles:
 
     def append(self, items: Iterable[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
         """Appends (hash, content) pairs in one unsynced write. Returns their locations by hash,
-        already encoded because most go straight into the index."""
+        already encoded as the attachment store's database stores them."""
         assert self._current is not None
         parts: list[bytes] = []
         locations = {}
@@ -111,8 +111,8 @@ class PackFiles:
         self._current.sync()
 
     def repair_tail(self, number: int, start: int) -> list[Location]:
-        """Returns the locations of a pack file's intact attachments from byte `start` on, and
-        truncates the file at the first corrupt one."""
+        """Returns the locations of the intact attachments in pack file `number` from byte `start`
+        on, and truncates the file at the first corrupt one."""
         file = self._disk.open(self._pack(number))
         try:
             locations, end = [], start
@@ -148,7 +148,7 @@ class PackFiles:
             file.close()
 
     def overwrite(self, locations: list[Location]) -> None:
-        """Durably overwrites the content with zeros, and removes single-attachment files.
+        """Durably zeroes the attachments at `locations`, and removes single-attachment files.
 
         This is idempotent, so it can be repeated after a crash.
         """
@@ -163,8 +163,8 @@ class PackFiles:
             self._disk.sync_directory(self.large)
 
     def set_aside(self, location: Location, path: Path) -> Path:
-        """Durably moves a large attachment's file to `path`, a temporary name in the `incoming`
-        directory, so that it can be overwritten later. Returns `path`."""
+        """Durably moves the file of the large attachment at `location` to `path`, in the directory
+        for temporary files, so that it can be overwritten later. Returns `path`."""
         with suppress(FileNotFoundError):
             self._disk.replace(self.path(location), path)
         self._disk.sync_directory(self.incoming)

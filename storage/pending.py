@@ -26,15 +26,15 @@ _ARRIVAL: Final = Struct(">32sQQ32s")
 _HASH_BYTES: Final = 32
 PARTY_BYTES: Final = 16
 NOBODY: Final = bytes(2 * PARTY_BYTES)
-"""The quota account for attachments without an owner. Only the total quota limits it."""
+"""The quota account for attachments without a known uploader. Only the total quota limits it."""
 
 T = TypeVar("T")
 
 
 class PendingAttachment(Value, frozen=True, order=True):
-    """An attachment that is not committed yet. `arrived_ms` is when it was stored, by the store's
-    clock. `owner` is the quota account that it is charged to: 16 bytes that identify a member, then
-    16 for one of its principals."""
+    """An attachment that is not committed yet. `arrived_ms` is when this node stored it. `owner` is
+    the uploader whose quota it uses: a 16-byte ID of a member, followed by a 16-byte ID of one of
+    that member's principals."""
 
     hash: bytes
     size: int
@@ -99,7 +99,8 @@ class PendingAttachments:
         return gone
 
     def check(self, more: Mapping[bytes, int]) -> None:
-        """Raises `QuotaExceeded` unless the quota has room for `more`, the bytes by uploader."""
+        """Raises `QuotaExceeded` unless the quota has room for `more`, which maps each uploader's
+        ID to a number of additional bytes."""
         taken: list[tuple[bytes, int]] = []
         try:
             for owner, size in more.items():
@@ -119,7 +120,7 @@ class PendingAttachments:
         self.budget.take(_path(owner), size)
 
     def release(self, owner: bytes, size: int) -> None:
-        """Frees `size` bytes of the quota that were charged to `owner`."""
+        """Frees `size` bytes in the quota of uploader `owner`."""
         self.budget.give_back(_path(owner), size)
 
     def arrivals(self, hashes: Iterable[bytes]) -> Changes:

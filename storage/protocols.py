@@ -22,7 +22,7 @@ class StoredTip(NamedTuple):
 
 
 class Position(NamedTuple):
-    """The last block that data derived from the chain, such as the attachment store, has processed.
+    """The last block processed by a component that follows the chain, such as the attachment store.
     The default value means that it has processed none."""
 
     height: int = 0
@@ -95,8 +95,9 @@ class Store(Protocol):
     ) -> None:
         """Appends a block in one atomic, synced batch.
 
-        `validators` is the next height's encoded validator set if the block changed it. Passing
-        `transaction_ids` avoids hashing the transactions again.
+        `staged` is the result of `stage(writes)`. `validators` is the next height's encoded
+        validator set if the block changed it. Passing `transaction_ids` avoids hashing the
+        transactions again.
         """
 
     def advance_mark(self) -> None:
@@ -152,7 +153,7 @@ class Store(Protocol):
         """Returns all stored evidence of equivocation, encoded."""
 
     def keep_evidence(self, key: bytes, raw: bytes) -> None:
-        """Durably stores evidence of equivocation."""
+        """Durably stores `raw`, encoded evidence of equivocation, under the unique `key`."""
 
     def lineage(self, below: int) -> list[int]:
         """Returns the heights under `below` at which the validator set changed, ascending."""

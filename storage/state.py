@@ -145,8 +145,9 @@ class StateTree:
         return bytes(self._levels[0][index // ARITY][_CHILDREN[index % ARITY]])
 
     def _propagate(self, digests: Digests, levels: list[Nodes]) -> tuple[list[Nodes], bytes]:
-        """Recomputes the state tree from the bottom up, given the (index, hash) `digests` that
-        changed just below `levels`. Returns the changed nodes of each level, and the new root."""
+        """Recomputes `levels`, the state tree's inner nodes from the bottom up. `digests` has the
+        (index, hash) of each changed child of the lowest level. Returns the changed nodes of each
+        level, and the new root."""
         changed = []
         for level in levels:
             nodes = _parents(level, digests)
@@ -161,7 +162,8 @@ class StateTree:
 
 
 def _parents(level: Nodes, children: Digests) -> Nodes:
-    """Returns updated copies of the nodes in `level` whose child digests are in `children`."""
+    """Returns updated copies of the nodes in `level` that are parents of `children`, the (index,
+    new hash) of each changed node on the level below."""
     parents: Nodes = {}
     for index, digest in children:
         parent = index // ARITY

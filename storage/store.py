@@ -106,7 +106,7 @@ class KnownKeys:
 
     @staticmethod
     def for_tree(buckets: int) -> "KnownKeys":
-        """Returns an empty bitmap of state keys, sized for this many buckets (a power of 2)."""
+        """Returns an empty key filter, sized for the given number of buckets (a power of 2)."""
         return KnownKeys(min(BITS_MAX, buckets.bit_length() - 1 + _BITS_PER_BUCKET))
 
     def assume_all(self) -> None:
@@ -114,8 +114,7 @@ class KnownKeys:
         self._map = bytearray(b"\xff") * len(self._map)
 
     def add(self, pairs: bytes) -> None:
-        """Records that the state keys in `pairs`, a series of key hashes and value hashes,
-        exist."""
+        """Marks state keys as existing. `pairs` has concatenated (key hash, value hash) pairs."""
         known, shift = self._map, self._shift
         for (prefix,) in _PAIR.iter_unpack(pairs):
             position = prefix >> shift
@@ -163,7 +162,8 @@ class LedgerStore(BlockReader):
         known: KnownKeys,
         mark: HighWaterMark | None = None,
     ) -> None:
-        """Initializes the store. Callers use `create` or `open` instead."""
+        """Use `create` or `open` instead. `known` tracks which state keys the database `pairs` may
+        contain, and `mark` is the store's high-water mark."""
         super().__init__(pairs)
         self._all = pairs
         self._tree = tree
@@ -184,7 +184,8 @@ class LedgerStore(BlockReader):
         folder: BucketFolder | None = None,
     ) -> "LedgerStore":
         """Creates a store without blocks in the database `pairs`. `buckets`, a genesis parameter,
-        is the number of state tree buckets. `folder` may be None only for an in-memory store."""
+        is the number of state tree buckets. `mark` is the high-water mark. `folder` holds the
+        bucket files, and may be None only for an in-memory store."""
         tree = StateTree(buckets)
         if pairs.get(keyspace.FORMAT) is not None:
             raise StoreExists("store.exists", "the store already exists")
@@ -205,8 +206,9 @@ class LedgerStore(BlockReader):
         folder: BucketFolder | None = None,
         digests: bytes = b"",
     ) -> "LedgerStore":
-        """Opens a store and rebuilds the state tree, reusing the saved bucket hashes in `digests`
-        if they are usable. `storage.integrity` checks the result."""
+        """Opens the store in the database `pairs`, with its high-water `mark` and its `folder` of
+        bucket files. Rebuilds the state tree, reusing the saved bucket hashes in `digests` if they
+        are usable. `storage.integrity` checks the result."""
         version = pairs.get(keyspace.FORMAT)
         buckets = pairs.get(keyspace.BUCKETS)
         if version is None or buckets is None:
@@ -341,8 +343,8 @@ class LedgerStore(BlockReader):
             self._mark.advance(Mark(self._tip.header.height, self._tip.header.hash), sync=sync)
 
     def keep_evidence(self, key: bytes, raw: bytes) -> None:
-        """Durably stores evidence of equivocation. It is not part of the chain, so any thread may
-        call this."""
+        """Durably stores `raw`, encoded evidence of equivocation, under the unique `key`. Evidence
+        is not part of the chain, so any thread may call this."""
         self._all.write_batch([(keyspace.EVIDENCE + key, raw)])
 
     @contextmanager
@@ -388,9 +390,9 @@ class LedgerStore(BlockReader):
 def _saved_tree(
     stored: Buckets, count: int, digests: bytes, tip: StoredTip | None
 ) -> StateTree | None:
-    """Rebuilds the state tree from the saved hashes of its buckets (`digests`), hashing only the
-    buckets that have changed since. Returns None if the saved hashes are missing, stale or
-    damaged."""
+    """Rebuilds a state tree of `count` buckets from their saved hashes (`digests`), hashing only
+    the buckets in `stored` that have changed since. Returns None if the saved hashes are missing,
+    stale or damaged."""
     changed = stored.changed_since(digests[:FINGERPRINT_BYTES])
     if changed is None or tip is None:
         return None

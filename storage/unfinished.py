@@ -42,7 +42,8 @@ class UnfinishedStore(BlockReader):
         self, target: Path, buckets: int, begin: Callable[[Store], None], compression: Compression
     ) -> None:
         """Opens the partly built store that will become the directory `target`. If it is missing or
-        damaged, creates a new one and calls `begin` to write its genesis block."""
+        damaged, creates one with `buckets` state tree buckets, and calls `begin` to write its
+        genesis block."""
         self.path = target.with_name(f"{target.name}.part")
         self._target, self._buckets = target, buckets
         try:
@@ -71,8 +72,8 @@ class UnfinishedStore(BlockReader):
         return header
 
     def add_block(self, height: int, changes: Changes) -> None:
-        """Stores the block at `height`, given as the database writes from `block_changes`, without
-        a sync."""
+        """Stores the block at `height`, without a sync. `changes` are the database writes that
+        `storage.blocks.block_changes` returns for it."""
         self._all.write_batch([*changes, (keyspace.TIP, height.to_bytes(8, "big"))], sync=False)
 
     def add_state(self, entries: Sequence[tuple[bytes, bytes]]) -> None:

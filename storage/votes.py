@@ -3,7 +3,7 @@ docs/consensus.md, ADR 0052). Records and blocks are opaque bytes here. Its dire
 
     slot-0, slot-1     alternating snapshots, each with a sequence number, the record and all blocks
     log                the entries since the newer snapshot, stored twice: once in each half
-    mark               the highest sequence number ever acknowledged
+    mark               the highest sequence number ever saved
     override-NNNNNN    an operator's acceptance of a loss, kept permanently
     contradicted       exists if the record lacks a vote signed with this node's key
     forgotten          exists if an operator has said that the directory is an old copy
@@ -18,9 +18,9 @@ ahead of the synced log, so a mark above the last readable entry proves a loss.
 
 Lost, damaged or outdated files are reported as "missing", "corrupt" or "behind". An old copy of the
 whole directory is detected only when a peer shows a vote that it lacks (`distrust`), unless the
-operator reports it (`forget`). In all these cases the replica abstains until `renew`. Only `init`
-may call `create`: a lost store that came back empty would let the replica contradict its earlier
-votes.
+operator reports it (`forget`). In all these cases the replica abstains until `renew`. Only
+`medlock init` may call `create`: a lost store that came back empty would let the replica contradict
+its earlier votes.
 """
 
 from collections.abc import Collection, Mapping
@@ -128,7 +128,8 @@ class VoteStore:
         self._disk.sync_directory(self.directory.parent)
 
     def load(self) -> StoredVotes:
-        """Reads the vote record. If it is lost or untrusted, call `renew` before saving again."""
+        """Returns the stored vote record and its condition. If it is lost or untrusted, call
+        `renew` before saving again."""
         stored = self._load()
         for marker in _MARKERS:
             if self._disk.exists(self.directory / marker):
@@ -243,7 +244,7 @@ class VoteStore:
         self.renew()
 
     def overrides(self) -> tuple[bytes, ...]:
-        """Returns the notes that operators recorded with `accept_loss`, oldest first."""
+        """Returns the operators' notes on deciding to vote despite a lost record, oldest first."""
         found = (self._read(self.directory / name) for name in self._override_names())
         return tuple(raw for raw in found if raw is not None)
 

@@ -216,7 +216,7 @@ async def operating(
     wallet: Wallet | None = None,
 ) -> AsyncIterator[Transport]:
     """Yields a connection to the API of node `name`, signed in with `wallet` or, by default, as the
-    service of that node's organization."""
+    service of that node's organization. `deadline_s` limits each request, including retries."""
     wallet = wallet or testnet.directory(name).load_wallet(NodeConfig())
     async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as session:
         yield Transport(
@@ -228,7 +228,8 @@ async def operating(
 
 
 async def _is_ready(session: aiohttp.ClientSession, node: TestnetNode) -> bool:
-    """Returns whether a node has finished starting, ignoring lasting problems like clock skew."""
+    """Returns whether a node has finished starting. It may still report problems that waiting would
+    not solve, such as clock skew."""
     try:
         async with session.get(
             f"{node.api}/readyz", timeout=aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S)

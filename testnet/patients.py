@@ -38,7 +38,7 @@ PEOPLE: Final = (
     Person("Omar", "Haddad", "male", "1966-09-05", "hospital-b"),
     Person("Lucia", "Ferraro", "female", "1995-02-18", "hospital-b"),
 )
-"""The first person is the demo patient, who has a history of five years at both hospitals."""
+"""The sample patients. The first is the demo patient, with five years of hospital visits."""
 
 
 class _Measure(NamedTuple):
@@ -100,7 +100,8 @@ def records_of(person: Person, now: dt.datetime) -> list[Resource]:
 
 
 def history_at(hospital: str, subject: Resource, now: dt.datetime) -> Iterator[Resource]:
-    """Yields the demo patient's visits to `hospital`, with their results and bills."""
+    """Yields the FHIR resources of the demo patient's visits to `hospital`, including results and
+    bills. `subject` is the reference to the Patient."""
     for number in range(_VISITS):
         if (number in _AT_HOSPITAL_B) == (hospital == "hospital-b"):
             when = now - dt.timedelta(days=6 + (_VISITS - 1 - number) * _DAYS_BETWEEN_VISITS)
@@ -112,8 +113,8 @@ def _visit(
     subject: Resource, hospital: str, when: dt.datetime, number: int, tests: tuple[_Measure, ...]
 ) -> Iterator[Resource]:
     """Yields the FHIR resources of a sample patient's visit to `hospital`: an Encounter, a blood
-    pressure and the results of `tests`. `number` is the visit's position in the patient's
-    history."""
+    pressure and the results of `tests`. `subject` is the reference to the Patient, and `number` the
+    visit's position in their history."""
     noise = random.Random(number)  # noqa: S311 - sample data, not a secret
     start = when.replace(hour=9, minute=15, second=0, microsecond=0)
 
@@ -173,7 +174,7 @@ def _bill(visit: Resource, euros: float) -> Resource:
 
 
 def _summary(subject: Resource, now: dt.datetime) -> Iterator[Resource]:
-    """Yields the demo patient's care plan, allergy, diagnoses and medication."""
+    """Yields a care plan, allergy, diagnoses and medication for the patient reference `subject`."""
     since = (now - dt.timedelta(days=6 + (_VISITS - 1) * _DAYS_BETWEEN_VISITS)).date().isoformat()
     yield _resource(
         "CarePlan",

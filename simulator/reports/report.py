@@ -105,7 +105,7 @@ class Report:
         return ExitCode.UNREACHED if self.unreached else ExitCode.PASS
 
     def document(self) -> dict[str, Any]:
-        """Returns the JSON form for `--json` and `--report`, which `merged` can read."""
+        """Returns the report as JSON, which `--json` and `--report` write and `--merge` reads."""
         return {
             "seeds": {"first": self.first, "last": self.last, "run": self.seeds},
             "ranges": to_ranges(self.done),
@@ -220,7 +220,8 @@ class Report:
 
 
 def failure_lines(failure: Outcome, commit: str) -> list[str]:
-    """Returns a failure's description, its last trace events and the command to reproduce it."""
+    """Returns a failure's description, its last trace events and the command to reproduce it.
+    `commit` is the Git commit that was tested."""
     return [
         f"{_run_name(failure)} ({failure.n} nodes), commit {commit}: {describe_failure(failure)}",
         *(f"  {line}" for line in failure.last),

@@ -12,7 +12,7 @@ from simulator.runtime.processor import Processor
 
 T = TypeVar("T")
 EPOCH_MS: Final = 1_700_000_000_000
-"""The Unix time at which every simulation starts."""
+"""The Unix time at which every simulation starts, in milliseconds."""
 
 
 class MachineClock:
@@ -60,8 +60,8 @@ class InlineWorkers:
     def __init__(
         self, power: Power, rng: Random, slowness: Callable[[], float], processor: Processor
     ) -> None:
-        """Creates a simulated worker pool. `slowness` returns the factor by which the machine is
-        currently slowed down, normally 1.0."""
+        """Creates a worker pool whose jobs run on the simulated CPU `processor` until `power` is
+        cut. `slowness` returns the factor by which the machine is slowed down, normally 1.0."""
         self._power = power
         self._rng = rng
         self._slowness = slowness

@@ -1,6 +1,6 @@
 """A single-threaded event loop with virtual time, which jumps to the next timer when idle.
 
-Each callback belongs to an `Owner` through its context, so a process can be paused as by SIGSTOP.
+Each callback belongs to a simulated process (`Owner`), which can be paused as if by SIGSTOP.
 """
 
 import asyncio
@@ -134,11 +134,11 @@ class VirtualLoop(asyncio.BaseEventLoop):
         raise RuntimeError("threads cannot be used in a simulation")
 
     def pause(self, owner: Owner) -> None:
-        """Suspends the callbacks of `owner`."""
+        """Suspends the callbacks of the simulated process `owner`."""
         owner.paused = True
 
     def resume(self, owner: Owner) -> None:
-        """Reschedules the suspended callbacks of `owner` in their original order."""
+        """Reschedules the suspended callbacks of the simulated process `owner`, in order."""
         owner.paused = False
         parked, owner.parked = owner.parked, []
         self._waiting.extend(parked)
@@ -148,10 +148,9 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._is_halted = True
 
     def run_until(self, until_us: int, condition: Callable[[], bool] | None = None) -> bool:
-        """Runs until the virtual time `until_us` and returns False, or returns True as soon as
-        `halt` is called or `condition` is true. The condition is checked after every callback.
-
-        Raises `Stuck` on a livelock.
+        """Runs the loop until the virtual time `until_us`, and returns whether it stopped early. It
+        stops early if a callback calls `halt` or makes `condition` true. Raises `Stuck` on a
+        livelock.
         """
         self._callbacks_this_instant = 0
         self._is_halted = False
@@ -168,7 +167,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
             return True
 
     def settle(self) -> None:
-        """Runs all callbacks that are due at the current virtual time, even if one calls `halt`."""
+        """Runs all callbacks due at the current virtual time, even if one halts the loop."""
         while self.run_until(self.now_us):
             pass
 

@@ -107,7 +107,7 @@ class Keyring:
         return self.held[-1]
 
     def of(self, public_key: bytes | None) -> SigningKey:
-        """Returns the signing key for `public_key`, or the oldest key if there is no match."""
+        """Returns the signing key for `public_key`, or the keyring's oldest key if none matches."""
         return next((key for key in self.held if key.public == public_key), self.held[0])
 
     def make_next(self, in_use: bytes | None) -> SigningKey:
@@ -119,8 +119,8 @@ class Keyring:
 
 
 class MachineListener:
-    """Receives a simulated machine's events. `Observer` documents the methods that both classes
-    have."""
+    """Receives a simulated machine's events, such as signing a vote or committing a block. The
+    simulator's `Observer` class documents the methods of the same names."""
 
     def persisted(self, machine: "Machine", record: VoteRecord, *, durable: bool) -> None: ...
 

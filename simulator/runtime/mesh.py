@@ -69,7 +69,8 @@ class MachineMesh:
 
 @lru_cache(maxsize=_VIEWS_MAX)
 def _view_of(member: str, since_s: float | None) -> PeerView:
-    """Returns the connection status of a peer, cached because nodes ask for it on every send."""
+    """Returns the connection status of a peer, cached because nodes ask for it on every send.
+    `since_s` is the time at which the peer connected, or None if it is not connected."""
     return PeerView(
         member=member,
         channels=() if since_s is None else _BOTH,

@@ -2,7 +2,7 @@
 
 As in the real mesh, a connection has two ordered channels, notifies both ends when it opens or
 closes, and loses the frames in flight when it breaks. Unlike TCP it can also lose single frames,
-which the protocol must tolerate because relays and full queues cause the same. If one direction is
+which the protocol must tolerate because relays and full queues lose frames too. If one direction is
 blocked, the connection drops those frames for `SILENCE_S` seconds and then closes, as after a real
 ping timeout. Bans and wire versions use the production `p2p.scores` and `p2p.versions`.
 
@@ -75,7 +75,7 @@ class NetworkConditions:
     link_ms_per_mb: float = 0.0
     """The time that one channel takes to transmit a megabyte in one direction."""
     work_ms_per_mb: float = 0.0
-    """The CPU time that a node takes to handle a megabyte."""
+    """The CPU time that a node takes to handle a megabyte of data."""
 
 
 def with_byte_costs(
@@ -102,7 +102,7 @@ class Endpoint:
         release: SoftwareVersion,
     ) -> None:
         """Creates an endpoint for the machine `name`, which equals `member` except for a twin
-        (`a2`)."""
+        (`a2`). `events` receives its frames and connection changes, and is called in `context`."""
         self.name = name
         self.member = member
         self.events = events
@@ -178,7 +178,7 @@ class Network:
         self._read: dict[bytes, tuple[FrameSummary, Packet | None]] = {}
 
     def join(self, endpoint: Endpoint) -> None:
-        """Adds a started process and schedules its connections."""
+        """Adds a started node process to the network, and schedules its connections."""
         self._endpoints[endpoint.name] = endpoint
         for other in self._others(endpoint):
             self._dial(endpoint, other)
@@ -258,8 +258,8 @@ class Network:
                     self._dial(one, other)
 
     def fall_silent(self, endpoint: Endpoint, is_paused: Callable[[], bool]) -> None:
-        """Closes a paused node's connections after `SILENCE_S`, as its peers' ping timeouts
-        would."""
+        """Closes a paused node's connections after `SILENCE_S`, as its peers' ping timeouts would.
+        Does nothing if `is_paused` returns False by then."""
 
         def give_up() -> None:
             if is_paused():
@@ -364,7 +364,7 @@ class Network:
         return True
 
     def inject(self, source: Endpoint, frame: Frame) -> None:
-        """Sends `frame` unchanged if `source` is connected to its target."""
+        """Sends `frame` without letting an adversary rewrite it, if its target is connected."""
         target = self._endpoints.get(frame.target)
         connection = source.links.get(target.member) if target is not None else None
         if connection is not None and connection.end_of(source) is target:
@@ -529,7 +529,7 @@ class Network:
 
 
 def _trust_each_other(one: Endpoint, other: Endpoint) -> bool:
-    """Returns whether two nodes know each other's certificates, as they must to connect."""
+    """Returns whether two nodes know each other's TLS certificates, as they must to connect."""
     return one.member in other.trusted and other.member in one.trusted
 
 

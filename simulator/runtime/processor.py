@@ -32,8 +32,8 @@ class Processor:
     def __init__(
         self, loop: VirtualLoop, owner: Owner, context: Context, ms_per_mb: Callable[[], float]
     ) -> None:
-        """Creates a simulated CPU. `ms_per_mb` returns the current CPU time per megabyte handled; 0
-        makes all work instant."""
+        """Creates the CPU of the simulated process `owner`, whose callbacks run in `context`.
+        `ms_per_mb` returns the current CPU time per megabyte handled; 0 makes all work instant."""
         self._loop = loop
         self._owner = owner
         self._context = context

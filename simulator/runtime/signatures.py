@@ -57,13 +57,13 @@ def _signature(public: bytes, message: bytes) -> bytes:
 
 
 def is_signed(public_key: bytes, signature: bytes, covered: bytes) -> bool:
-    """Verifies a signature for an invariant check, without using a node's simulated CPU time."""
+    """Verifies a signature over the bytes `covered`, without using a node's simulated CPU time."""
     return Context().run(keys.verify, public_key, signature, covered)
 
 
 @contextmanager
 def keyed_hashes(*, wanted: bool = True) -> Iterator[None]:
-    """Replaces libsodium with `KeyedHashes` inside the `with` block, unless `wanted` is false."""
+    """Replaces Ed25519 signatures with fast keyed hashes inside the `with` block, if `wanted`."""
     if not wanted:
         yield
         return

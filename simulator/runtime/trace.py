@@ -101,7 +101,7 @@ class Trace:
         return self._running.hexdigest()
 
     def last(self, count: int = LAST_EVENTS) -> list[Event]:
-        """Returns the latest events in order, without deliveries, drops and Status messages."""
+        """Returns the latest events in order, omitting frame deliveries, drops and heartbeats."""
         chosen = [
             each for each in self.events if each.kind not in _TRAVEL and each.what not in _CHATTER
         ]

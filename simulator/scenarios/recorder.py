@@ -40,7 +40,7 @@ _OTHER_METHODS: Final = ("start", "submit", "partition", "show", "drop")
 
 
 class ScenarioRecorder(Observer):
-    """Records the faults and submissions of a simulation as scenario events, until it heals."""
+    """Records a simulation's faults and submissions as scenario events, until the faults end."""
 
     simulation: Simulation
 

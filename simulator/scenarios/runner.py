@@ -55,7 +55,7 @@ def play(
     keep_trace: bool = False,
     finished: Callable[[Simulation], None] = lambda _: None,
 ) -> Outcome:
-    """Runs `scenario` with `seed`.
+    """Runs `scenario` with `seed`, and calls `finished` with the simulation before closing it.
 
     An event that never fires or is impossible at its time makes the run fail. To allow such events,
     pass `actions`, the object that performs the events; it lists them in `skipped`.

@@ -244,7 +244,8 @@ class _Reader:
         return dict(table)
 
     def _check_faulty_count(self, line: int, names: Iterable[str], what: str) -> None:
-        """Rejects a scenario that starts with more faulty validators than the network tolerates."""
+        """Rejects a scenario that starts with more faulty validators (`names`) than the network
+        tolerates. `what` describes them in the error message, such as "are Byzantine"."""
         faulty, most = len(set(names).intersection(NAMES[: self._nodes])), faults_max(self._nodes)
         if faulty > most:
             raise self.fault(line, f"{faulty} of {self._nodes} {what}; the limit is {most}")
@@ -307,7 +308,7 @@ class _Reader:
 
     def _disk_failures(self, table: object, profile: FaultProfile, line: int) -> None:
         if not isinstance(table, dict):
-            raise self.fault(line, "swarm.disk_failures: expected a table of nodes and kinds")
+            raise self.fault(line, "swarm.disk_failures: expected a table of failures by node")
         for name, kind in table.items():
             self._node(name, line)
             if kind not in DISK_FAILURES:

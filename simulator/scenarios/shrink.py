@@ -110,8 +110,8 @@ class _Search:
         self._report_progress()
 
     def descend(self, smaller: Callable[[Scenario], Iterator[Scenario]]) -> None:
-        """Repeatedly replaces the smallest failing scenario so far with one of the variants from
-        `smaller` that still fails."""
+        """Repeatedly replaces the smallest failing scenario so far with a variant that still fails.
+        `smaller` yields the reduced variants of a scenario."""
         while any(self.accepts(each) for each in smaller(self.best)):
             pass
 

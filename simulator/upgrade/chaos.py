@@ -167,7 +167,8 @@ class UpgradeChaos(Chaos):
 
 
 def draw_parameters(current: Parameters, rng: Random) -> dict[str, int]:
-    """Returns new, often extreme, values for a few parameters, or {} if the result is invalid."""
+    """Returns new, often extreme, values for a few network parameters, or {} if the ledger would
+    reject them in combination with the `current` ones."""
     values: dict[str, int] = {}
     for name in (*rng.sample(_EXERCISED, 3), rng.choice(list(PARAMETER_RANGES))):
         lowest, highest, _ = PARAMETER_RANGES[name]

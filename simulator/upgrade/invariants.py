@@ -85,7 +85,7 @@ class ActiveRulesApply(Invariant):
 
 class WithinSoftwareVersion(Invariant):
     """A node never votes on or commits a block under rules that its software lacks, and never
-    converts its database to the new format while a downgrade is still allowed."""
+    converts its database to a newer format while a downgrade is still allowed."""
 
     name = "release"
 
@@ -137,8 +137,9 @@ class ActiveParametersApply(Invariant):
                 self.fail(machine.name, header.height, description)
 
     def signed(self, machine: Machine, message: Message) -> None:
-        """Checks that a proposal in view 0 comes from the right primary: the previous block's
-        proposer, or the next validator if that proposer was removed or its turn is over."""
+        """Checks that `machine` is the right primary if `message` is a proposal in view 0. That is
+        the previous block's proposer, or the next validator if that proposer was removed or the
+        primary is due to rotate."""
         height = message.height
         last = self._proposers.get(height - 1)
         if not machine.honest or not isinstance(message, PrePrepare) or message.view or not last:
@@ -159,8 +160,8 @@ def is_converted(machine: Machine) -> bool:
 
 
 def upgrade_invariants(samples: Samples) -> tuple[Callable[[], Invariant], ...]:
-    """Returns the invariants to check during an upgrade. `samples` tracks the transactions that are
-    valid under only one rules version."""
+    """Returns the invariants to check during an upgrade. `samples` tracks the test transactions
+    that are valid under only one rules version."""
     return (
         ActivatedWhenReady,
         partial(ActiveRulesApply, samples),

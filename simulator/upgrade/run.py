@@ -1,7 +1,8 @@
-"""Runs one upgrade seed: the members upgrade while the seed's usual faults are injected.
+"""Simulates one run in which the members upgrade their software under random faults.
 
-In addition to the usual checks, a healed quorum must activate the new rules, old nodes must stop at
-the activation and continue once upgraded, and every client must get a response.
+In addition to the usual checks, a quorum must activate the new rules once the faults end. Nodes
+with the old software must stop at the activation and continue once upgraded, and every client must
+get a response.
 """
 
 from functools import partial
@@ -85,7 +86,8 @@ def _upgrade(simulation: Simulation, releases: Releases, names: list[str]) -> No
 
 
 def _require_activation(simulation: Simulation, core: list[str], samples: Samples) -> None:
-    """Checks that the quorum of recovered nodes in `core` activates and enforces the new rules."""
+    """Checks that the quorum of recovered nodes in `core` activates and enforces the new rules.
+    `samples` provides test transactions that are valid under only one rules version."""
     releases, history, node = samples.releases, simulation.parameters, core[0]
     if history.activation is None:
         simulation.amendments.activate(releases.activation(1, forced=True))

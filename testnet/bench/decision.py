@@ -1,7 +1,8 @@
 """Measures one access decision for a patient with 10,000 consents.
 
 This is the worst case that the rules allow: both the clinician and their hospital have the maximum
-number of active, matching consents. Values are read from LevelDB with a cold decode cache.
+number of active, matching consents. State entries are read from LevelDB and decoded, not taken from
+a cache.
 """
 
 import statistics
@@ -40,7 +41,7 @@ class _State:
 
 
 def decision_ms() -> float:
-    """Returns the median time of `ROUNDS` access decisions, in milliseconds. This call blocks."""
+    """Returns the median time to decide whether a clinician may read a record. Blocking."""
     actor = Actor(_READER, _HOSPITAL)
     target = Target(_PATIENT, _CATEGORY, organization_owner("hospital-a"), None, None)
     times: list[float] = []

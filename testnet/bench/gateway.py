@@ -36,7 +36,7 @@ _HEADERS: Final = {"Content-Type": "application/fhir+json"}
 
 
 async def resources_per_s(testnet: Testnet, member: str, bundles: int) -> float:
-    """Returns the number of resources per second that the gateway of `member` commits."""
+    """Posts `bundles` FHIR bundles to `member`, and returns the resources committed per second."""
     bodies = [_bundle(number) for number in range(bundles)]
     waiting = iter(bodies)
     async with operating(testnet, member, WAIT_S) as transport:

@@ -1,7 +1,7 @@
 """The record index of a synthetic hospital, in an encrypted SQLite database.
 
 Indexing, searches and access decisions use the production code. Only the chain is replaced, by the
-few state entries that each batch needs.
+few state entries that indexing and searches read.
 """
 
 from collections.abc import Iterator

@@ -25,7 +25,7 @@ CONTENT: Final = (
     b'{"resourceType":"Observation","status":"final","code":{"text":"Body weight"},'
     b'"valueQuantity":{"value":71.4,"unit":"kg"}}'
 )
-"""The content of every record, before padding and sealing."""
+"""The content of every benchmark record, before padding and encryption."""
 VALID_MS: Final = 3_000_000
 BODY_BYTES: Final = 512 << 10
 _LENGTH_BYTES: Final = 4
@@ -40,7 +40,7 @@ class Author:
     key: CategoryKey
 
     def transaction(self, actions: int) -> BuiltTransaction:
-        """Returns a signed transaction with `actions` new records."""
+        """Returns a signed transaction that writes new records. `actions` is their number."""
         builder = TransactionBuilder(self.network, self.wallet, os.urandom)
         for _ in range(actions):
             builder.put(CONTENT, self.key)
@@ -51,7 +51,7 @@ class Author:
 
 
 async def open_author(testnet: Testnet, member: str) -> Author:
-    """Creates a record category for `member` and returns an `Author` that writes to it."""
+    """Creates a record category for `member`, and returns a builder of transactions for it."""
     genesis = load_genesis(testnet.genesis)
     wallet = testnet.directory(member).load_wallet(NodeConfig())
     network = Network(genesis.chain_id, genesis.hash)

@@ -80,7 +80,8 @@ ITEMS_FROM: Final = 10_000
 """The number of items on the ledger at which the CPU time per EPCIS event is first measured."""
 TRACE_V: Final = 200.0
 STOCK_LIST_V: Final = 1_500.0
-"""The target time to list a member's stock, in signature verifications (100 ms at 15,000/s)."""
+"""The target time to list a member's stock, as a multiple of the time of one signature
+verification. It equals 100 ms on a machine that verifies 15,000 per second."""
 RECALL_S: Final = 2.0
 PATIENT_RECORDS: Final = (100, 100_000)
 SEARCH_FACTOR: Final = 2.0
@@ -321,7 +322,8 @@ def stock_list() -> Figure:
 
 
 async def patient_search(path: Path, scale: float, progress: Progress) -> list[Figure]:
-    """Measures a FHIR search for one patient's records, on a separate test network in `path`."""
+    """Measures a FHIR search for one patient's records, on a separate test network in `path`.
+    `scale` multiplies the numbers of records and searches."""
     few, many = PATIENT_RECORDS[0], max(PATIENT_RECORDS[0], int(PATIENT_RECORDS[1] * scale))
     progress(f"measuring a search by patient at {few:,} and {many:,} records")
     short, long = await search_cpu_ms(path, (few, many), max(10, int(60 * scale)))

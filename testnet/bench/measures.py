@@ -93,8 +93,8 @@ async def _commit_share(
     testnet: Testnet, name: str, batches: Sequence[bytes], signed: Sequence[BuiltTransaction]
 ) -> None:
     """Posts `batches`, the request bodies with the `signed` transactions, to node `name`, and waits
-    until the last transaction is committed. Polling the node's metrics instead would take a tenth
-    of the CPU time that is being measured."""
+    until the last transaction is committed. It waits by resubmitting that one, because polling the
+    node's metrics would take a tenth of the CPU time that is being measured."""
     async with operating(testnet, name, WAIT_S) as transport:
         await post_batches(transport, batches)
         await Client(transport).submit(signed[-1].raw, signed[-1].attachments)
@@ -102,14 +102,14 @@ async def _commit_share(
 
 @dataclass(frozen=True, slots=True)
 class Growth:
-    """The CPU time of a one-action transaction on a short and on a long chain, and of a transaction
-    with `MANY_ACTIONS` actions on the long one."""
+    """How the cost of a transaction grows with the chain. `early` and `late` measure one-action
+    transactions on a short and a long chain, and `many_actions` large ones on the long chain."""
 
     early: Throughput
     late: Throughput
     many_actions: Throughput
     curve: list[tuple[float, float]]
-    """Pairs of (transactions so far, CPU time per transaction in signature verifications)."""
+    """Pairs of (transactions so far, CPU time per transaction / time to verify a signature)."""
 
 
 async def growth(
@@ -157,7 +157,7 @@ async def under_load(
     testnet: Testnet, author: Author, clients: int, each: int
 ) -> tuple[float, float]:
     """Returns the transactions per second and their median latency in ms, when `clients` callers
-    run concurrently. `each` is the number of transactions that one caller sends in sequence."""
+    run concurrently. Every caller sends `each` transactions in sequence, signed by `author`."""
     signed, taken = author.transactions(clients * each, 1), []
 
     async def call(api: Client, number: int) -> None:

@@ -1,4 +1,4 @@
-"""Measures the bytes that a node stores per record, with each value of `storage.keep`."""
+"""Measures the bytes per record on nodes that store all attachments or only their own."""
 
 import asyncio
 import os
@@ -18,7 +18,7 @@ from testnet.state import Testnet
 
 
 async def bytes_per_record(path: Path, bundles: int) -> tuple[float, float, float]:
-    """Measures disk usage on a new network in `path`, and returns three sizes in bytes.
+    """Writes `bundles` FHIR bundles to a new network in `path`, and returns three sizes in bytes.
 
     They are the space per record at its author, the space per record at a member that stores only
     its own attachments, and the space to log a reader's first search of a patient's records.
@@ -57,7 +57,7 @@ async def _bytes_per_search(testnet: Testnet, member: str) -> float:
 
 
 async def keep_own(testnet: Testnet, name: str) -> None:
-    """Removes a node from the validator set, and sets `storage.keep = "own"` for its next run."""
+    """Makes a node an observer that, from its next start, stores only its own attachments."""
     genesis = load_genesis(testnet.genesis)
     network = Network(genesis.chain_id, genesis.hash)
     others = [each.id for each in genesis.members if each.id != name]

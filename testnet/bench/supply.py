@@ -1,4 +1,4 @@
-"""Supply chain benchmarks, using real EPCIS documents that are parsed and sealed in advance."""
+"""Supply chain benchmarks, using real EPCIS documents that are parsed and encrypted in advance."""
 
 import asyncio
 import os
@@ -77,7 +77,7 @@ class Goods:
         return goods
 
     def commissionings(self, count: int) -> list[BuiltTransaction]:
-        """Returns `count` signed transactions that each commission `EVENT_ITEMS` packs."""
+        """Returns `count` signed transactions that each commission 1,000 packs of one new lot."""
         self.lots.append(os.urandom(4).hex())
         return [
             _signed(self.capture(MANUFACTURER, self._new_packs(self.lots[-1])))
@@ -118,14 +118,14 @@ class Goods:
 
 
 async def commission(goods: Goods, count: int) -> Throughput:
-    """Commits `count` events that each commission `EVENT_ITEMS` packs. Returns the throughput."""
+    """Commits `count` events that each commission 1,000 packs. Returns the throughput."""
     made = await asyncio.to_thread(goods.commissionings, count)
     return await load(goods.testnet, made, EVENT_ITEMS)
 
 
 async def travel(goods: Goods) -> str:
-    """Ships a new pack through the members in `ROUTE`, inside `LEVELS` nested containers, and
-    returns its identifier."""
+    """Ships a new pack inside nested containers along a fixed route of members, to give it a
+    history to trace. Returns the pack's identifier."""
     pack = names.pack(goods.product, os.urandom(7).hex())
     await _commit_capture(
         goods,
