@@ -51,7 +51,7 @@ INLINE_BYTES_MAX: Final = 262_144
 PAGE_SIZE: Final = 200
 AHEAD_MS_MAX: Final = 7_200_000
 """How far a node's block time may be ahead of the local clock when it is used to date a new
-transaction. It is two hours, because most wrong clocks are off by one hour."""
+transaction. Two hours safely covers the most common clock error, which is one hour."""
 VALIDITY_MS: Final = 300_000
 """How long a transaction signed by `Client.commit` stays valid."""
 UPLOAD_CHUNK_BYTES: Final = 1 << 18
@@ -142,7 +142,8 @@ class Client:
     async def items(
         self, listing: Listing[T], *path: Argument, **query: Argument | None
     ) -> AsyncIterator[T]:
-        """Yields every item of a paginated list. Arguments work as in `Client.get`."""
+        """Yields every item of the paginated endpoint `listing`. Positional arguments fill the
+        placeholders in its path, and keyword arguments form the query."""
         async for page in self.pages(listing, "after", *path, **{"limit": PAGE_SIZE, **query}):
             for item in page.items:
                 yield item
@@ -163,8 +164,8 @@ class Client:
         """Submits an encoded `SignedTransaction`. Retrying is safe, because its ID stays the same.
 
         A transaction can be committed and still be rejected by the ledger, so check the returned
-        `result`. `wait` is the stage that it must reach before the call returns. Attachments too
-        large to send inline are uploaded first.
+        `result`. The call returns once the transaction is committed or, if `wait` is `accepted` or
+        `none`, once the node has queued it. Large attachments are uploaded first.
         """
         if sum(map(len, attachments)) > self._inline_bytes_max:
             for each in attachments:
@@ -206,8 +207,8 @@ class Client:
         self, key: bytes, genesis: Genesis, checkpoint: Checkpoint | None = None
     ) -> ProvenValue:
         """Returns the value of a state key, verified against `genesis` and `checkpoint`. Without a
-        checkpoint, former validators can forge the value. The block header in the result shows how
-        recent the value is.
+        checkpoint, former validators can forge the value by signing with their old keys. The block
+        header in the result shows how recent the value is.
 
         Raises `NotVerified` if the proof is invalid or no block has been certified yet.
         """

@@ -114,7 +114,7 @@ class Provision:
 
 @dataclass(frozen=True, slots=True)
 class ProxyScope:
-    """A proxy's permissions, categories (empty for all) and period of validity."""
+    """What a proxy may do for a patient, in which record categories (empty for all), and when."""
 
     powers: tuple[Permission, ...]
     categories: tuple[bytes, ...] = ()
@@ -123,7 +123,8 @@ class ProxyScope:
     guardian: bool = False
 
     def appointment(self, proxy: GenesisPrincipal, *, new: bool) -> ProxyAppoint:
-        """Returns the action that appoints `proxy`. Set `new` if they are not on the ledger yet."""
+        """Returns the action that appoints `proxy`. Set `new` to also register the proxy's keys, if
+        the proxy is not on the ledger yet."""
         return ProxyAppoint(
             proxy.id,
             ProxyKeys(proxy.signing_key, proxy.encryption_key) if new else None,
@@ -137,8 +138,8 @@ class ProxyScope:
 
 @dataclass(frozen=True, slots=True)
 class AccessClaim:
-    """The details of an access to log: who reads which patient's data, why, and on what legal
-    basis. It covers either specific `records`, or all that `author` wrote in `category`."""
+    """The details of an access to log: who reads which patient's data, why, and on what grounds
+    (`basis`). It covers either specific `records`, or all that `author` wrote in `category`."""
 
     patient: bytes
     actor: bytes
@@ -204,16 +205,16 @@ class TransactionBuilder:
         )
 
     def register_product(self, action: ProductRegister, recipients: tuple[Recipient, ...]) -> bytes:
-        """Registers a product with hidden serial numbers, and returns its new product key. The key
-        is sealed to `recipients`, who act for the manufacturer."""
+        """Registers the product that `action` describes, with hidden serial numbers. Returns its
+        new product key, which is sealed to `recipients`, who act for the manufacturer."""
         secret = self.random(KEY_BYTES)
         sealed = seal_product_key(secret, action.gtin, self.network.chain_id, recipients)
         self._actions.append(replace(action, seals=self._attach_sealed(sealed)))
         return secret
 
     def share_product(self, gtin: str, secret: bytes, member: str, reader: Recipient) -> None:
-        """Shares the product key `secret` with `member`, by sealing it to `reader`, which has that
-        member's public encryption key."""
+        """Shares `secret`, the product key of `gtin`, with `member`. `reader` is that member's ID
+        and public encryption key, to which the secret is sealed."""
         sealed = seal_product_key(secret, gtin, self.network.chain_id, (reader,))
         self._actions.append(ProductShare(gtin, member, self._attach_sealed(sealed)))
 
@@ -271,8 +272,8 @@ class TransactionBuilder:
     ) -> CategoryKey:
         """Creates the sender's first key (epoch 0) for one of `owner`'s categories, and returns it.
 
-        If `category` is None, a new category is created. Otherwise the sender becomes an additional
-        author in that category.
+        The key is sealed to `recipients`. If `category` is None, a new category is created.
+        Otherwise the sender becomes an additional author in that category.
         """
         name = self._new_category(owner, category)
         key = new_category_key(name, self.random)
@@ -336,8 +337,8 @@ class TransactionBuilder:
     ) -> bytes:
         """Adds a consent for `grantee` with the terms in `provision`, and returns its ID.
 
-        `grantee` is a clinician's ID or an organization's owner ID. The keys in `standing` are
-        sealed to `reader`, the grantee's organization, in the same transaction.
+        `grantee` is a clinician's ID or an organization's owner ID. `standing` lists category keys
+        to share with the consent. They are sealed to `reader`, the grantee's organization.
         """
         consent = new_consent_id(patient, grantee, self.random(RANDOM_BYTES))
         assert reader is not None or not standing, "standing keys require a reader to seal them to"
@@ -366,8 +367,8 @@ class TransactionBuilder:
         """Adds the read that `claim` describes to the patient's access log. The transaction must be
         committed before the records are read, unless it is `deferred` (from the local log).
 
-        Returns a provisional access ID. After the commit, `ledger.ids.access_id` combines it with
-        the block's timestamp to give the final ID.
+        Returns only part of the access's ID, because the full ID includes the block's timestamp.
+        After the commit, build the full ID with `ledger.ids.access_id`.
         """
         access = self.new_case(claim.patient)
         self._actions.append(
@@ -438,7 +439,7 @@ class TransactionBuilder:
     def put(self, content: bytes, key: CategoryKey, record: bytes | None = None) -> bytes:
         """Encrypts `content` as a new record under the category `key`, and returns its ID.
 
-        Pass `record` if the ID had to be chosen in advance (`ledger.ids.new_record_id`).
+        `record` is the ID to use, from `ledger.ids.new_record_id`. By default, one is generated.
         """
         if record is None:
             record = new_record_id(key.name.owner, self.random(16))
@@ -478,7 +479,7 @@ class TransactionBuilder:
         """Returns the keyed hash by which a ledger entry, such as a care plan, can refer to
         `record` without revealing its ID. The record must have been added to this builder.
 
-        Use the hash in a later transaction, or everyone could tell what the new record is for.
+        Use the hash only in a later transaction: in this one, it would give the record away.
         """
         return self._references[record, version]
 
@@ -514,7 +515,7 @@ class TransactionBuilder:
         self._actions.append(RecordReseal(record, entry.version, *new, sealed.key_commitment, old))
 
     def retract(self, record: bytes, version: int) -> None:
-        """Marks `record` as entered in error, with `version` as its final version."""
+        """Marks `record` as entered in error. `version` must be the next version number."""
         self._actions.append(RecordRetract(record, version, self.actor))
 
     def enroll(self, principal: GenesisPrincipal) -> None:
@@ -556,8 +557,9 @@ class TransactionBuilder:
         self._nonce = nonce
 
     def sign(self, valid_until_ms: int, nonce: bytes | None = None) -> BuiltTransaction:
-        """Signs the transaction, with a random `nonce` if none is set. It expires at
-        `valid_until_ms` (UTC). Networks limit that to an hour ahead by default."""
+        """Signs the transaction, which expires at `valid_until_ms` (UTC). Networks limit that to an
+        hour ahead by default. Without `nonce`, uses the one given to `add_approval`, or else a
+        random one."""
         assert self._actions, "a transaction needs at least one action"
         actions = tuple(ACTION.encode(action) for action in self._actions)
         nonce = nonce or self._nonce or self.random(NONCE_BYTES)

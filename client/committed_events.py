@@ -30,7 +30,7 @@ async def find_event(
 ) -> EventEntry | None:
     """Returns the ledger entry of an event with the same ID that `author` already captured, or
     None. Searches events that all members can read and those encrypted under one of the category
-    `keys`. `binding` says whether the new `event` is a binding event."""
+    `keys`. If `binding` is true, only binding events match. Otherwise, recordings match too."""
     for name in event_names(event, keys):
         for each in comparable(binding=binding):
             number = await api.value(EVENT_NUMBER.key(name, author, each), EVENT_NUMBER)
@@ -43,8 +43,8 @@ async def find_corrected(
     api: Client, event: Event, keys: Iterable[CategoryKey], author: bytes, *, binding: bool
 ) -> bytes | None:
     """Returns the ledger key of the earlier event that the error declaration `event` corrects.
-    Returns None if `event` is not one, or if `author` captured no such event under any of the
-    category `keys`. `binding` says whether to look for a binding event or a recording."""
+    Returns None if `event` is an ordinary event, or if `author` captured none with its ID under any
+    of the category `keys`. `binding` says whether to look for a binding event or a recording."""
     if event.error_declaration is None:
         return None
     event_id, _ = standalone(event)
@@ -55,7 +55,8 @@ async def find_corrected(
 
 
 def comparable(*, binding: bool) -> tuple[bool, ...]:
-    """Returns the values of the `binding` flag that an earlier duplicate of a new event can have.
+    """Returns the kinds of earlier event (True for binding, False for a recording) to search for a
+    duplicate of a new event. `binding` is the new event's kind.
 
     A binding event, which changes custody or status, counts as a duplicate only of another binding
     event. A recording counts as a duplicate of either kind.

@@ -35,7 +35,8 @@ _PLAINTEXT_FACTS: Final = (
     "binding",
     "tag",
 )
-"""The event fields that the chain stores in plaintext. Other fields are stored only as a hash."""
+"""The facts that an event's ledger entry stores individually, so that a mismatch with the decrypted
+document can be reported by name. The entry has only a hash of most other facts."""
 REST: Final = "items, quantities, lot or readings"
 
 

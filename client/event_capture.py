@@ -1,8 +1,8 @@
 """Turns EPCIS events into a transaction: encrypted documents plus the public fields that rules
 check.
 
-The module does no I/O. The caller chooses and stores the key, in a member's wallet
-(`client.writing.event_target`) or a gateway's vault.
+The module does no I/O. The caller chooses the category key for the documents, and stores it in a
+member's wallet (`client.writing.event_target`) or a gateway's vault.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -119,7 +119,7 @@ def add_event(
     builder: TransactionBuilder, event: EventToCapture, key: CategoryKey
 ) -> CapturedEvent:
     """Adds a `supply.capture` action for `event` to `builder`, encrypting its document under `key`.
-    Errors from `event.facts`, the callback that builds the action, are not caught."""
+    The action comes from the function `event.facts`, whose errors propagate to the caller."""
     facts = event.facts(event_key(event.id, key), NO_CONTENT)
     named = own_key(facts)
     content = builder.seal_event(named, event.document, key)

@@ -100,7 +100,8 @@ def parse(raw: bytes, field: str = "") -> Value:
 
 
 def check_values(raw: bytes, field: str = "") -> None:
-    """Raises `InvalidMessage` if `raw` has too many values, without parsing any of them."""
+    """Raises `InvalidMessage` if the JSON `raw` has too many values, in total or for its size. It
+    counts them without parsing, to limit memory use."""
     allowed = min(VALUES_MAX, VALUES_FREE + len(raw) // VALUE_BYTES_MIN)
     if values_at_most(raw) <= allowed:
         return  # the common case, and much faster than skipping over strings

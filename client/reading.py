@@ -46,8 +46,9 @@ class RecordReader:
     async def open(self, record: bytes, version: int | None = None) -> OpenedRecord:
         """Downloads and decrypts a version of `record`, by default the current one.
 
-        Raises `Retracted`, `NotARecipient` if the wallet has no key, `Tampered` if the content does
-        not match the chain, or `ApiError` (404 `record.unknown`).
+        Raises `Retracted` if the record was entered in error, `NotARecipient` if the wallet has no
+        key, `Tampered` if the content does not match the chain, or `ApiError` (404) for an unknown
+        record.
         """
         return await self.open_listed(await self.listed(record, version))
 

@@ -39,9 +39,9 @@ class Scanned:
 
 
 def scan(text: str, this_year: int, where: str = "") -> Scanned:
-    """Parses `text`, using `this_year` to interpret a barcode's two-digit year.
+    """Parses a barcode or identifier. `this_year` determines the century of a two-digit year.
 
-    Raises `InvalidMessage` (`barcode.*`, `identifier.*`) for the field `where`.
+    Raises `InvalidMessage` if `text` is invalid. `where` names the input in errors.
     """
     text = text.strip()
     hidden = _HIDDEN.match(text)

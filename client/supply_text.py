@@ -31,7 +31,8 @@ def format_expiry(expires_ms: int | None) -> str:
 
 
 def format_amendment(amendment: Amendment, expires_ms: int) -> str:
-    """Describes who changed a lot's expiry date to `expires_ms`, in which direction, and why."""
+    """Describes `amendment`, a change of a lot's expiry date to `expires_ms`: who made it, why, and
+    whether it extended or shortened the shelf life."""
     first_ms = amendment.earlier_ms[0] if amendment.earlier_ms else expires_ms
     change = "shortened to" if expires_ms < first_ms else "expiry date set to"
     if expires_ms > first_ms:

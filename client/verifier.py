@@ -42,9 +42,10 @@ def verify_receipt(
 ) -> Verified:
     """Verifies a receipt and returns the facts that it proves. Raises `NotVerified` if invalid.
 
-    The receipt must agree with `trusted`, a (height, block hash) pair known from another source.
-    Without a `checkpoint`, former validators can forge a receipt for any height. Every byte of
-    `raw` is checked: the encoding must be canonical, and every hash and signature is verified.
+    If given, `trusted` is a (height, block hash) pair from another source that the receipt must
+    agree with. Without a `checkpoint`, former validators can use their old keys to forge a receipt
+    for any height. Every byte of `raw` is checked: the encoding must be canonical, and every hash
+    and signature is verified.
     """
     return _checked(
         "receipt",

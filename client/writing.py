@@ -52,7 +52,7 @@ class CategoryTarget:
     recipients: tuple[Recipient, ...]
 
     def write_key(self, builder: TransactionBuilder) -> CategoryKey:
-        """Returns the key for new records, adding an action that creates one if necessary."""
+        """Returns the key for new records. If none is usable, creates one with `builder`."""
         if self.current is None:
             return builder.open_category(self.owner, self.recipients, self.category)
         if self.key is None:
@@ -138,8 +138,8 @@ async def _current(api: Client, name: CategoryName) -> CategoryName | None:
 
 
 async def _has_ended(api: Client, name: CategoryName) -> bool:
-    """Returns whether a category key may no longer be used for new records, because a consent was
-    revoked or a member changed its key (`ledger.records.scopes`)."""
+    """Returns whether the category key `name` may no longer be used for new records, because a
+    consent was revoked or a member changed its key. Mirrors the rule in `ledger.records.scopes`."""
     scope = await api.value(SCOPE.key(name.owner), SCOPE)
     fresh_after_ms = 0 if scope is None else revoked_ms(scope, name.category)
     rekeyings = await api.value(REKEYINGS.key(), REKEYINGS)

@@ -2,8 +2,9 @@
 
 A replica without its vote record could contradict its earlier votes, so it must not vote until it
 is past every height at which it may have voted. To find that height, it collects the tips of
-`n-quorum+f+1` other validators. That many include an honest validator from every quorum, so the
-highest tip is at most two heights below anything the replica signed. Only a heartbeat received
+`n-quorum+f+1` other validators. That many include an honest validator from every quorum. If the
+replica voted at height h, a quorum had voted on h-1 and so had committed h-2. The highest reported
+tip is therefore at least h-2, and the replica waits for two more blocks. Only a heartbeat received
 directly from its author counts, because the tips must date from after the loss. Otherwise, a
 Byzantine node could end the abstention early by replaying an old heartbeat.
 """
@@ -31,8 +32,8 @@ class Abstention:
 
     def prove(self, member: str, status: Status, tip: Tip) -> None:
         """Records the tip that `member` reported in `status`, a heartbeat sent directly to this
-        replica. A report more than one block past this replica's own `tip` cannot be verified, and
-        is ignored."""
+        replica. A report more than one block past this replica's own `tip` is ignored, because the
+        replica does not know which validators had to sign that block."""
         validators = tip.validators
         tip_height = status.tip.height if status.tip is not None else 0
         is_verified = status.height == tip_height + 1 and tip_height <= tip.header.height + 1
@@ -48,9 +49,9 @@ class Abstention:
         """Handles a new latest block, `tip`, and returns whether this replica may vote again.
 
         If the validator set differs from that of the previous tip, `before`, the tips reported by
-        peers are discarded and collected again. The abstention cannot be over at that point: it
-        lasts until two blocks past the highest reported tip, and an honest validator reported a tip
-        at most one block before the change.
+        peers are discarded and collected from the new set. If this replica voted after the change,
+        its abstention cannot have ended yet: an honest validator then reported a tip at most one
+        block before the change, and the abstention lasts for two blocks past that tip.
         """
         if before.validators != tip.validators:
             self._proven.clear()
@@ -58,6 +59,7 @@ class Abstention:
         return self.is_over(tip.header.height)
 
     def is_over(self, tip_height: int) -> bool:
-        """Returns whether a replica that lost its vote record may vote again. Its tip must be two
-        blocks past the highest tip that its peers reported after the loss."""
+        """Returns whether a replica that lost its vote record may vote again. It can have voted at
+        most two blocks past the highest tip that peers reported after the loss, so its own
+        `tip_height` must reach that height."""
         return self.ends_at is not None and tip_height >= self.ends_at

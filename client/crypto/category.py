@@ -170,8 +170,8 @@ def check_seals(seals: Seals) -> Seals:
 def matching_seals(
     seals: Sequence[SealedKey], keyring: Sequence[tuple[bytes, PrivateKey]]
 ) -> list[tuple[SealedKey, PrivateKey]]:
-    """Finds the `seals` that `keyring` may be able to decrypt. Returns each pair of a sealed key
-    and a private key that have the same recipient and cipher suite."""
+    """Pairs each sealed key in `seals` with each private key in `keyring` that may be able to
+    decrypt it, because the two have the same recipient ID and cipher suite."""
     return [
         (sealed, key)
         for recipient, key in keyring

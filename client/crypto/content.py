@@ -166,7 +166,7 @@ class ContentSealer:
 
     def finish(self) -> Iterator[bytes]:
         """Yields the rest of the attachment. Raises `InvalidMessage` if the content did not have
-        the announced size."""
+        the size that was passed to the constructor."""
         if self._seen != self._size:
             raise InvalidMessage(
                 "content.wrong_size", "content", "the content does not have its declared size"
@@ -322,7 +322,8 @@ def _unwrap(header: bytes, content_id: ContentId, key: CategoryKey) -> DataKey:
 
 
 def _nonce(counter: int, *, last: bool) -> bytes:
-    """Returns a chunk's nonce. A counter is safe because each key encrypts only one attachment."""
+    """Returns the nonce for chunk number `counter`, with a flag for the `last` chunk. Predictable
+    nonces are safe because each key encrypts only one attachment."""
     return bytes(7) + counter.to_bytes(4, "big") + bytes((last,))
 
 

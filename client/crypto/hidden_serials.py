@@ -54,7 +54,7 @@ class ProductKeys:
 
     async def readable(self, event: Event) -> dict[str, bytes | None]:
         """Returns the product key, by GTIN, of each product in `event` whose serial numbers are
-        hidden. The value is None if this wallet cannot decrypt the key."""
+        hidden. The value is None if the caller's wallet cannot decrypt that key."""
         found: dict[str, bytes | None] = {}
         for gtin in serials_named(event):
             try:

@@ -46,7 +46,8 @@ def encode_label(kind: str, date: str = "", code: str = "", title: str = "") -> 
 
 
 def label_of(content: bytes) -> bytes:
-    """Returns the record label for a FHIR resource in JSON, or all zeros for any other content."""
+    """Returns the encoded record label for `content` if it is a FHIR resource in JSON. Any other
+    content gets a blank label, filled with zeros."""
     try:
         resource = msgspec.structs.asdict(_DECODER.decode(content))
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -66,7 +67,8 @@ def label_of(content: bytes) -> bytes:
 
 
 def _text(value: Any, *path: str) -> str:
-    """Returns a nested string in the JSON `value`, or "". Arrays stand for their first item."""
+    """Follows the given field names into the JSON `value`, taking the first item of any array on
+    the way. Returns the string found there, or an empty string."""
     for name in path:
         first = value[0] if isinstance(value, list) and value else value
         value = first.get(name) if isinstance(first, dict) else None

@@ -51,8 +51,8 @@ class _SealContext(Record, frozen=True):
 
 
 class Note(Record, frozen=True):
-    """An encrypted note as it is stored. `text` is a nonce followed by the AES-256-GCM encryption
-    of the text's length, the text and zero padding."""
+    """An encrypted note as it is stored. `text` is a nonce followed by AES-256-GCM ciphertext. The
+    plaintext consists of the message's length, the message and zero padding."""
 
     suite: Literal[1]
     seals: Annotated[tuple[SealedKey, ...], Meta(min_length=1, max_length=RECIPIENTS_MAX)]

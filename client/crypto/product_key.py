@@ -63,8 +63,8 @@ def open_product_key(
 ) -> bytes:
     """Decrypts the key of the product `gtin` using `keyring`, a list of (recipient ID, key).
 
-    Raises `NotARecipient`, `Tampered` if the matching seal cannot be decrypted, or `InvalidMessage`
-    if the attachment is malformed.
+    Raises `NotARecipient` if the key is sealed to none of them, `Tampered` if decryption fails, or
+    `InvalidMessage` if the attachment is malformed.
     """
     ours = matching_seals(check_seals(SEALS.decode(attachment)).seals, keyring)
     if not ours:
@@ -100,7 +100,7 @@ def sealed_to(details: ProductDetails, organization: str | None) -> bytes | None
 
 
 def not_shared(gtin: str, manufacturer: str | None = None) -> NotARecipient:
-    """Returns the error to raise when a wallet lacks the product key for `gtin`."""
+    """Returns the error for a missing product key. Its fix is to ask `manufacturer`."""
     return NotARecipient(
         "product.key_not_shared",
         f"the serial numbers of product {gtin} are hidden, and its key is not sealed to this "

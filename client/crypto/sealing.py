@@ -93,7 +93,8 @@ def seal(plaintext: bytes, to: EncryptionKey, info: bytes) -> bytes:
 
 
 def open_sealed(sealed: bytes, key: PrivateKey, info: bytes) -> bytes:
-    """Decrypts the output of `seal`. Raises `Tampered` if the key, `info` or data is wrong."""
+    """Decrypts the output of `seal`. `info` must be the HPKE context that was used for sealing.
+    Raises `Tampered` if `key` or `info` is wrong, or if `sealed` was modified."""
     try:
         return _SUITES[Suite(key.suite)].decrypt(sealed, _private(key), info=info)
     except (InvalidTag, ValueError):

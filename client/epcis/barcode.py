@@ -60,7 +60,7 @@ _Elements = list[tuple[str, str, int]]
 
 @dataclass(frozen=True, slots=True)
 class ElementString:
-    """A parsed barcode. `item` is its most specific identifier: serial number, lot or class."""
+    """A parsed barcode. `item` is the most specific thing it identifies, such as a pack or lot."""
 
     elements: tuple[tuple[str, str], ...]
     item: Identifier
@@ -84,7 +84,7 @@ class ValueSplit:
 
 
 def read_barcode(text: str, this_year: int) -> ElementString:
-    """Parses the barcode `text`, interpreting its dates relative to `this_year`.
+    """Parses the barcode `text`, using `this_year` to find the century of two-digit years.
 
     Raises `InvalidMessage` (`barcode.*`, `identifier.*`), whose field gives the application
     identifier and its character offset in `text`.
@@ -124,8 +124,9 @@ def _check(ai: str, value: str, first: str, where: str) -> None:
 
 
 def possible_splits(value: str, this_year: int) -> Iterator[ValueSplit]:
-    """Yields each way to split `value`, a lot or serial number to which later lot or expiry fields
-    are attached because the scanner omitted the separator. `this_year` resolves two-digit years."""
+    """Yields each way to split the scanned lot or serial number `value` into the intended value and
+    trailing lot or expiry fields. The fields run together if a scanner omits their separator.
+    `this_year` determines the century of two-digit years."""
     for end in range(1, len(value)):
         try:
             found = _raw(value[end:])
@@ -140,8 +141,8 @@ def possible_splits(value: str, this_year: int) -> Iterator[ValueSplit]:
 def read_date(digits: str, this_year: int, where: str = "") -> date:
     """Parses a YYMMDD date, where day 00 means the last day of the month.
 
-    The century puts the year between 49 years before and 50 years after `this_year` (GS1 General
-    Specifications 7.12).
+    The century is chosen so that the date is at most 49 years before or 50 years after `this_year`
+    (GS1 General Specifications 7.12). `where` names the input in errors.
     """
     if re.fullmatch("[0-9]{6}", digits):
         year = int(digits[:2]) + this_year // 100 * 100
@@ -156,7 +157,7 @@ def read_date(digits: str, this_year: int, where: str = "") -> date:
 
 
 def _expiry(found: _Elements, this_year: int) -> date | None:
-    """Returns the expiry date in a barcode, from application identifier 17 or 7003."""
+    """Returns the expiry date (application identifier 17 or 7003) in the barcode fields `found`."""
     days = {
         ai: (read_date if ai == "17" else _read_minute)(value, this_year, f"({ai}) at {offset}")
         for ai, value, offset in found

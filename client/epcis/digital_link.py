@@ -3,10 +3,10 @@
 Follows the GS1 Digital Link Standard, URI Syntax 4, including path prefixes on custom domains and
 ignored query strings. Compressed links are not supported.
 
-Every URI on id.gs1.org is treated as a link. On other domains, the path must have a GS1 key whose
-value starts with six digits (the shortest company prefix), followed only by qualifier/value pairs.
-An invalid link on another domain raises an error if the ledger uses its kind of key (trade items,
-shipping containers, locations and companies). Otherwise, it is treated as a non-GS1 URI.
+Every URI on id.gs1.org is treated as a link. A URI on another domain is one only if its path has a
+GS1 key that starts with six digits (the shortest company prefix), followed only by qualifiers. If
+such a link is invalid, it raises an error when it names a trade item, shipping container, location
+or company, because the ledger uses those. Any other invalid link is treated as a non-GS1 URI.
 """
 
 import re
@@ -34,7 +34,8 @@ def as_digital_link(identifier: Identifier) -> str:
 def parse_link(text: str, where: str = "") -> Identifier | None:
     """Returns the GS1 identifier in an HTTP(S) URI, or None if it is not a Digital Link.
 
-    Raises `InvalidMessage` (`identifier.*`) with the field `where` if it is invalid or compressed.
+    Raises `InvalidMessage` if the link is invalid or uses GS1's compressed form, which is not
+    supported. `where` names the input in errors.
     """
     host, path = _split(text, where)
     segments = path.split("/")[1:]

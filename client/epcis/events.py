@@ -72,8 +72,8 @@ class SensorReport:
 
 @dataclass(frozen=True, slots=True)
 class ErrorDeclaration:
-    """Declares that an earlier event with the same content was wrong (EPCIS 2.0 section
-    7.4.1.2)."""
+    """The part of an event that declares an earlier event with the same ID and content to be wrong
+    (EPCIS 2.0 section 7.4.1.2)."""
 
     time_ms: int
     reason: str

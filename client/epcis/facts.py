@@ -96,10 +96,9 @@ def capture_of(
     `content` refers to the encrypted document, `parties` maps GLNs to members, `hidden` maps GTINs
     to the keys that hide their serial numbers, and `tag` is the opaque patient tag of a dispensing.
 
-    The ledger cannot represent some data: oversized names or amounts, a class without a quantity,
-    an expiry without a lot, two receivers, or a temperature without a unit. If the event changes
-    ledger state (`binding`), such data raises `InvalidMessage` (`facts.*`). Otherwise it is
-    omitted.
+    The ledger cannot represent oversized names or amounts, a lot or product without a quantity, an
+    expiry without a lot, a shipment to two receivers, or a temperature without a unit. In a
+    `binding` event, such data raises `InvalidMessage`. In a recording, it is omitted.
     """
     names, quantities = _items(event)
     devices = tuple(each for each in names if _is_device(event, each))
@@ -199,10 +198,10 @@ def hidden_serial(key: bytes, gtin: str, serial: str) -> str:
 def hidden_name(identifier: Identifier, key: bytes, field: str) -> str:
     """Returns the on-chain name of a pack, with its serial number replaced by an HMAC under `key`.
 
-    Raises `InvalidMessage` for the input `field` unless the identifier is a GTIN and serial number.
+    Raises `InvalidMessage` unless `identifier` is a serialized GTIN. `field` names it in errors.
     """
     if identifier.kind is not Kind.SGTIN:
-        raise InvalidMessage("facts.not_hidden", field, "only AI 21 serial numbers can be hidden")
+        raise InvalidMessage("facts.not_hidden", field, "only serialized GTINs can be hidden")
     serial = hidden_serial(key, identifier.gtin, identifier.serial)
     return f"01/{identifier.gtin}/21/{serial}"
 
@@ -406,8 +405,8 @@ def receiver_of(event: Event, parties: Mapping[str, str]) -> str | None:
 
 
 def _readings(event: Event) -> tuple[Reading, ...]:
-    """Returns an event's temperature readings in time order. Those that name no device are merged
-    into one, which spans their times and temperatures."""
+    """Returns an event's temperature readings in time order. Readings without a sensor ID are
+    merged into one reading that covers their whole time span and temperature range."""
     found: list[Reading] = []
     manual: list[Reading] = []
     for report in event.sensor_reports:

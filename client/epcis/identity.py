@@ -13,8 +13,9 @@ from client.fhir_json import canonical
 
 
 class EventIdentity(NamedTuple):
-    """The values that tell whether two events are the same. `event` is the event's hash. It omits
-    the `errorDeclaration`, which is in `declaration`, and the `certificationInfo`, in `rest`."""
+    """The values that tell whether two events are the same. `event` is the event's hash. The hash
+    omits two EPCIS fields, so their JSON is kept separately: `declaration` holds
+    `errorDeclaration`, and `rest` holds `certificationInfo`."""
 
     event: str
     declaration: bytes

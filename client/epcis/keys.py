@@ -157,8 +157,8 @@ def from_elements(
 ) -> Identifier:
     """Builds an identifier from `elements`, which are a GS1 key followed by its qualifiers.
 
-    Raises `InvalidMessage` (`identifier.*`) with the field `where` for an unknown key, an invalid
-    length, check digit or character, or a qualifier that the key does not allow.
+    Raises `InvalidMessage` for an unknown key, an invalid length, check digit or character, or a
+    qualifier that the key does not allow. `where` names the input in errors.
     """
     ai, value = elements[0]
     rule = KEYS.get(ai)
@@ -199,7 +199,8 @@ def _kind(ai: str, kind: Kind, finest: str) -> Kind:
 
 def _split(ai: str, rule: _Rule, value: str, where: str) -> tuple[str, str]:
     """Splits the GS1 key `value` into its zero-padded digits and the text that follows. Raises
-    `InvalidMessage` for the field `where` if it violates `rule`, the format for `ai`."""
+    `InvalidMessage` if `value` violates `rule`, the format for the application identifier `ai`.
+    `where` names the input in errors."""
     if ai == "01" and len(value) in _GTIN_DIGITS:
         value = value.zfill(14)
     if len(value) < rule.digits:
@@ -234,7 +235,7 @@ def _qualifiers(rule: _Rule, elements: Elements, where: str) -> dict[str, str]:
     for ai, value in elements:
         if ai not in rule.qualifiers:
             raise InvalidMessage(
-                "identifier.shape", where, "a qualifier is not allowed for this key"
+                "identifier.shape", where, "this type of GS1 key does not allow that qualifier"
             )
         check_characters(value, *_QUALIFIERS[ai], where)
     if "235" in given and len(given) > 1:

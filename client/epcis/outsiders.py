@@ -1,7 +1,7 @@
-"""Checks and marks the events of trade with companies outside the consortium.
+"""Validates events that ship goods to or from outside companies, and restricts who can read them.
 
-These companies are not registered anywhere: any GLN that no member owns counts as outside. Only the
-encrypted event documents name the companies, so the ledger cannot make the checks in this module.
+Companies outside the consortium are not registered: any GLN that no member owns counts as outside.
+Only the encrypted event documents name the companies, so the ledger cannot make these checks.
 """
 
 import dataclasses
@@ -28,13 +28,14 @@ from ledger.supply.events.steps import INTAKE_EFFECTS, RETURNED, SURPLUS, is_exp
 from ledger.supply.naming import names_in
 
 Exports = Callable[[str], AsyncIterator[tuple[Event | None, Amount | None]]]
-"""A function that yields the organization's exports of the named item or lot, and a lot's returns.
-Each is a pair: the event (None if unreadable), and the quantity of unserialized goods, if any."""
+"""A function that takes the name of an item or lot, and yields the events in which the organization
+exported it or, for a lot, took some back. Each result is a pair: the event (None if unreadable) and
+its quantity of unserialized goods, if any."""
 _OTHER_PARTNER: Final = "the goods were not sold to the company that the event names as its source"
 
 
 def glns_of(parties: Sequence[Typed]) -> list[str]:
-    """Returns the distinct GLNs in a list of sources or destinations."""
+    """Returns the distinct GLNs in `parties`, an event's list of sources or destinations."""
     return list(dict.fromkeys(each.id.gln for each in parties if each.id.gln))
 
 
@@ -54,9 +55,9 @@ def as_intake(
     """Marks the `planned` events, which come from the `file` of a supplier outside the consortium,
     as an intake that the wallet's organization vouches for.
 
-    `products` has the product names and codes in the file, by GTIN. Events that would dispose of
-    goods become recordings, so they do not change the goods' status. Raises `InvalidDocument` if
-    the file has two expiry dates for one lot.
+    `products` has the product names and codes in the file, by GTIN. Only events that commission,
+    pack, unpack, observe or ship goods can stay binding. The others become recordings. Raises
+    `InvalidDocument` if the file has two expiry dates for one lot.
     """
     found, expiry = [], dict[tuple[str, str], int]()
     for each in planned:
@@ -88,11 +89,10 @@ def as_intake(
 
 
 def with_file(plan: Sequence[PlannedEvent], step: Sequence[PlannedEvent]) -> list[PlannedEvent]:
-    """Attaches an outside supplier's original file to the events in `step`. `plan` has all the
-    events from that file, and `step` those that are captured in one transaction.
+    """Returns the events for one transaction, `step`, with an outside supplier's original file
+    attached. The file is taken from `plan`, which has all the events from that file.
 
-    Whichever transaction is committed first stores the file, so that no goods are taken in without
-    it.
+    Any of the transactions can thus store the file, so no goods are taken in without it.
     """
     return [replace(each, file=plan[0].file, record=plan[0].record) for each in step]
 
@@ -100,8 +100,8 @@ def with_file(plan: Sequence[PlannedEvent], step: Sequence[PlannedEvent]) -> lis
 def addressed(
     planned: Sequence[PlannedEvent], member: str, parties: Callable[[Event], Mapping[str, str]]
 ) -> tuple[PlannedEvent, ...]:
-    """Returns the `planned` events, with those that ship goods out of the consortium or receive
-    goods from outside made readable only to the members involved.
+    """Returns the `planned` events with their visibility adjusted. If an event ships goods out of
+    the consortium or receives goods from outside, only the members involved can read it.
 
     `member` is the capturing organization, and `parties` returns the owners of an event's GLNs.
     Raises `InvalidDocument` if an intake ships goods to anyone but `member`.
@@ -150,7 +150,7 @@ def is_return(planned: PlannedEvent) -> bool:
 
 
 async def check_return(event: Event, action: SupplyCapture, exports: Exports) -> None:
-    """Checks an event in which a company outside the consortium returns goods.
+    """Checks an `event`, with its ledger `action`, in which an outside company returns goods.
 
     `exports` looks up the earlier shipments of an item or lot to such companies. Raises
     `InvalidMessage` if the company did not buy the goods, or its returns exceed its purchases.

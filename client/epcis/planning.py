@@ -57,7 +57,7 @@ _MISDATED: Final = "supply.future_event"
 _MEASURED: Final = ("type", "value", "minValue", "maxValue", "meanValue", "uom")
 
 Tags = Annotated[tuple[DispenseTag, ...], Meta(max_length=PRIVATE_KEYS_MAX)]
-"""An event's patient tags: one computed with each organization key, newest first."""
+"""An event's patient tags, one per current or former key of the organization, newest first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,10 +87,10 @@ class PlannedEvent(Redacted, frozen=True):
     """An event that is ready for capture. It does not name the patient, so it can be stored.
 
     `index` is its position in the submitted document, and `document` is its self-contained JSON.
-    Its patient `tags` depend on its ID, so `fallback_tags` are for use under a substitute ID.
-    `stepwise` makes every event of the document get its own transaction. The events of an intake
-    are `vouched`, and the first one carries the supplier's original `file` and the ID of the
-    `record` that will store the file.
+    `tags` are its patient tags. Tags depend on the event's ID, so `fallback_tags` replace them if
+    that ID is taken and another is used. If any event is `stepwise`, each event of the document
+    gets its own transaction. `vouched` marks goods from outside the consortium. The first event of
+    an intake carries the supplier's original `file` and the ID of the `record` that will store it.
     """
 
     index: Unsigned
@@ -115,8 +115,8 @@ class PlannedEvent(Redacted, frozen=True):
         return f"events[{self.index}]" + (f" ({self.place})" if self.place else "")
 
     def pointer(self, *path: str) -> str:
-        """Returns the event's position in the submitted document, for error messages. Any arguments
-        are the names of nested fields, and extend the position."""
+        """Returns the event's position in the submitted document, for error messages. To point to a
+        field within the event, pass the field names that lead to it."""
         if self.place:
             return ".".join((self.label, *path))
         return "/".join((f"/epcisBody/eventList/{self.index}", *path))
@@ -201,9 +201,9 @@ def recordings(
     """Returns the events to capture instead of `event`, which the ledger rejected with `code`.
 
     Goods that went to a patient or an outside customer are gone even if the event is rejected, and
-    a recall must still find them. For such an event, the result is two alternative recordings,
-    which do not change custody. Capture the first one whose ID is not taken. The second one's ID
-    derives from its content, so if that ID is taken, the event is already recorded.
+    a recall must still find them. For such an event, the result is two recordings, of which only
+    one is to be captured. The first keeps the event's ID. If that ID is taken, use the second,
+    whose ID derives from the content. If both IDs are taken, the event is already recorded.
 
     For a temperature report, or a report that goods are unusable, the result is one binding
     observation of the goods. For other events, it is empty. `parties` maps the event's GLNs to
@@ -238,12 +238,12 @@ def recordings(
 
 
 def _observation(event: PlannedEvent, parsed: Event, now_ms: int) -> PlannedEvent:
-    """Returns an OBSERVE event to capture instead of a rejected report about the condition of
-    goods.
+    """Returns an OBSERVE event to capture instead of `event`, a rejected report about the condition
+    of goods. `parsed` is the parsed form of `event`.
 
-    If the report says that the goods are unusable, the new event puts those that the member has on
-    quality hold. If it reports temperatures, the new event repeats the readings, so that the ledger
-    checks them against the product's limits.
+    If the report says that the goods are unusable, the new event places a quality hold on the ones
+    in the member's custody. If it reports temperatures, the new event repeats the readings, so that
+    the ledger checks them against the product's limits.
     """
     raw, event_id = parsed.raw, _derived_id(_fallback_id(event), "holding")
 
@@ -278,8 +278,8 @@ def _observation(event: PlannedEvent, parsed: Event, now_ms: int) -> PlannedEven
 
 
 def _by_product(event: Event) -> dict[str, Value]:
-    """Returns the JSON of `event` with a count per product instead of individual packs, because
-    hidden serial numbers cannot be recorded without the product key."""
+    """Returns the JSON of `event` with a count per product instead of individual packs. This lets a
+    member record the event even if it lacks the product key for hashing the serial numbers."""
     counts = Counter(each.gtin for each in event.epcs if each.gtin)
     amounts: list[Value] = [
         {"epcClass": f"{DOMAIN}01/{gtin}", "quantity": Number(str(count))}
@@ -293,8 +293,8 @@ def _by_product(event: Event) -> dict[str, Value]:
 def _fallback_id(event: PlannedEvent) -> str:
     """Returns a substitute ID under which to record `event` if its own ID is taken.
 
-    The ID derives from the event's content and its oldest patient tag, which stays the same when
-    the organization gets a new key.
+    The ID derives from the event's content and patient tag. It uses the tag computed with the
+    oldest organization key, so that the ID stays the same when the organization gets a new key.
     """
     patient = b"".join(event.tags[-1:]).hex()
     return _derived_id(event.id, f"{event_identity(event.document).event} {patient}")

@@ -35,7 +35,7 @@ _Object = dict[str, Value]
 
 
 class FieldReader:
-    """Reads typed values from EPCIS JSON, recording errors in `faults` at the JSON pointer `at`."""
+    """Reads typed values from EPCIS JSON, and records validation errors instead of raising them."""
 
     def __init__(self, faults: Faults, prefixes: Mapping[str, str]) -> None:
         self.faults = faults
@@ -66,7 +66,8 @@ class FieldReader:
         return self._attempt(lambda: parse_identifier(text, at))
 
     def word(self, vocabulary: Vocabulary, value: Value, at: str) -> str:
-        """Reads the term at JSON pointer `at`. Returns a custom URI or an unprefixed CBV term."""
+        """Reads `value`, at JSON pointer `at`, as a term of `vocabulary`. Returns a standard term
+        without its prefix, or the URI of a user-defined term."""
         text = self.text(value, at)
         return (self._attempt(lambda: vocabulary.normalize(text, at)) or "") if text.strip() else ""
 
@@ -140,7 +141,8 @@ class FieldReader:
             yield item, f"{at}/{index}"
 
     def require(self, found: _Object, at: str, *names: str) -> None:
-        """Records an error for each named field that the object `found` at pointer `at` lacks."""
+        """Records an error for each required field that the object `found`, at JSON pointer `at`,
+        lacks. The remaining arguments name the required fields."""
         for name in names:
             if name not in found:
                 self.faults.add("epcis.missing_field", f"{at}/{name}", "this field is required")
@@ -148,9 +150,9 @@ class FieldReader:
     def known_fields(
         self, found: _Object, at: str, known: Collection[str], *, extensible: bool
     ) -> None:
-        """Records an error for each field of the JSON object `found` that is not in `known`. If
-        `extensible`, extension fields with a declared prefix are allowed too, and their contents
-        are not checked."""
+        """Records an error for each field of the object `found`, at JSON pointer `at`, that is not
+        in `known`. If `extensible`, extension fields with a declared prefix are allowed too, and
+        their contents are not checked."""
         for name in found:
             if name in known:
                 continue

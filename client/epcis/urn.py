@@ -28,13 +28,13 @@ _NON_GS1_SCHEMES: Final = frozenset({"gid", "usdod", "adi", "bic", "imovn"})
 
 @dataclass(frozen=True, slots=True)
 class _Layout:
-    """How the fields of an EPC URN form a GS1 key. They are a company prefix, a reference (the
-    number that the company assigns) and an optional last field.
+    """The rule for converting one EPC scheme's URNs to GS1 keys. A URN consists of a company
+    prefix, a reference (the number that the company assigns) and an optional last field.
 
     `digits` is the combined length of the prefix and the reference, or 0 if the reference is free
     text. If `moved` is true, the reference's first digit moves to the start of the key. `lead` is
-    prepended to the key. `tail` is the last field's application identifier, `+` if that field is
-    appended to the key, or empty if there is no such field.
+    padding that starts the key. `tail` is the last field's application identifier, `+` if that
+    field is appended to the key, or empty if there is no such field.
     """
 
     ai: str
@@ -69,7 +69,7 @@ _SCHEMES: Final = MappingProxyType({Kind.GCN: "sgcn", Kind.GTIN: "sgtin"})
 
 
 def parse_urn(text: str, where: str = "") -> Identifier:
-    """Parses an EPC URN. If invalid, raises `InvalidMessage` (`identifier.*`) for field `where`."""
+    """Parses an EPC URN, or raises `InvalidMessage`. `where` names the input in errors."""
     kind, scheme, body = _split_urn(text, where)
     if kind == "id" and scheme in _NON_GS1_SCHEMES:
         if not re.match(r"[!-~]+(\.[!-~]+)*\Z", body):
@@ -97,9 +97,9 @@ def as_urn(
 ) -> str:
     """Returns the EPC URN of an item, lot or class.
 
-    This needs the length of the company prefix, taken from the first available of: the argument,
-    the URN that `identifier` was parsed from, and the longest match in `company_prefixes`. Raises
-    `InvalidMessage` if none is available.
+    A URN shows where the company prefix ends. Unless `company_prefix_length` is given, the length
+    comes from the URN that `identifier` was parsed from, or else from the longest match in
+    `company_prefixes`. Raises `InvalidMessage` if the length is unknown.
     """
     if identifier.kind is Kind.URI:
         return identifier.text
@@ -142,8 +142,8 @@ def _tail(identifier: Identifier, layout: _Layout) -> list[str]:
 
 
 def _body(identifier: Identifier, layout: _Layout) -> str:
-    """Returns the part of a GS1 key that its URN contains: all but the check digit and any padding
-    zero that `layout` adds."""
+    """Returns the part of a GS1 key that its URN contains: all but the check digit and any leading
+    zero that the URN scheme's `layout` specifies as padding."""
     if not layout.digits:
         return identifier.key
     key = identifier.key[:14] if identifier.kind is Kind.ITIP else identifier.key

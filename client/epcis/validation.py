@@ -27,8 +27,7 @@ EPCS_MAX: Final = 100_000
 """Maximum number of EPCs or quantities in one list of an event."""
 
 ENTRIES_MAX: Final = 256
-"""Maximum length of an event's lists other than items, such as business transactions and
-sources."""
+"""Maximum length of an event's lists that do not contain goods, such as its list of sources."""
 
 _COMMON: Final = (
     "@context",
@@ -106,8 +105,6 @@ def read_event(
 
 
 class _Fields:
-    """Reads the optional fields of one JSON object by name."""
-
     def __init__(self, reader: FieldReader, found: dict[str, Value], at: str) -> None:
         self.reader = reader
         self.found = found
@@ -324,7 +321,8 @@ def _error_declaration(fields: _Fields) -> ErrorDeclaration | None:
 
 
 def _ilmd(fields: _Fields) -> tuple[str, date | None]:
-    """Reads the lot and expiry date from the master data of new items (CBV 2.0 section 9.2)."""
+    """Returns the lot number and expiry date from an event's `fields`. They are in its instance/lot
+    master data (ILMD), which describes newly created goods (CBV 2.0 section 9.2)."""
     if "ilmd" not in fields.found:
         return "", None
     at, reader = fields.pointer("ilmd"), fields.reader
@@ -340,8 +338,8 @@ def _ilmd(fields: _Fields) -> tuple[str, date | None]:
 
 
 def _check_kind(faults: Faults, event: Event, at: str) -> None:
-    """Adds an error to `faults` for each cross-field rule of its type that `event`, at the JSON
-    pointer `at`, violates (EPCIS 2.0 sections 7.4.2 to 7.4.6)."""
+    """Checks that `event`, at the JSON pointer `at`, has a combination of fields that its event
+    type allows (EPCIS 2.0 sections 7.4.2 to 7.4.6). Adds any errors to `faults`."""
     match event.type:
         case EventType.OBJECT:
             _check_object(faults, event, at)
@@ -397,8 +395,8 @@ def _check_transaction(faults: Faults, event: Event, at: str) -> None:
 
 
 def _check_transformation(faults: Faults, event: Event, at: str) -> None:
-    """Adds an error to `faults` unless the `event` at the JSON pointer `at` has inputs and outputs,
-    or one of them and a transformationID."""
+    """Adds an error to `faults` unless the `event` at the JSON pointer `at` has both inputs and
+    outputs. With a transformationID, either inputs or outputs are enough."""
     inputs = event.raw.get("inputEPCList") or event.raw.get("inputQuantityList")
     outputs = event.raw.get("outputEPCList") or event.raw.get("outputQuantityList")
     joined = "transformationID" in event.raw

@@ -23,7 +23,8 @@ _BARE: Final = re.compile(r"[A-Za-z][A-Za-z_]{0,63}\Z")
 
 @dataclass(frozen=True, slots=True)
 class Vocabulary:
-    """A list of standard terms. `urn`, `web` and `curie` are the prefixes of their longer forms."""
+    """A set of standard CBV terms. `urn`, `web` and `curie` are the prefixes with which a term is
+    written as a URN, a web URI or a compact URI (such as `cbv:BizStep-shipping`)."""
 
     name: str
     words: frozenset[str]
@@ -34,7 +35,7 @@ class Vocabulary:
     def normalize(self, text: str, where: str = "") -> str:
         """Returns a standard term without its prefix, or a user-defined term's URI unchanged.
 
-        Raises `InvalidMessage` with the field `where` for an unknown term or an invalid URI.
+        Raises `InvalidMessage` for an unknown term or an invalid URI. `where` names the input.
         """
         word = self._bare(text)
         if word is not None:
@@ -137,6 +138,6 @@ MEASUREMENT_TYPES: Final = _gs1(
     VolumeFraction VolumetricFlux Wavenumber
     EffectiveDose EffectiveDoseRate Molar_concentration""",
 )
-"""The sensor measurement types. The last three come from CBV 2.0 drafts and are still in use."""
+"""The sensor measurement types, including three from CBV 2.0 drafts that are still in use."""
 
 SENSOR_ALERTS: Final = _gs1("sensor alert", "ALARM_CONDITION ERROR_CONDITION")

@@ -124,8 +124,8 @@ def _refuse(code: str, place: str, cause: str) -> NoReturn:
 
 
 class _Parser:
-    """Parses XML into nodes. It resolves prefixes itself, because expat would copy a namespace into
-    every attribute's name before a handler could refuse it as too long."""
+    """Parses XML into a tree, resolving namespace prefixes itself. Otherwise, expat would copy a
+    huge namespace into every attribute's name, using up memory before it could be refused."""
 
     def __init__(self) -> None:
         self._open = [(_Node("", "", "", 0, _BUILT_IN, "", []), list[str]())]
@@ -217,8 +217,8 @@ class _Parser:
 class XmlDocument:
     """An EPCIS XML document with its `events` and `header` converted to EPCIS JSON.
 
-    `reserved` has the names that a JSON-LD context must not declare as prefixes. Raises
-    `InvalidDocument` if the document is invalid or has more than `events_max` events.
+    The constructor raises `InvalidDocument` if the XML is invalid or has over `events_max` events.
+    It renames any namespace prefix that is in its argument `reserved`.
     """
 
     def __init__(self, raw: bytes, reserved: Collection[str], events_max: int) -> None:
@@ -303,8 +303,8 @@ class XmlDocument:
         }
 
     def _prefix(self, wanted: str, namespace: str, prefixes: dict[str, Value]) -> str:
-        """Declares an XML `namespace` in an event's JSON-LD `prefixes`, and returns its prefix.
-        This is `wanted`, the prefix in the XML document, unless that is taken."""
+        """Adds an XML `namespace` to an event's JSON-LD `prefixes`, and returns the prefix chosen:
+        `wanted` (the prefix in the XML), with underscores appended if it is reserved or in use."""
         if namespace.removesuffix(":") == MASTER_DATA:
             return "cbvmda"
         prefix = wanted or "ns"

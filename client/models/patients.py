@@ -41,9 +41,9 @@ class ListedRecord(Record, frozen=True, rename={"entry": "record"}):
 class RecordPreview(ListedRecord, frozen=True):
     """The current version of a record in a list. An `erased` record has no content left.
 
-    The request's `content` parameter selects which field is filled in: `attachment` (the whole
-    ciphertext) or `header` (only the encrypted data key and record label). Both are null if the
-    node has no copy of the content. `writer` is the person or service that wrote the version.
+    Depending on the request's `content` parameter, either `attachment` has the whole ciphertext, or
+    `header` has only the encrypted data key and record label. Both are null if the node has no copy
+    of the content. `writer` is the person or service that wrote the version.
     """
 
     erased: bool
@@ -97,7 +97,7 @@ class Grantee(Record, frozen=True):
 
 
 class ListedConsent(Record, frozen=True, rename={"entry": "consent"}):
-    """A consent. Its ID consists of the patient, the grantee and 16 random bytes."""
+    """A consent. Its ID joins the patient's pseudonym, the grantee's ID and 16 random bytes."""
 
     id: ConsentId
     grantee: Grantee

@@ -13,7 +13,7 @@ LOW_DAYS: Final = 7
 
 class StockLot(Record, frozen=True):
     """A lot in an organization's stock. `holds` are the quality holds on the whole lot.
-    `will_expire` is the usable quantity that is expected to expire before it can be used."""
+    `will_expire` is how much of the `usable` quantity is expected to expire unused."""
 
     id: ItemClass
     expires_ms: Milliseconds | None
@@ -27,9 +27,9 @@ class StockRow(Record, frozen=True):
     """An organization's stock of one product, or of a group of interchangeable products.
 
     For a product, `id` is `01/GTIN`. For a group, `id` equals `group`, and `name` is that of its
-    first product. Quantities are in `unit`. If `unit` is empty, a product is counted in packs of
-    `doses` doses each, and a group in single doses. `held` is the stock that is unusable because it
-    is on hold, recalled or expired.
+    first product. Quantities are in `unit`. If `unit` is empty, a product is counted in packs and a
+    group in doses, and `doses` is the number of doses in a pack. `held` is the stock that is
+    unusable because it is on hold, recalled or expired.
 
     `use_per_day` is the use in the last 28 days, divided by the days on which there was stock.
     `days_of_supply` is how long the stock lasts if lots are used in order of expiry, or null if
@@ -92,8 +92,8 @@ class StockList(Record, frozen=True):
 
 
 class GroupStock(Record, frozen=True):
-    """All members' stock of the interchangeable `products` at the time `at_ms`, with lots and
-    projections, and the notices about those products."""
+    """All members' stock of the interchangeable `products` at the time `at_ms`, with its lots and a
+    forecast of how long it lasts, and the notices about those products."""
 
     products: tuple[Gtin, ...]
     rows: tuple[StockRow, ...]

@@ -81,7 +81,7 @@ class NumberedEvent(Record, frozen=True):
 class Export(Record, frozen=True):
     """An event that shipped goods to a customer outside the consortium, or took some back.
 
-    `amount` is the quantity of the lot's unserialized goods in the event. Only the event's
+    `amount` is the event's quantity of unserialized goods from the requested lot. Only the event's
     encrypted document names the customer.
     """
 
@@ -117,11 +117,12 @@ class HoldReason(Record, frozen=True):
 class ItemDetails(AboutGoods, frozen=True):
     """The status and custody of an item after block `height`.
 
-    `uses` counts how often a patient received part of it. `holds` lists its quality holds, most
-    serious first, and `reasons` explains them. `custodian` is null while the item is in transit in
-    `shipment`. `containers` lists the containers around it, innermost first, and `contents` lists
-    the goods inside it, by lot. `events` are its latest events, newest first. `vouched_by` is the
-    member that took it in from outside the consortium, and is responsible for it.
+    `uses` counts the times that part of its contents, such as one dose, was given to a patient.
+    `holds` lists its quality holds, most serious first, and `reasons` explains them. `custodian` is
+    null while the item is in transit in `shipment`. `containers` lists the containers around it,
+    innermost first, and `contents` lists the goods inside it, by lot. `events` are its latest
+    events, newest first. `vouched_by` is the member that took it in from outside the consortium,
+    and is responsible for it.
     """
 
     id: Item
@@ -210,8 +211,7 @@ class ItemTrace(AboutGoods, frozen=True):
 
 
 class Holder(Record, frozen=True):
-    """The goods of a lot or product at one organization that share an expiry date and quality
-    `holds`.
+    """One organization's goods of a lot or product, all with the same expiry and quality `holds`.
 
     The goods are in stock at `organization`, are in transit from there to `receiver`, or were used
     up there (`fate` is `dispensed`, `destroyed` and so on). `pieces` counts serialized packs, and
@@ -300,8 +300,9 @@ class DerivedLot(Record, frozen=True):
 
 
 class DerivedLots(AboutGoods, frozen=True):
-    """The lots made from, or packed in, the lot or product `id`. `cut` is true if the list is
-    truncated. `quantity` is how much of `id` itself was commissioned, not counting packaging."""
+    """The lots (`outcomes`) that were made from the lot or product `id`, or into which it was
+    packed. `cut` is true if the list is truncated. `quantity` is how much of `id` itself was
+    commissioned. Lots that are only packaging do not count toward it."""
 
     id: ItemClass
     quantity: Totals
@@ -311,7 +312,8 @@ class DerivedLots(AboutGoods, frozen=True):
 
 class RecallDetails(AboutGoods, frozen=True):
     """A recall and its progress. `outcomes` lists lots that are recalled because they were made
-    from recalled goods, up to a limit. `cut` is true if totals omit lots or units of measure.
+    from recalled goods, up to a limit. `cut` is true if the quantities in `progress` and
+    `distribution` are incomplete, because the recall has too many lots or units of measure.
 
     `distribution` divides the recalled goods by where they are now, counting each only once. Goods
     in stock count as `returned` if their manufacturer has them, even if they never left it.
@@ -379,7 +381,7 @@ class SupplyAlert(Record, frozen=True):
 class SupplyAlerts(AboutGoods, frozen=True):
     """An organization's open `alerts`, and all members' rejected supply chain transactions
     (`attempts`) since block `from_height`, oldest first. `next` is the `from_height` of the next
-    page, or null on the last one. `cut` is true if the alerts are truncated."""
+    page, or null on the last one. `cut` is true if there are too many `alerts` to list."""
 
     organization: MemberId
     attempts: tuple[RejectedAttempt, ...]

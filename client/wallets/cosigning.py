@@ -30,7 +30,7 @@ PATH: Final = "/v1/cosignings"
 JOIN_PAGE: Final = "/#/account/join?"
 POLL_S: Final = 0.25
 STEP_S_MAX: Final = 660.0
-"""How long to wait for the other device. A correct node ends the session after ten minutes."""
+"""Seconds to wait for the other device. The node should end the session first, at ten minutes."""
 FINGERPRINT_BYTES: Final = 10
 
 Purpose = Literal["patient.activate", "recovery.open", "proxy.appoint"]
@@ -61,9 +61,9 @@ class Cosigning(Record, frozen=True):
     """The state of a co-signing session. Anyone with `code` can join it, at the web page `link`.
 
     `organization` names the patient's hospital. `card` has the co-signer's ID and public keys, and
-    `enrolled` is true if they were already on the ledger. `opened_ms` is the time of the last block
-    before the session opened. Once the transaction is committed, `effective_ms` is the time at
-    which the card's keys take effect.
+    `enrolled` is true if the co-signer was already on the ledger. `opened_ms` is the time of the
+    last block before the session opened. Once the transaction is committed, `effective_ms` is the
+    time at which the card's keys take effect.
     """
 
     code: PrincipalId

@@ -43,8 +43,8 @@ def with_pending_organization_key(wallet: Wallet, random: Random) -> Wallet:
 
 
 def activate_pending_keys(wallet: Wallet, entry: PrincipalEntry) -> Wallet:
-    """Returns `wallet` with its pending keys made active if `entry`, its principal's ledger entry,
-    shows that those keys are registered. Otherwise returns `wallet` unchanged."""
+    """Returns `wallet` with its pending keys made active if the ledger has registered them, and
+    otherwise unchanged. `entry` is the ledger entry of the wallet's principal."""
     for seed in wallet.pending_signing_seeds:
         if SigningKey(seed).public == entry.signing_keys[-1].public_key:
             return replace(

@@ -144,7 +144,7 @@ def new_wallet(
 
 
 def card(wallet: Wallet) -> GenesisPrincipal:
-    """Returns the public part of a wallet: its pseudonym and public keys."""
+    """Returns the public part of a wallet: its principal's ID, kind and public keys."""
     return GenesisPrincipal(
         wallet.principal, wallet.kind, wallet.signing_key.public, wallet.encryption_keys[0].public
     )
@@ -154,7 +154,8 @@ def card_code(patient: bytes, key: EncryptionKey) -> str:
     """Returns the text of the QR code that identifies a patient: `MEDLOCK:PSEUDONYM:FINGERPRINT`,
     in 73 uppercase characters to keep the code small.
 
-    A scanner checks the key on the ledger against the fingerprint. The code grants no access.
+    The fingerprint is a hash of the patient's public encryption `key`, so the person who scans the
+    code can check that the ledger has the same key. The code grants no access.
     """
     digest = sha256(b"medlock card" + patient + bytes((key.suite,)) + key.public).digest()
     return f"medlock:{patient.hex()}:{digest[:_FINGERPRINT_BYTES].hex()}".upper()
