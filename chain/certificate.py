@@ -12,7 +12,7 @@ from chain.types import Hash, Height, MemberId, Signature, Unsigned
 from chain.validators import VALIDATORS_MAX, ValidatorSet
 
 RECOVERY_VIEW: Final = 2**32 + 1
-"""Marks a certificate that comes from a recovery statement. No replica votes in this view."""
+"""The view number that marks a certificate as part of a recovery statement. No vote uses it."""
 NEEDS_STATEMENT: Final = "certificate.needs_statement"
 
 

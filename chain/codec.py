@@ -113,7 +113,8 @@ def cause_of(error: msgspec.ValidationError) -> tuple[str, str]:
 def field_pointer(shape: Any, path: str, name: str, packed: bytes = b"") -> str:
     """Converts a msgspec error path such as `[2][0]` to a dotted field path starting with `name`.
 
-    If the type `shape` is a union, pass the encoded value as `packed` to select the variant.
+    `shape` is the type being decoded. If it is a union, the encoded value `packed` selects the
+    variant.
     """
     return "".join((name, *_field_names(_type_info(shape), path, packed))).lstrip(".")
 

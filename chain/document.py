@@ -50,7 +50,7 @@ def schema(shape: Any, components: dict[str, Any] | None = None) -> dict[str, An
 
 
 _PLAIN: Final = (str, int, float, type(None))
-"""The most common types that can be written to JSON as they are."""
+"""Common field types that JSON supports directly, so that their values can skip conversion."""
 _TYPES: Final[dict[Any, inspect.Type]] = {}
 
 

@@ -45,11 +45,11 @@ Positive = Annotated[int, Meta(ge=1, le=2**53)]
 
 
 class Parameters(Record, frozen=True):
-    """The consortium's limits and timeouts. The constant `PARAMETER_RANGES` describes them.
+    """The consortium's limits and timeouts. `PARAMETER_RANGES` lists those open to a vote.
 
     `state_buckets` is a power of 16 and never changes. `rules_version` changes only when the
     members activate new rules. If `research_opt_out` is 1, an organization may use its own records
-    for research unless the patient denies it. Patients rely on this setting, so it never changes.
+    for research unless the patient opts out. Patients rely on this setting, so it never changes.
     """
 
     rules_version: Positive = 1
@@ -109,10 +109,10 @@ PARAMETER_RANGES: Final = {
     "timestamp_drift_ms_max": Range(5_000, 20_000, "allowed drift of a block's timestamp"),
     "recovery_wait_ms": Range(_DAY_MS, 30 * _DAY_MS, "how long a patient can object to new keys"),
 }
-"""The parameters that a vote can change."""
+"""The allowed range and the description of each parameter that a vote can change, by name."""
 TESTNET_PARAMETERS: Final = {"recovery_wait_ms": 60_000}
-"""The parameters of a test network. A genesis file may use these values, although they are outside
-the ranges that a vote may set."""
+"""The parameter values that a test network uses instead of the defaults. A genesis file may contain
+them, although they are outside the ranges that a vote may set."""
 _AT_LEAST: Final = {
     "timeout_ms_max": "timeout_base_ms",
     "block_weight_max": "transaction_weight_max",
@@ -189,7 +189,7 @@ MEMBER: Final = Codec[Member](Member, name="member", bytes_max=65_536)
 
 def buckets_for(entries: int) -> int:
     """Returns the number of buckets for a state of `entries` entries: the smallest of 16⁴, 16⁵ and
-    16⁶ that puts at most `BUCKET_ENTRIES` entries in an average bucket, or 16⁶ if none does."""
+    16⁶ that averages at most 128 entries per bucket, or 16⁶ if none does."""
     return next((16**power for power in (4, 5) if entries <= BUCKET_ENTRIES * 16**power), 16**6)
 
 

@@ -25,8 +25,8 @@ _X25519_SMALL_ORDER: Final = (
     325606250916557431795983626356110631294008115727848805560023387167927233504,
     39382357235489614581723060781553021112529911719440698176882885853963445705823,
 )
-"""The coordinates of the points of order 1, 2, 4 and 8 on the curve and its twist (RFC 7748, 6.1
-and 7). With these public keys, the shared secret is zero for every private key."""
+"""The X25519 public keys of order 1, 2, 4 and 8, on Curve25519 and its twist (RFC 7748, 6.1 and 7).
+They are unsafe, because the shared secret is zero for every private key."""
 _ML_KEM_SEED_BYTES: Final = 32
 _ML_KEM_MODULUS: Final = 3_329
 
@@ -123,7 +123,7 @@ def verify(public_key: bytes, signature: bytes, message: bytes) -> bool:
 def check_public_key(public_key: PublicKey, field: str) -> None:
     """Raises `InvalidMessage` for a key that is off the curve, non-canonical or of small order."""
     if not bindings.crypto_core_ed25519_is_valid_point(public_key):
-        raise InvalidMessage("key.invalid_point", field, "not a canonical key of prime order")
+        raise InvalidMessage("key.invalid_point", field, "not a valid Ed25519 public key")
 
 
 def check_encryption_key(key: EncryptionKey, field: str) -> None:
@@ -135,7 +135,7 @@ def check_encryption_key(key: EncryptionKey, field: str) -> None:
     if len(key.public) != expected:
         raise InvalidMessage("key.wrong_length", f"{field}.public", f"expected {expected} bytes")
     if not (_is_x25519(key.public[-_X25519_BYTES:]) and _is_ml_kem(key.public[:-_X25519_BYTES])):
-        raise InvalidMessage("key.invalid_point", f"{field}.public", "not a usable encryption key")
+        raise InvalidMessage("key.invalid_point", f"{field}.public", "weak or malformed public key")
 
 
 # All nodes must agree on validity, so this uses plain arithmetic instead of a library. OpenSSL, for

@@ -46,9 +46,9 @@ Lineage = Annotated[tuple[LineageStep, ...], Meta(max_length=LINEAGE_MAX)]
 
 
 class Recovery(Record, frozen=True):
-    """A recovery statement (ADR 0056). The empty block `header` makes the `survivors` the only
-    validators, and declares the others permanently gone. `approvals` has the signature of one
-    administrator of each survivor over the block's hash."""
+    """A recovery statement (ADR 0056). `header` belongs to an empty block that makes the
+    `survivors` the only validators, and declares the others permanently gone. In `approvals`, one
+    administrator of each survivor signs that block's hash."""
 
     header: Header
     survivors: Annotated[tuple[MemberId, ...], Meta(min_length=1, max_length=VALIDATORS_MAX)]
@@ -97,9 +97,9 @@ class Checkpoint(Record, frozen=True):
         self.check_recoveries()
 
     def check_recoveries(self) -> None:
-        """Raises `InvalidMessage` unless each of this checkpoint's recovery statements belongs to
-        its lineage. Otherwise, a statement from a fork could validate blocks that the network never
-        accepted and that only half of the validators signed."""
+        """Raises `InvalidMessage` if this checkpoint has a recovery statement that its lineage does
+        not confirm. Without this check, a statement from a fork could validate blocks that the
+        network never accepted and that only half of the validators signed."""
         steps: list[LineageStep | Checkpoint] = [*self.lineage, self]
         signed = [each.header for each in steps if each.certificate.is_recovery]
         # The lineage omits a statement whose adopted block has already removed the lost validators.
@@ -157,8 +157,8 @@ class Checkpoint(Record, frozen=True):
 def recovered(checkpoint: Checkpoint | None) -> frozenset[bytes]:
     """Returns the hashes of the blocks whose certificates need only half of the validators.
 
-    Each recovery statement in `checkpoint` contributes its own block and that block's parent. The
-    parent may be a prepared block that had no certificate until the survivors signed it.
+    These are the block of each recovery statement in `checkpoint`, and its parent. The parent is
+    included because it may have had no certificate until the survivors signed it.
     """
     headers = () if checkpoint is None else [each.header for each in checkpoint.recoveries]
     return frozenset(named for each in headers for named in (each.hash, each.parent_hash))
@@ -222,7 +222,7 @@ def check_step(
         raise InvalidMessage("lineage.other_chain", f"{prefix}header.chain_id")
     if (certificate.height, certificate.block_hash) != (header.height, header.hash):
         raise InvalidMessage(
-            "lineage.other_block", f"{prefix}certificate", "the certificate is for another block"
+            "lineage.other_block", f"{prefix}certificate", "the certificate is not for this header"
         )
     if header.validators_hash != validators.hash:
         raise InvalidMessage(

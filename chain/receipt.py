@@ -41,8 +41,8 @@ RECEIPT: Final = Codec[Receipt](Receipt, name="receipt", bytes_max=PROOF_BYTES_M
 class Verified(Record, frozen=True):
     """The facts that a valid receipt proves.
 
-    `replaced` says whether the validator set that signed the block changed between that block and
-    the verifier's checkpoint. It is None if there is no checkpoint at or after the block.
+    `replaced` is true if the validator set changed between the receipt's block and the verifier's
+    checkpoint. It is None if there is no checkpoint at or after the block.
     """
 
     transaction_id: Hash
@@ -105,7 +105,7 @@ def _check_trusted(receipt: Receipt, trusted: tuple[int, bytes] | None) -> None:
         raise InvalidMessage(
             "receipt.trusted_not_shown",
             "trusted",
-            "the receipt contains no block at the trusted height; use the receipt's own height",
+            "the trusted block is not in the receipt; pass a trusted hash for the receipt's height",
         )
     if shown[height] != block_hash:
         raise InvalidMessage(

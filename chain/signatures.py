@@ -1,9 +1,10 @@
 """Verifies the signatures of transaction senders, alone or in batches (ADR 0051).
 
 In the notation of RFC 8032, an Ed25519 signature (R, S) under the key A is valid if S < L, R is a
-point on the curve, and 8·(S·B − k·A − R) = 0 (ZIP 215). Because of the factor 8, a batch and a
-single check always agree. Public keys must already have been validated. Signatures other than a
-sender's are verified in `chain.keys`.
+point on the curve, and 8·(S·B − k·A − R) = 0 (ZIP 215). B is the base point, L is its order, and k
+is the hash of R, A and the message. Because of the factor 8, a batch and a single check always
+agree. Public keys must already have been validated. Signatures other than a sender's are verified
+in `chain.keys`.
 """
 
 from collections.abc import Callable, Sequence
@@ -35,7 +36,7 @@ BatchVerifier = Callable[[Sequence[Claim]], bool]
 def verdicts(claims: Sequence[Claim], all_valid: BatchVerifier | None = None) -> list[bool]:
     """Returns whether each signature in `claims` is valid.
 
-    `all_valid` is a function that verifies many signatures at once. It affects only the speed.
+    `all_valid` verifies many signatures at once. Passing it saves time but changes no result.
     """
     if all_valid is not None and claims and all_valid(claims):
         return [True] * len(claims)

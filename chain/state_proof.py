@@ -1,9 +1,9 @@
 """Proofs that a key has a given value in the state, or is absent.
 
 The state is a Merkle tree over hash buckets. The leading bits of SHA-256(key) select the bucket. A
-bucket is the sorted list of its pairs, each key digest (32) ‖ value digest (32), and hashes to
-SHA-256(0x00 ‖ pairs). An inner node has `ARITY` children and hashes to SHA-256(0x01 ‖ their
-digests). A proof contains the whole bucket, so it can also prove absence.
+bucket is a sorted list of pairs, each a 32-byte key hash and a 32-byte value hash. It hashes to
+SHA-256(0x00 ‖ pairs). An inner node has 16 children and hashes to SHA-256(0x01 ‖ their digests). A
+proof contains the whole bucket, so it can also prove absence.
 """
 
 from hashlib import sha256
@@ -41,14 +41,15 @@ STATE_PROOF: Final = Codec[StateProof](
 
 
 def bucket_index(key_digest: bytes, levels: int) -> int:
-    """Returns the bucket index of a key in a tree with `levels` levels above its buckets."""
+    """Returns the index of the bucket for the state key whose SHA-256 hash is `key_digest`.
+    `levels` is the number of levels that the state tree has above its buckets."""
     return int.from_bytes(key_digest[:4], "big") >> (32 - ARITY_BITS * levels)
 
 
 def verify_state_proof(proof: StateProof, key: bytes, root: bytes) -> bytes | None:
-    """Verifies `proof` against a state root. Returns the value's SHA-256, or None if absent.
+    """Returns the SHA-256 hash of `key`'s value, or None if `proof` shows that `key` is absent.
 
-    Raises `InvalidMessage` (`state_proof.*`) if the proof is invalid.
+    Raises `InvalidMessage` (`state_proof.*`) unless the proof is valid for the state `root`.
     """
     key_digest = sha256(key).digest()
     levels = len(proof.siblings)

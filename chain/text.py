@@ -24,9 +24,9 @@ _FORBIDDEN: Final = re.compile(
 
 def check_text(text: str, field: str) -> None:
     """Raises `InvalidMessage` if `text` has invisible or direction-changing characters, has leading
-    or trailing spaces, or is not in NFC."""
+    or trailing spaces, or is not in Unicode Normalization Form C (NFC)."""
     if _FORBIDDEN.search(text) or text != text.strip(" ") or not _is_composed(text):
-        raise InvalidMessage("text.unclear", field, "expected only visible characters, in NFC")
+        raise InvalidMessage("text.unclear", field, "expected trimmed, visible text (Unicode NFC)")
 
 
 def cleaned(text: str) -> str:

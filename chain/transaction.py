@@ -20,7 +20,8 @@ TRANSACTION_BYTES_MAX: Final = 1 << 20
 ACTIONS_MAX: Final = 4_096
 ATTACHMENTS_MAX: Final = 4_096
 INLINE_ATTACHMENT_BYTES_MAX: Final = 256 << 10
-"""The size limit for all inline attachments of a transaction. Larger ones are uploaded first."""
+"""The limit on the total size of a transaction's inline attachments. Attachments that do not fit
+are uploaded before the transaction is sent."""
 APPROVALS_MAX: Final = 16
 ACTION_BYTES_MAX: Final = 1 << 16
 

@@ -58,7 +58,8 @@ def sign_transport_owner(key: SigningKey, genesis_hash: bytes, member: str) -> b
 def is_transport_owner(
     certificate: bytes, signature: bytes, genesis_hash: bytes, member: str
 ) -> bool:
-    """Returns whether `signature` proves that the TLS certificate's key belongs to `member`."""
+    """Returns whether `signature` was made with the TLS certificate's key and names `member` as
+    that key's owner, in the network `genesis_hash`."""
     message = payload(genesis_hash, Domain.TRANSPORT_OWNER, msgpack.encode((member,)))
     return verify(transport_key(certificate), signature, message)
 

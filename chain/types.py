@@ -34,8 +34,8 @@ Unsigned = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 MILLISECONDS_MAX: Final = 253_402_300_799_999
 Milliseconds = Annotated[int, Meta(ge=0, le=MILLISECONDS_MAX)]
 """Milliseconds since 1970-01-01 UTC, up to the end of the year 9999; ISO 8601 and most programming
-languages cannot display later times. Use `Unsigned` for sums of durations, because a stored entry
-that exceeds its type could not be decoded again."""
+languages cannot display later times. Store a sum of durations as `Unsigned` instead: it could
+exceed this limit, and its entry could then not be decoded."""
 
 Role = Literal[
     "hospital", "clinic", "pharmacy", "manufacturer", "wholesaler", "carrier", "regulator", "payer"

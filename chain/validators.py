@@ -117,17 +117,17 @@ class ValidatorSet:
         return result
 
     def successor(self, member: str, offset: int) -> str:
-        """Returns the validator `offset` positions after `member`, wrapping around. If `member` is
-        no longer a validator, counts from the validator whose ID sorts next after it."""
+        """Returns the validator `offset` positions after `member` in ID order, wrapping around. If
+        `member` is no longer a validator, the next one in that order takes its position."""
         members = self.members
         return members[(bisect_left(members, member) + offset) % len(members)]
 
     def primary(self, height: int, view: int, parent_proposer: str, term_blocks: int) -> str:
         """Returns the primary for `height` and `view` (rule 15 of docs/consensus.md).
 
-        In view 0, the proposer of the previous block stays primary. The next validator takes over
-        if that one has left the set, and at every height that is a multiple of `term_blocks`, which
-        limits how long a slow or biased primary can stay.
+        In view 0, the primary is `parent_proposer`, who proposed the previous block. The next
+        validator takes over if that member has left the set. The primary also changes every
+        `term_blocks` blocks, which limits how long a slow or biased one can stay.
         """
         term_over = height % term_blocks == 0 and parent_proposer in self
         return self.successor(parent_proposer, view + term_over)

@@ -141,7 +141,7 @@ def connection_options(
     command: Callable[..., R], default_wallet: OwnWallet | None = "service"
 ) -> Callable[..., R]:
     """Adds the node and wallet options, which `command` receives together as `options`. Without
-    `--as`, it uses the node directory's `default_wallet`. If that is None, `--as` is required."""
+    `--as`, the node directory's `default_wallet` is used, or `--as` is required if that is None."""
 
     @functools.wraps(command)
     def wrapped(**given: Any) -> R:
@@ -227,8 +227,8 @@ def unlock_wallet(options: ConnectionOptions) -> UnlockedWallet:
 def _unlock(
     options: ConnectionOptions, testnet: Testnet | None, directory: Directory | None
 ) -> UnlockedWallet:
-    """Finds and decrypts the wallet that `options` select. Asks for a passphrase unless the one
-    stored by the test network or the node directory works."""
+    """Finds and decrypts the wallet that `options` select. First tries the passphrase stored in the
+    test network or the node directory, and otherwise asks the user for one."""
     path = _find_wallet(options, testnet, directory)
     if options.passphrase_fd is None and testnet is not None and _is_demo(path, testnet):
         passphrase = (path.parent / PASSPHRASE).read_bytes().strip()

@@ -87,7 +87,7 @@ _FIX: Final = {
         "urgent removal can be proposed with --forced."
     ),
 }
-"""Replacements for the API's "fix" text that suggest a `medlock` command, by error code."""
+"""Advice that names a `medlock` command, by error code. It replaces the API error's own fix."""
 
 
 def explain(error: Exception) -> OperatorError:

@@ -151,7 +151,7 @@ def _read_note(path: Path | None, prompt: str | None) -> str | None:
         if prompt is None:
             return None
         if not sys.stdin.isatty():
-            raise InvalidArgument("a reason is required", fix="pass --note-file FILE")
+            raise InvalidArgument("a written reason is required", fix="pass --note-file FILE")
         return str(click.prompt(prompt, err=True))
     raw = read_input(path, NOTE_BYTES_MAX)
     try:
@@ -179,8 +179,9 @@ async def decrypt_note(session: Session, patient: bytes, note: bytes | None) -> 
 
 
 async def decrypt_with_wallet(session: Session, owner: bytes, note: bytes | None) -> str | None:
-    """Decrypts the note with the hash `note`, about the patient or organization `owner`, using only
-    the wallet's keys. Returns None if there is no note, or if it is unreadable or erased."""
+    """Decrypts a note about the patient or organization `owner`, using only the wallet's keys.
+    `note` is its attachment hash. Returns None if that is None or the note is unreadable or
+    erased."""
 
     async def read(digest: bytes) -> str:
         raw = await session.api.attachment(digest)

@@ -25,7 +25,7 @@ async def admit(session: Session, name: str) -> None:
     """Propose to add ORG's node to the validator set.
 
     Requires an administrator of any member. ORG must have announced its node, and the deciding vote
-    must prove that the node has caught up.
+    must include that node's readiness statement, to show that it has caught up.
     """
     await propose(session, ValidatorAdmit(name))
 

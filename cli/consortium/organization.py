@@ -117,8 +117,8 @@ def restore(invocation: Invocation, name: str, path: Path, expected: str | None)
     """Propose to give the suspended member ORG the new keys in CARD.
 
     Requires an administrator of another member. ORG creates the card with `medlock init --restore`.
-    If the proposal passes, ORG's suspension ends, and all of its current staff and services are
-    blocked.
+    If the proposal passes, ORG's suspension ends, and the keys of all its current staff and
+    services stop working.
     """
     card = _confirmed_card(path, expected)
     invocation.run(lambda session: propose(session, OrganizationRestore(name, card)))

@@ -42,7 +42,7 @@ from node.operator.errors import MalformedFile
 
 READINESS_BYTES_MAX: Final = 65_536
 FETCH_S_MAX: Final = 5.0
-"""The timeout for fetching a readiness statement. A node that is being removed is often down."""
+"""The timeout for fetching a readiness statement. It is short because the node may be down."""
 _PENDING: Final = ("open", "approved")
 
 
@@ -217,7 +217,7 @@ async def propose(session: Session, subject: Subject) -> None:
 
 
 def _warn_of_consequences(subject: Subject) -> None:
-    """Warns about the irreversible consequences of restoring or removing a member."""
+    """Prints a warning about the consequences if a proposal restores or removes a member."""
     if isinstance(subject, OrganizationRestore):
         print_progress(
             f"The creator of this card will control {subject.organization}. Before you vote, call "
@@ -277,8 +277,9 @@ def _shown(subject: Subject) -> dict[str, Any]:
 async def _fetch_statements(
     session: Session, required_keys: Mapping[str, bytes], nodes: Sequence[str]
 ) -> list[SignedReadiness]:
-    """Fetches readiness statements from the API URLs in `nodes`. By default, asks the test network
-    nodes of the members in `required_keys`, or else the session's node.
+    """Fetches readiness statements from the API URLs in `nodes`. If `nodes` is empty, asks the
+    session's node or, in a test network, the node of each member in `required_keys`, which maps
+    members to their consensus keys.
 
     Nodes that are unreachable or not ready are reported and skipped, because the ledger decides
     whether the remaining statements are enough.

@@ -77,8 +77,9 @@ async def activate(
 ) -> None:
     """Propose to activate VERSION. Requires an administrator of any member.
 
-    The deciding vote must prove that every validator supports it. Another vote can reschedule or
-    cancel the activation, but once it has happened, it cannot be undone.
+    The deciding vote must include readiness statements showing that every validator (with --forced,
+    a quorum) supports VERSION. Another vote can reschedule or cancel the activation, but once it
+    has happened, it cannot be undone.
     """
     default_ms = ACTIVATION_MS if at_ms is None else 0
     after_ms = default_ms if after_days is None else after_days * DAY_MS

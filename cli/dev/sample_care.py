@@ -103,7 +103,7 @@ async def _await_height(session: Session, height: int) -> None:
 
 
 async def _open_emergency(clinician: Session, patient: bytes) -> tuple[bytes, int]:
-    """Opens a sample break-glass access. Returns its ID and the height at which it committed."""
+    """Opens a sample break-glass access. Returns its ID and the height of its block."""
     builder = clinician.builder()
     readers = await clinician.note_readers(patient, HOSPITAL, regulators=True)
     reason = builder.note(

@@ -32,7 +32,7 @@ STAFF: Final[dict[str, dict[str, tuple[PrincipalKind, str]]]] = {
         "demo-emergency-doctor": ("clinician", "Dr Noor Aziz"),
     },
 }
-"""The kind and display name of each hospital's staff, by the name of their demo wallet."""
+"""The sample staff of each hospital, as {demo wallet name: (principal kind, display name)}."""
 _APP: Final = "demo-app"
 _DEVELOPER_URI: Final = "http://localhost:3000/"
 """A second redirect URI of the sample app, so that developers can test an app of their own."""

@@ -1,6 +1,6 @@
 """Loads the sample data of a new test network, and describes it for the web app's start page.
 
-To load quickly, each user sends as few transactions as possible: every node must process each one.
+Each sample user combines their actions into as few transactions as possible, so loading is fast.
 """
 
 import asyncio
@@ -77,7 +77,7 @@ PRODUCTS: Final = (
         group="311041",
     ),
 )
-"""The sample products. Each `group` of interchangeable products is an RxNorm drug code."""
+"""The sample products. Interchangeable ones share an RxNorm drug code in their `group` field."""
 _CASE: Final = names.sscc(999_999_001)
 _LOGGER: Final = names.asset(999_999_001)
 _CELSIUS: Final = (4.6, 5.2, 7.4, 10.9, 12.3, 6.2, 4.8)
@@ -261,8 +261,8 @@ def _readings(start_ms: int) -> events.Event:
 async def _submit(
     users: Users, wallet: str, actions: Sequence[Action], *made: events.Event
 ) -> None:
-    """Commits `actions` and then the EPCIS events in `*made`, in one transaction. `wallet` names
-    the demo wallet, one of the sample `users`, that signs it."""
+    """Commits `actions`, followed by any EPCIS events passed as further arguments, in one
+    transaction. The sample user with the demo wallet named `wallet` signs it."""
     session = await users.session(wallet)
     builder = session.builder()
     for action in actions:

@@ -63,7 +63,7 @@ class _Simulate(click.Command):
 
 def _with_report(arguments: Sequence[str]) -> list[str]:
     """Rewrites `--json FILE` in the command line to `--report FILE`, so that both spellings save a
-    report. Does nothing if FILE is an input, because it ends in `.toml` or `--merge` is given."""
+    report. Changes nothing if FILE is a `.toml` scenario or a report to be read by `--merge`."""
     rewritten = list(arguments)
     if "--merge" in rewritten:
         return rewritten

@@ -309,8 +309,8 @@ def _highest_block(network: Testnet) -> int:
 def _run_in_foreground(
     network: Testnet, started: "dict[str, subprocess.Popen[bytes]]", statuses: list[NodeStatus]
 ) -> None:
-    """Prints how to use the network, and runs it until Ctrl-C, SIGTERM or `testnet down`. `started`
-    has the node processes by name; any that exit are reported."""
+    """Prints how to use the network, and runs it until Ctrl-C, SIGTERM or `testnet down`. Reports
+    any of the `started` node processes that exit. `--json` prints the nodes' `statuses`."""
 
     def interrupt(_: int, __: FrameType | None) -> None:
         raise KeyboardInterrupt

@@ -94,7 +94,8 @@ async def sign_draft(
 
 def _wallet(opened: Cosigning, file: Path, passphrase_fd: int | None) -> Wallet:
     """Returns the wallet for the co-signing session `opened`. A new wallet is saved to `file`
-    before its public keys are shared. A future proxy may reuse an existing `file`."""
+    before its public keys are shared. Only a person being appointed as a proxy may use an existing
+    wallet `file`."""
     is_proxy = opened.purpose == "proxy.appoint"
     if file.exists() and not is_proxy:
         raise InvalidArgument(f"{file} already exists", fix="choose a new file for the new keys")

@@ -106,9 +106,9 @@ async def cancel(session: Session, change: bytes) -> None:
 async def complete(session: Session, change: bytes) -> None:
     """Agree to an identity change as the patient, to skip its waiting period.
 
-    The change applies once it is approved and all patients concerned have agreed. A patient's first
-    keys always have to wait. At a hospital without a gateway, staff run this to apply a change
-    after its waiting period.
+    The change applies once a privacy officer has approved it and every patient that it affects has
+    agreed. The waiting period for a patient's first keys cannot be skipped. After a waiting period,
+    the hospital's gateway applies the change. Without a gateway, staff run this command.
     """
     await _decide(session, change, IdentityComplete(change))
 
@@ -136,9 +136,9 @@ async def propose_keys(
     patient: bytes,
     expected: str | None,
 ) -> None:
-    """Proposes a patient's first keys or a key recovery, depending on `action`. The patient's
-    device generates the keys in a co-signing session. `expected`, if given, is the fingerprint that
-    the keys must have."""
+    """Proposes a patient's first keys or a key recovery; `action` is the ledger action's class. The
+    patient's device generates the keys in a co-signing session. `expected`, if given, is the
+    fingerprint that the keys must have."""
     change, actor = session.builder().new_case(patient), session.wallet.principal
     made = await submit_cosigned(
         session,

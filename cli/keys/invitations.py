@@ -43,7 +43,8 @@ async def submit_cosigned(
 
     `action_for(card, enrolled)` builds the action from that device's public keys and whether they
     are on the ledger. `expected`, if given, is the fingerprint that those keys must have. Returns
-    the patient, co-signer, transaction ID and height.
+    the command's JSON output: the IDs of the patient, co-signer and transaction, and the block
+    height.
     """
     try:
         opened = await invite(session.api, invitation)

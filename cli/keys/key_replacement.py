@@ -91,7 +91,7 @@ def check_not_self(session: Session, principal: bytes) -> None:
     """Raises if `principal` is the caller, so that administrators cannot lock themselves out."""
     if principal == session.wallet.principal:
         raise InvalidArgument(
-            "the card has the administrator's own ID",
+            "administrators cannot block themselves or replace their own keys with --card",
             fix="run `medlock principal rotate-key --as WALLET` without a card",
         )
 
@@ -177,7 +177,7 @@ async def gateway_service(session: Session) -> bytes | None:
 
 
 async def required_gateway_service(session: Session) -> bytes:
-    """Returns the gateway's principal. Raises `InvalidArgument` if there is no gateway."""
+    """Returns the gateway's principal ID. Raises `InvalidArgument` if there is no gateway."""
     service = await gateway_service(session)
     if service is None:
         raise InvalidArgument(f"{session.wallet.organization} does not run a gateway")

@@ -173,9 +173,10 @@ def rotate_key(
 async def block(session: Session, principal: bytes) -> None:
     """Immediately revoke the signing keys of a person, device or service.
 
-    Requires an administrator. Use `rotate-key --card` to restore their access. A blocked
-    clinician's emergency accesses no longer count toward your organization's limit on unreviewed
-    ones. If the person signs in through an identity provider, first disable their account there.
+    Requires an administrator. Use `rotate-key --card` to restore their access. Your organization
+    may have only a limited number of unreviewed emergency accesses, and those of a blocked
+    clinician no longer count. If the person signs in through an identity provider, first disable
+    their account there.
     """
     check_not_self(session, principal)
     if (await session.api.principal(principal)).kind == "app":

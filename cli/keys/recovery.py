@@ -1,4 +1,4 @@
-"""`medlock recovery`: restores access after a lost device, by recovery sheet or at a hospital."""
+"""`medlock recovery`: replaces a patient's lost wallet, from a printed code or at a hospital."""
 
 import os
 import sys
@@ -55,7 +55,7 @@ def sheet(*, named: str, directory: Path | None, passphrase_fd: int | None) -> N
 @passphrase_option
 @json_option
 def restore(*, file: Path, passphrase_fd: int | None) -> None:
-    """Recreate the wallet FILE from a recovery sheet code, read from stdin."""
+    """Recreate the wallet FILE from the code printed by `recovery sheet`, read from stdin."""
     if sys.stdin.isatty():
         print_progress("Type the code, then press Enter and Ctrl-D.")
     wallet = wallet_from_sheet(sys.stdin.buffer.read(CODE_BYTES_MAX).decode(errors="replace"))
@@ -78,6 +78,6 @@ async def open_command(session: Session, patient: bytes, expected: str | None) -
     """Propose a key recovery for one of your hospital's patients.
 
     Check the patient's identity first. Their new device generates the keys, which take effect after
-    a privacy officer's approval and a waiting period, unless someone objects.
+    a privacy officer's approval and a waiting period, unless the patient or a guardian objects.
     """
     await propose_keys(session, RecoveryOpen, patient, expected)

@@ -108,8 +108,8 @@ def new(  # noqa: PLR0913 - one parameter per option
 ) -> None:
     """Create a wallet with new keys and print its card.
 
-    An administrator then enrolls staff with `medlock principal enroll`. Patients and proxies create
-    their wallets with `medlock wallet cosign` instead.
+    Give the card to an administrator, who registers it with `medlock principal enroll`. Patients
+    and proxies create their wallets with `medlock wallet cosign` instead.
     """
     if (kind in PROXY_KINDS) != (org is None):
         raise InvalidArgument(

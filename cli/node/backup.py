@@ -85,7 +85,7 @@ def verify(
         claimed = directory.objects_path
         if claimed.exists() and claimed.read_bytes() != found.files.get(claimed.name):
             raise BackupOutdated(
-                "the backup is older than the setting storage.objects",
+                "the backup was made before the storage.objects setting was last changed",
                 why="a node restored from it would not erase the documents in the object store",
                 fix="make a new backup",
             )

@@ -56,9 +56,10 @@ def show(*, directory: Path | None, file: Path | None, origin: bool) -> None:
 @_FILE
 @json_option
 def validate(directory: Path | None, file: Path | None) -> None:
-    """Validate the configuration and, with --dir, clients/, apps.toml and staff.toml.
+    """Validate a node's configuration.
 
-    Exits with code 3 if anything is invalid.
+    With --dir, also checks its registered keys (clients/), apps.toml and staff.toml. Exits with
+    code 3 if anything is invalid.
     """
     loaded = _load(directory, file)
     if directory is not None:

@@ -71,8 +71,9 @@ async def allow_sign_in(session: Session, kinds: tuple[LeasedKind, ...], **_: bo
 def rotate_key(path: Path, *, ids: bool) -> None:
     """Replace the key that encrypts the gateway's database.
 
-    First make a backup, stop the node and delete the database. Afterward, restore the backup with
-    `backup restore --gateway-only`. At startup, the gateway rebuilds its other data from the chain.
+    The existing database is not converted, so first make a backup, stop the node and delete the
+    database. After this command, run `backup restore --gateway-only`. At startup, the gateway
+    rebuilds from the chain what the backup does not contain.
     """
     directory = Directory(path)
     config, folder = directory.load_config({}, os.environ).config, path / GATEWAY_FOLDER

@@ -55,7 +55,7 @@ def create(
 ) -> None:
     """Create a genesis file from the founding members' cards.
 
-    Each member then copies it into its node's directory.
+    Each member then copies the genesis file into its node directory.
     """
     if output.exists() and not force:
         raise AlreadyExists(
@@ -107,8 +107,8 @@ def member_document(member: Member) -> dict[str, Any]:
 
 
 def prefix_lines(members: list[dict[str, Any]], name: str) -> list[str]:
-    """Returns one line of text for each member that has GS1 company prefixes, listing them. Each of
-    `members` is a dict that has the member's ID under the key `name`."""
+    """Returns a line such as "GS1 prefixes of ORG: 0614141" for each of `members` that has any.
+    `name` is the dict key under which each member's ID is stored."""
     held = [each for each in members if each["gs1_prefixes"]]
     return [f"GS1 prefixes of {each[name]}: {', '.join(each['gs1_prefixes'])}" for each in held]
 
@@ -170,6 +170,6 @@ def _parameter(text: str) -> tuple[str, int]:
         raise InvalidArgument(
             f"--parameter {text} is only for test networks",
             why="this value lets a service create a patient's first keys without a privacy officer",
-            fix="choose a longer period, or run medlock testnet up",
+            fix="choose a longer waiting period, or run medlock testnet up",
         )
     return name, int(number)

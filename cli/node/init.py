@@ -148,7 +148,7 @@ def init(  # noqa: PLR0913 - one parameter per option
     To add a node for a member:  --org ORG --genesis FILE
     To restore a member:         --org ORG --role ROLE --genesis FILE --restore
 
-    A member keeps its wallets; --dir may then be the directory that `init --no-node` created.
+    Adding a node keeps the member's wallets, so --dir may be a directory from `init --no-node`.
     """
     _check_names(org, name)
     check_address("--api-listen", api_listen)
@@ -297,8 +297,8 @@ class _Setup:
         return None if file is None else find_passphrase(self.directory.keys_path, file)
 
     def _complete(self, passphrase_file: Path | None) -> None:
-        """Writes node.toml, which names the keys' `passphrase_file`, and the genesis file if there
-        is one. For a member with a node, also saves its peer address and an empty vote record."""
+        """Writes node.toml, with the path of `passphrase_file`, and the genesis file if there is
+        one. If the member runs a node, also saves the node's address and an empty vote record."""
         directory, settings = self.directory, dict(self.settings)
         if passphrase_file is not None:
             settings["keys.passphrase_file"] = str(passphrase_file.resolve())

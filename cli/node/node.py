@@ -264,8 +264,7 @@ def announce(
 
 @dataclass(frozen=True, slots=True)
 class _Announcer:
-    """Publishes on the chain the keys and addresses of a node, whose API is at the address
-    `own`."""
+    """Publishes a node's keys and addresses on the chain. `own` is that node's API address."""
 
     directory: Directory
     config: NodeConfig
@@ -329,9 +328,9 @@ class _Announcer:
     ) -> SignedReadiness:
         """Returns the readiness statement for the newest consensus key in the node's `keys`.
 
-        If the node is a validator that `rotates` its key, the running node supplies the statement,
-        which proves that it has loaded the key and caught up. Otherwise the node may not be
-        connected yet, so this method signs the statement itself.
+        `rotates` is true if a validator is replacing its key. The statement is then fetched from
+        the running node, to prove that the node has loaded the key and caught up. Otherwise the
+        node may not be connected yet, so this method signs the statement itself.
         """
         key = keys.consensus[-1]
         if not rotates:

@@ -1,4 +1,4 @@
-"""`medlock chain` and `medlock receipt`: download proofs, verify them offline, import a chain."""
+"""`medlock chain` and `medlock receipt`: download and verify proofs, and import a chain."""
 
 import asyncio
 import os
@@ -77,7 +77,7 @@ def import_chain(
 
     The command verifies every block's certificate and the state, but executes no transactions. It
     rejects blocks that contradict the directory's checkpoint (see `medlock node find-peers`). If it
-    is interrupted, run it again to continue. Exits with code 7 if the source is invalid.
+    is interrupted, run it again to continue. Exits with code 7 if the chain fails verification.
     """
     if options.directory is None or (file is None) == (options.api is None):
         fix = "pass --dir DIR, and either a FILE from medlock chain export or --api URL"
@@ -175,7 +175,7 @@ def verify(
 
 
 def _download(endpoint: Endpoint, first: int) -> Generator[bytes]:
-    """Downloads the chain from height `first`, in pieces. Raises `DownloadInterrupted` if the
+    """Yields a chain export from height `first`, in chunks. Raises `DownloadInterrupted` if the
     connection fails or stalls after the response has begun."""
     has_begun = False
 

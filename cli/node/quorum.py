@@ -45,9 +45,9 @@ _yes = click.option("--yes", is_flag=True, help="Skip the confirmation.")
 def sign(options: ConnectionOptions, file: Path, gone: tuple[str, ...], *, yes: bool) -> None:
     """Sign the recovery statement in FILE as a survivor, and stop the node in --dir.
 
-    The first survivor creates FILE by passing --gone for each lost validator. The node must be
-    running when you start, to report which validators it still reaches. Afterward, keep the node
-    stopped until the statement is installed.
+    The first survivor creates FILE by passing --gone for each lost validator. Run this command
+    while your node is running, so that it can report which validators it still reaches. Afterward,
+    keep the node stopped until the statement is installed.
     """
     directory = _directory(options)
     if bool(gone) == file.exists():

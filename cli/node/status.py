@@ -56,7 +56,8 @@ class _Network(msgspec.Struct):
 @json_option
 def status(*, options: ConnectionOptions, wait: bool) -> int:
     """The full status requires a wallet that the node knows. Without one, the command shows only
-    whether the node is ready. If it is not, the command says why and exits with code 1."""
+    whether the node is ready. If the node is not ready, the command says why and exits with code
+    1."""
     address, wallet = resolve_optional_wallet(options)
     if wait:
         asyncio.run(_await_ready(address))
@@ -222,7 +223,7 @@ def _rules(found: dict[str, Any]) -> list[str]:
 
 
 def _tables(document: dict[str, Any]) -> list[str]:
-    """Returns a line with the usage and limit of each of the node's non-empty queues and caches."""
+    """Returns a usage line for each non-empty queue or cache in a node's status `document`."""
     return [
         f"{each['name']}: {each['used']} of {each['limit']}"
         for each in document["tables"]
@@ -231,8 +232,8 @@ def _tables(document: dict[str, Any]) -> list[str]:
 
 
 def _keys(keys: dict[str, Any]) -> str:
-    """Summarizes `keys`, the gateway's key status: whether its service key or organization key
-    needs repair, or else how far the last organization key rotation has progressed."""
+    """Summarizes `keys`, the gateway's key status: whether it lacks a valid service key or
+    organization key, or else how far the last organization key rotation has progressed."""
     if not keys["has_service_key"]:
         return "the ledger rejects the service key: run `medlock principal rotate-key --gateway`"
     if not keys["has_organization_key"]:
@@ -259,7 +260,8 @@ def _database(report: dict[str, Any]) -> str:
 
 
 def _failures(gateway: dict[str, Any]) -> list[str]:
-    """Returns one line for each on-chain action that the gateway has failed to process."""
+    """Lists the committed blocks and actions that the gateway's block consumers failed to process,
+    one per line. `gateway` is the gateway's section of the node status."""
     failures = gateway["failures"]
     found = [
         f"{each['consumer']} at height {each['height']}"

@@ -1,4 +1,4 @@
-"""`medlock votes`: lets an operator report or accept the loss of a node's vote record."""
+"""`medlock votes`: marks a node's vote record as lost, or lets the node vote despite the loss."""
 
 import contextlib
 import os

@@ -250,7 +250,8 @@ async def _print_accesses(session: Session, found: AsyncIterator[ListedAccess], 
 async def _document(
     session: Session, each: ListedAccess, names: dict[bytes, str | None]
 ) -> dict[str, Any]:
-    """Converts the access log entry `each` to JSON. `names` caches readers' decrypted names."""
+    """Converts the access log entry `each` to JSON. `names` caches the decrypted name of each
+    reader, by the hash of the note that contains it."""
     entry, patient = each.entry, owner_of(each.id)
     note = each.reader.name
     # A reader's name is sealed only to the patient and their proxies.

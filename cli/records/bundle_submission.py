@@ -46,7 +46,7 @@ VALIDITY_MS_MAX: Final = 2 * VALIDITY_MS
 """The longest that a transaction may be valid under the default parameters. If one in an intent
 file expires even later, the clock was wrong, so it is signed again with an earlier expiry."""
 RENEWAL_MS: Final = 60 * 1_000
-"""An intent's transaction that expires within this time is signed again with a later expiry."""
+"""A saved transaction is signed again, with a later expiry, if it has less than this time left."""
 DISCARDED_STATUSES: Final = frozenset(
     {
         HTTPStatus.BAD_REQUEST,
@@ -188,9 +188,9 @@ def _address(resource: dict[str, Value], destination: Destination) -> None:
 
 @dataclass(frozen=True, slots=True)
 class _Outcomes:
-    """The status of a transaction's copies. Whenever it expires, a copy with a later expiry is
-    signed. `taken` is the copy that succeeded, if any. `undecided` has the IDs of the copies that
-    are neither committed nor expired."""
+    """The status of all copies of a transaction, which is signed again each time that it expires.
+    `taken` is the copy that succeeded, if any. `undecided` has the IDs of the copies that are
+    neither committed nor expired."""
 
     taken: Submitted | None
     undecided: tuple[bytes, ...]
@@ -214,8 +214,8 @@ class BundleSubmitter:
 
     async def finish_earlier(self, digest: bytes) -> dict[str, Any] | None:
         """Commits the transactions that interrupted commands left in the wallet's intent files.
-        Returns the JSON output of the command that submitted the input with the hash `digest`, or
-        None if there was no such command."""
+        `digest` is the hash of the current command's input. If an interrupted command had the same
+        input, returns its JSON output. Otherwise, returns None."""
         done: dict[str, Any] | None = None
         for file in IntentFile.all_of(self.path, self.endpoint.unlocked.passphrase):
             intent = file.load()
@@ -261,9 +261,9 @@ class BundleSubmitter:
         return intent if is_valid(intent) else file.renew(os.urandom, is_valid, renewed)
 
     async def _submit(self, file: IntentFile, intent: Intent, *, sent_before: bool) -> Submitted:
-        """Sends the newest signed copy of the transaction in `intent`, which is saved in `file`.
-        There is one copy for each expiry time that was tried, and `sent_before` says whether an
-        earlier command may have sent any. Returns the result of whichever copy succeeded."""
+        """Sends the transaction in `intent`, which is saved in `file`, and returns its result. A
+        transaction that expires is signed again, so there may be several copies. Only the newest is
+        sent, but an older one may succeed if an earlier command sent it (`sent_before`)."""
         newest = intent.transactions[0].id
         try:
             submitted = await self.api.submit(intent.attempts[-1], intent.attachments)
@@ -295,9 +295,9 @@ class BundleSubmitter:
     async def _after_timeout(
         self, intent: Intent, newest: bytes, *, sent_before: bool
     ) -> Submitted:
-        """Handles a timeout of `newest`, the ID of the last signed copy of `intent`'s transaction.
-        If an earlier command sent a copy (`sent_before`) that was committed, returns its result.
-        Otherwise, raises `CommitTimeout`.
+        """Handles a timeout of the transaction with the ID `newest`. An earlier command may have
+        sent (`sent_before`) an older copy from `intent`, with another expiry. If that copy
+        succeeded, returns its result. Otherwise, raises `CommitTimeout`.
 
         Once one copy is committed, the others time out, because the same attachments cannot be
         committed twice.
@@ -309,7 +309,7 @@ class BundleSubmitter:
 
     async def _outcomes(self, intent: Intent) -> _Outcomes:
         """Fetches the status of each signed copy of `intent`'s transaction (one per expiry time).
-        The block time is read first, so a copy found expired and uncommitted stays that way."""
+        The block time is read first, so that no copy found to be expired can commit later."""
         chain_ms = await self.api.time_ms()
         undecided = []
         for signed in intent.transactions:

@@ -41,9 +41,11 @@ from ledger.schema.fields import Answer
 from node.operator.errors import RecordDenied
 
 CANDIDATES_MAX: Final = 1_024
-"""The maximum number of records to check when looking for a care plan's content."""
+"""The ledger does not reveal which record holds a care plan, so commands try the patient's records,
+newest first. They give up after this many."""
 LOGGED_CANDIDATES_MAX: Final = 4
-"""The most records that a clinician opens to find a care plan, since each is a logged read."""
+"""How many records a clinician opens in search of a care plan's content before giving up. The limit
+is low because each attempt appears in the patient's access log."""
 _ANSWERS: Final[dict[Answer, str]] = {
     "accept": "accepted",
     "decline": "declined",

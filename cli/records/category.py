@@ -1,9 +1,8 @@
 """Converts between the names and IDs of a patient's record categories.
 
 The IDs of the built-in categories, `emergency-summary` and `restricted`, are computed from the
-pseudonym (`derived_categories`). All other IDs are random, including that of a patient's general
-category. That category can therefore be identified only if the wallet has its key, or if the
-patient has no other category.
+pseudonym. All other IDs are random, including that of a patient's general category. That category
+can therefore be identified only if the wallet has its key, or if the patient has no other category.
 """
 
 from typing import Final
@@ -24,8 +23,8 @@ GENERAL: Final = "general"
 async def find_category(api: Client, wallet: Wallet, patient: bytes, name: str) -> bytes:
     """Returns the ID of a patient's category, given its name or hex ID.
 
-    `general` is the category that the patient's hospital created, other than the built-in ones. If
-    the hospital created several, the one whose key was added to the wallet first is used.
+    The name `general` means the patient's general category, which their hospital created. If the
+    hospital created several, the one whose key was added to the wallet first is used.
     """
     named = derived_categories(patient)
     if name in named:

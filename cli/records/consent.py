@@ -129,7 +129,7 @@ async def revoke(session: Session, consent: bytes) -> None:
 @click.option("--all", "everything", is_flag=True, help="Include consents that have ended.")
 @member_command
 async def list_command(session: Session, *, patient: bytes | None, everything: bool) -> None:
-    """List a patient's consents."""
+    """List a patient's consents. Those that have ended appear only with --all."""
     owner, at_ms = session.patient(patient), await ledger_ms(session.api)
     names = await session.names()
     consents = [
@@ -283,8 +283,8 @@ def _grantee(consent_id: bytes, names: dict[bytes, str]) -> str:
 
 
 def _named_parts(considered: Considered) -> list[str]:
-    """Lists what a consent (`considered`) is limited to, for the output of `consent explain`: any
-    of a clinician, a category, a purpose and a data period."""
+    """Lists the ways in which the consent `considered` is limited, for `consent explain`. It can be
+    limited to a clinician, a category, a purpose or a data period."""
     specific = considered.specificity
     parts = {
         "the clinician": specific.clinician,

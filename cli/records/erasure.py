@@ -18,7 +18,8 @@ from ledger.ids import owner_of
 from ledger.schema.care import ErasureApprove
 
 UNFINISHED: Final = ("examining", "burying")
-"""The statuses of a partly completed erasure. One transaction erases only some of the records."""
+"""The statuses of an erasure that needs more transactions to finish: checking the records'
+retention periods, and then writing their tombstones."""
 
 erasure = click.Group("erasure")
 
@@ -76,7 +77,7 @@ async def approve(session: Session, erasure: bytes) -> None:
 async def status(session: Session, erasure: bytes) -> None:
     """Show an erasure's progress and which members have attested to it.
 
-    Also reports whether the wallet still has keys that should be deleted.
+    Also reports whether your wallet still has keys to the erased records, which you should delete.
     """
     found = _document(session, await session.find(endpoints.ERASURES, erasure, "erasure"))
     text = f"{found['status']}: {found['what']}; {_attested(found)} members have attested\n"
@@ -112,8 +113,8 @@ def _forget_command(document: dict[str, Any], wallet: str | Path) -> str:
 
 
 def _keys_left(wallet: Wallet, each: ListedErasure) -> int:
-    """Counts the category keys in `wallet` that an erasure (`each`) covers. Returns 0 if the
-    erasure is unfinished or covers a single record, or if the wallet is the patient's own."""
+    """Counts the category keys that should be deleted from `wallet` after the erasure `each`. That
+    is 0 if the erasure is unfinished or of a single record, or if the wallet is the patient's."""
     patient, entry = owner_of(each.id), each.entry
     if entry.status != "erased" or entry.record is not None or wallet.principal == patient:
         return 0

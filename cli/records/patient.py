@@ -1,4 +1,4 @@
-"""`medlock patient`: activates patients, and repairs duplicate or mixed-up patient records."""
+"""`medlock patient`: gives patients their first keys, and repairs duplicate or mixed-up records."""
 
 from typing import Any
 
@@ -113,8 +113,8 @@ async def separate(
 ) -> None:
     """Propose to separate two people who were recorded as one patient.
 
-    The person who has the patient's wallet keeps the pseudonym. The other person's records move to
-    another pseudonym when the change takes effect.
+    The person who has the patient's wallet keeps the pseudonym. When the change takes effect, the
+    records listed with --record move to the other person's pseudonym (--other).
     """
     request = {
         "patient": patient.hex(),

@@ -50,7 +50,7 @@ async def appoint(
 ) -> None:
     """Appoint a proxy, or replace their earlier appointment.
 
-    Prints a link that the proxy opens on their own device to co-sign.
+    Prints a link that the proxy opens on their own device to co-sign the appointment.
     """
     patient = session.wallet.principal
     covered = await session.categories(patient, categories)

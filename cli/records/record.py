@@ -136,8 +136,8 @@ async def get(
     """Print a record's FHIR resource as canonical JSON.
 
     Reading another organization's record requires a consent or emergency access. The access is
-    logged on the chain first, and the author's node then grants the key. Clinicians read through
-    their organization's gateway.
+    logged on the chain first, and the command then waits for the author's node to grant the key.
+    Clinicians read through their organization's gateway.
     """
     claim = Claim(actor or session.wallet.principal, purpose, wait_s)
     print_content(await open_record(session, record, version, claim))

@@ -49,8 +49,10 @@ class Claim:
 async def open_record(session: Session, record: bytes, version: int | None, claim: Claim) -> bytes:
     """Returns the content of `record` at `version`, or at its current version if that is None.
 
-    `claim` says who is reading, for what purpose, and how long to wait for a key grant. Raises
-    `RecordDenied`, `WrongGateway`, `KeyGrantTimeout`, or the errors of `RecordReader.open`.
+    `claim` says who is reading, for what purpose, and how long to wait for a key grant. Raises if
+    access is denied (`RecordDenied`), a clinician uses a node without their gateway
+    (`WrongGateway`), no key arrives in time (`KeyGrantTimeout`), or the record cannot be fetched or
+    decrypted.
     """
     if session.wallet.kind == "clinician":
         return await _read_by_gateway(session, record, version, claim)

@@ -133,8 +133,8 @@ def capture(  # noqa: PLR0913 - one for each option
 ) -> None:
     """Capture an EPCIS document (JSON or XML), or a single event.
 
-    The events take effect in the order of their eventTime. A dispensing that the ledger refuses is
-    still recorded, so that recalls find the patient.
+    The events take effect in the order of their eventTime. If the ledger rejects a dispensing
+    event, it is still recorded without changing custody, so that recalls find the patient.
     """
     if no_patient and patient is not None:
         raise click.UsageError("--patient and --no-patient cannot be used together")
@@ -224,8 +224,8 @@ async def _commit(submitter: BundleSubmitter, events: Sequence[PlannedEvent]) ->
 
 
 async def _record(submitter: BundleSubmitter, events: Sequence[PlannedEvent], code: str) -> bool:
-    """Records those `events` that must not be lost, such as dispensings, after the ledger rejected
-    them with `code`. They no longer change custody. Returns whether any event was recorded."""
+    """Commits substitutes for the `events` that must not be lost, such as dispensings, after the
+    ledger rejected them with the error `code`. Returns whether any substitute was committed."""
     recorded = False
     context = await load_context(submitter.api, [each.parsed() for each in events])
     for event in events:
@@ -254,8 +254,8 @@ _OPENED: Final = "category.already_open"
 
 
 def _planned(raw: bytes, options: CaptureOptions, wallet: Wallet) -> tuple[PlannedEvent, ...]:
-    """Parses the EPCIS document `raw`, and returns its events in the order and form in which they
-    will be captured. Raises `MalformedFile` with the position of each error."""
+    """Parses the EPCIS document `raw`, applies the command's `options`, and returns the events in
+    the order of capture. Raises `MalformedFile` with the position of each error."""
     if options.patient is not None and not tag_keys(wallet):
         raise InvalidArgument("--patient requires an organization's service wallet")
     if options.intake and not tag_keys(wallet):
@@ -323,8 +323,9 @@ async def _capture(
     digest: bytes,
     done: dict[str, Any] | None,
 ) -> dict[str, Any]:
-    """Captures the events that are not on the chain yet. `digest` is a hash that identifies this
-    capture. If an interrupted run of it has just been completed, `done` is that run's output."""
+    """Captures the events that are not on the chain yet. `digest` is the hash of the command's
+    input. If an interrupted command with the same input has just been finished, `done` is its
+    output."""
     keys = await _keys_for(submitter, events)
     existing = await _find_captured(submitter, keys, events)
     new = set() if done is None else {each["key"] for each in done["events"]}

@@ -87,7 +87,7 @@ class _Goods:
         return text.replace(f'"{LOT}"', f'"{LOT}{self.run}"')
 
     def barcode(self, number: int, *, lot: str | None = None) -> str:
-        """Returns the GS1 barcode text of pack `number`, with the expiry date 2031-06-30."""
+        """Returns the GS1 barcode text of pack `number`, by default in the demo's own lot."""
         found = lot or LOT + self.run
         return f"(01){PRODUCT}(21){self.run}{number:04}(17)310630(10){found}"
 

@@ -1,4 +1,4 @@
-"""Decrypts and summarizes event documents: locations, temperatures and product certifications."""
+"""Decrypts EPCIS events, and extracts their locations, temperatures and certifications to show."""
 
 from typing import Any, Final
 
@@ -19,7 +19,7 @@ from ledger.schema.goods import EventEntry
 _GONE: Final = frozenset({404, 410})
 _PAGES_MAX: Final = 16
 _DOCUMENTS_MAX: Final = 32
-"""The limit on both trace pages and event documents to read when looking for an item's location."""
+"""The search for an item's location decrypts at most this many of its latest events."""
 
 
 async def add_documents(session: Session, trace: dict[str, Any]) -> None:

@@ -47,7 +47,7 @@ def scanned(text: str, name: str) -> Scanned:
 
 def scanned_product(text: str, name: str) -> Scanned:
     """Parses a barcode or the identifier of a product or lot. Up to 14 bare digits are read as a
-    GTIN, since no other code is that short. `name` is the argument's name in error messages."""
+    GTIN, since no full barcode is that short. `name` is the argument's name in error messages."""
     bare = text.isascii() and text.isdigit() and len(text) <= 14
     return scanned(f"01/{text}" if bare else text, name)
 
@@ -125,7 +125,7 @@ def _revealed(response: Any, hidden: str, shown: str) -> Any:
 
 
 def as_class(text: str) -> str:
-    """Parses the identifier of a lot or a product."""
+    """Parses the identifier of a lot or a product, and returns its canonical name."""
     found = scanned_product(text, "LOT_OR_PRODUCT")
     if not found.identifier.is_class:
         raise InvalidArgument(

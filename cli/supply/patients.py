@@ -1,8 +1,8 @@
 """`medlock supply recall patients`: finds the patients who received recalled goods.
 
-The chain stores a tag for each dispensing, computed from the organization's key, the event ID and
-the site's own patient identifier. The command recomputes the tags locally, so the identifiers never
-leave this machine.
+Each dispensing event has a patient tag, computed from the dispenser's key, the event ID and the
+dispenser's own patient identifier. The command recomputes the tags locally, so the identifiers
+never leave this machine.
 """
 
 import codecs
@@ -151,7 +151,8 @@ class _Search:
 
     async def _patient(self, result: dict[str, Any]) -> tuple[str | None, str | None]:
         """Returns (patient identifier, error code) for the dispensing event in `result`. The
-        identifier is None if none matches. The code is None unless the event cannot be read."""
+        identifier is None if no known one matches the event's patient tag. The code is set only if
+        the event cannot be read."""
         entry: EventEntry = from_document(EventEntry, result, "event")
         assert entry.tag is not None, "a dispensing event must have a patient tag"
         try:

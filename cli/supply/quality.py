@@ -118,9 +118,9 @@ async def open_command(
 async def _confirm_reach(
     session: Session, scope: tuple[str, ...], *, outcomes: bool | None, yes: bool
 ) -> bool:
-    """Shows the lots and products in a planned recall's `scope`, and returns whether to also recall
-    the lots made from them. `outcomes` gives that answer, or is None to ask the user. If the recall
-    would affect no goods, asks for confirmation unless `yes` is true."""
+    """Shows the lots and products that are about to be recalled (`scope`). Returns whether to also
+    recall the lots made from them, as `outcomes` specifies. If it is None, asks the user. If the
+    recall would affect no goods, asks for confirmation unless `yes` is true."""
     named, derived, truncated = [], dict[str, dict[str, Any]](), False
     for each in scope:
         try:
@@ -314,7 +314,7 @@ async def place(
 )
 @administrator_command
 async def release(session: Session, subject: Scanned, organization: str | None) -> None:
-    """Release goods from a quarantine that you placed, or from any as a regulator."""
+    """Release goods from a quarantine that you placed. A regulator can lift any quarantine."""
     placed_by = organization or session.wallet.organization or ""
     await session.organization(placed_by, former_too=True)
     action = QuarantineRelease(await ledger_name(session, subject), placed_by)

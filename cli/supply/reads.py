@@ -59,7 +59,7 @@ async def locate(session: Session, subject: Scanned | None, group: str | None) -
     """Show where an item is, or who has a lot, a product or a group of interchangeable products.
 
     For an item, shows its custodian, containers and status. The custodian also sees the last
-    business location in its own events.
+    location (bizLocation) that it recorded for the item.
     """
     if (subject is None) == (group is None):
         raise click.UsageError("pass either ITEM_OR_LOT or --group")
@@ -156,7 +156,7 @@ async def verify(session: Session, item: Scanned) -> int:
 
 async def known(query: Awaitable[Record], name: str) -> dict[str, Any]:
     """Awaits the API request `query` about the item or lot `name`, and returns its result as JSON.
-    Raises `NotFound` if the ledger does not have `name`."""
+    Raises `NotFound` if that item or lot is not on the ledger."""
     try:
         return dict(to_document(await query))
     except ApiError as error:

@@ -176,8 +176,8 @@ async def register(session: Session, *, gtin: str, hidden: bool, reset: bool, **
 
 
 def _changes(*, no_expiry: bool, intake: bool, **given: Any) -> dict[str, Any]:
-    """Converts the options of `supply product register`, such as `--no-expiry` and
-    `--allow-intake`, to fields of its ledger action. Options that were not given are omitted."""
+    """Converts the command-line options of `supply product register` to fields of the ledger action
+    that registers the product. `intake` is `--allow-intake`. Omits options not given."""
     given |= {"packs_expire": False if no_expiry else None, "intake": intake or None}
     return {
         name: round(value * _UNITS_MS[name]) if name in _UNITS_MS else value
@@ -188,7 +188,7 @@ def _changes(*, no_expiry: bool, intake: bool, **given: Any) -> dict[str, Any]:
 
 async def _own_readers(session: Session) -> tuple[Recipient, ...]:
     """Returns the recipients to seal a new product key to: the session's organization, and also the
-    session's wallet if that does not have the organization key."""
+    session's wallet if it lacks the organization key."""
     members = await session.api.members()
     found = [
         organization_recipient(each) for each in members if each.id == session.wallet.organization

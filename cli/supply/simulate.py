@@ -29,7 +29,7 @@ from testnet.goods.volumes import Capture, Round, Route, Volumes, rounds
 from testnet.state import Testnet, load_testnet
 
 PRODUCT_NUMBER: Final = 20_000
-"""The number from which the GTIN of the simulated goods is built."""
+"""The simulated product's item reference: the digits after the company prefix in its GTIN."""
 TIMEOUT_S: Final = 120.0
 CONCURRENCY_MAX: Final = 256
 
@@ -135,8 +135,8 @@ def simulate(  # noqa: PLR0913 - one parameter per option
 async def run_simulation(
     testnet: Testnet, volumes: Volumes, seed: int, concurrency: int
 ) -> dict[str, Any]:
-    """Sends simulated goods through `testnet`, in the quantities that `volumes` gives. Returns
-    event counts and timings for each supply chain step, such as shipping."""
+    """Sends simulated goods through `testnet`, as many lots and packs as `volumes` specifies.
+    Returns event counts and timings for each supply chain step, such as shipping."""
     product = names.gtin(PRODUCT_NUMBER)
     route = Route()
     tallies: dict[str, Tally] = {}
@@ -196,7 +196,7 @@ async def _perform(member: Member, capture: Capture, context: LedgerContext) -> 
 
 async def _register(testnet: Testnet, product: str, route: Route) -> LedgerContext:
     """Registers `product` and the GLNs of the members on the goods' `route`, if not yet registered.
-    Returns the ledger data needed to capture their events."""
+    Returns the members and the owners of these identifiers, which capturing events requires."""
     members = (route.manufacturer, route.wholesaler, route.hospital)
     for member in members:
         async with _session(testnet, member + ADMINISTRATOR) as session:
@@ -222,7 +222,7 @@ async def _is_known(query: Awaitable[object]) -> bool:
 @asynccontextmanager
 async def _member(testnet: Testnet, member: str, context: LedgerContext) -> AsyncIterator[Member]:
     """Connects `member` to its own node, and finds or creates the key that encrypts its events.
-    `context` lists the members who can read them."""
+    `context` has the consortium's members, to which a new key is sealed."""
     async with _session(testnet, member) as session:
         builder = session.builder()
         keys = EventKeys(session.api, session.wallet, session.network, context)

@@ -33,7 +33,8 @@ _FIGURES: Final = (
 )
 _LOTS: Final = ("lot", "name", "unit", "expires", "in hand", "usable", "will expire unused")
 _FOUND_AGAIN: Final = ("decommissioned", "dispensed", "exported")
-"""The statuses from which goods return to stock if a member counts more than the ledger shows."""
+"""If a member counts more of a lot than the ledger shows, the surplus must come from goods that the
+member reported earlier with one of these statuses."""
 
 
 def _number(value: float | None) -> str:
@@ -92,15 +93,15 @@ async def stock(session: Session, *, expiring: int | None, as_csv: bool) -> None
 
 
 def group_text(found: GroupStock) -> str:
-    """Formats `found`: each member's stock of a group of interchangeable products, and notices."""
+    """Formats each member's stock of a group of interchangeable products, and related notices."""
     rows = [(row.organization, row.id, *_figures(row)) for row in found.rows if row.id != row.group]
     holders = table(("who", "product", *_FIGURES), rows, empty="no member has any stock")
     return f"{holders}\n{_notices_text(found.notices)}"
 
 
 def _quantity(text: str) -> tuple[int, str]:
-    """Parses a quantity such as "12.5 KGM" into the number times one million and the unit of
-    measure. The unit is "" for a count of items, such as "93"."""
+    """Parses a quantity into (millionths, unit of measure): "12.5 KGM" gives (12500000, "KGM"). The
+    unit is "" for a count of items, such as "93"."""
     totals = as_totals(text, "QUANTITY")
     if len(totals) > 1:
         raise InvalidArgument("invalid QUANTITY: it has several units", fix="pass one quantity")
@@ -138,13 +139,13 @@ def _correction(
     found: LotHolders, member: str | None, counted: int, unit: str
 ) -> tuple[dict[str, Any] | None, float]:
     """Returns an EPCIS event that corrects the member's stock of a lot to the `counted` quantity
-    (in millionths of `unit`), and the size of the correction. `found` has the lot's holdings on the
-    ledger. The event is None if no correction is needed."""
+    (in millionths of `unit`), and the change in whole units, negative for a loss. `found` has the
+    lot's holdings on the ledger. The event is None if no correction is needed."""
     lot = found.id
     if found.lot is None or found.lot.amount is None:
         raise InvalidArgument(
-            f"{lot} is not a lot of goods without serial numbers",
-            why="a total does not say which lot or which pack is missing",
+            f"cannot count {lot}: it is not a lot, or its packs have serial numbers",
+            why="a counted quantity does not say which lot or which pack is missing",
             fix="name the lot, or capture a decommissioning event for each missing pack",
         )
     if counted and unit != found.lot.unit:
