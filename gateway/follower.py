@@ -6,7 +6,7 @@ work but is never ahead of it: after a crash, a consumer receives the latest blo
 the state for what remains to be done.
 
 Blocks contain untrusted input from other members, so a consumer may fail on an action. That action
-is stored in `Failures` and retried, and the rest of the block is processed normally.
+is saved and retried later, and the rest of the block is processed normally.
 """
 
 import asyncio
@@ -69,8 +69,9 @@ class BlockConsumer(Protocol):
         ...
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Processes `block`. Must be idempotent: it is called again with the same block after a
-        crash, `NoQuorum` or `Busy`, and with subsets of the actions after any other exception."""
+        """Processes `block`. Must be idempotent, because the call is repeated after a crash,
+        `NoQuorum` or `Busy`. After another exception, the follower looks for the action that caused
+        it by calling this method again with fewer and fewer of the block's actions."""
         ...
 
 
@@ -201,8 +202,8 @@ class Follower:
         self._blocks = BlockReader(backend, kinds)
 
     def expedite(self, height: int) -> None:
-        """Delivers the blocks up to `height` without the usual delay of `lag_s`, because a request
-        is waiting for them."""
+        """Delivers the blocks up to `height` at once, because a request is waiting for them.
+        Normally, new blocks are delayed briefly so that several can be processed together."""
         self._awaited = max(self._awaited, height)
         self._expedited.set()
 
@@ -341,7 +342,7 @@ class Follower:
         self, consumer: BlockConsumer, block: FollowedBlock, busy_until_s: float
     ) -> list[tuple[Sequence[FollowedAction], Exception]]:
         """Runs `consumer` on `block` and returns each action that fails, with its exception. `Busy`
-        errors are retried until the time `busy_until_s`."""
+        errors are retried until the event loop's clock reaches `busy_until_s`."""
 
         async def consume(actions: Sequence[FollowedAction]) -> None:
             part = block._replace(actions=tuple(actions))
@@ -353,9 +354,9 @@ class Follower:
     async def _consume_with_retries(
         self, consumer: BlockConsumer, block: FollowedBlock, busy_until_s: float
     ) -> None:
-        """Runs `consumer` with exponential backoff. Retries indefinitely without a quorum or a
-        database, but other `Busy` errors only until `busy_until_s`, because they can be permanent
-        (for example, an attachment that is never found)."""
+        """Passes `block` to `consumer`, retrying with exponential backoff while there is no quorum
+        or database. Other `Busy` errors can be permanent (such as an attachment that is never
+        found), so they are retried only until the event loop time `busy_until_s`."""
         pause_s = RETRY_S_MIN
         while True:
             try:

@@ -266,8 +266,8 @@ class Gateway:
             tasks.create_task(self.supply.run())
 
     def _prepare(self) -> None:
-        """Stores the service wallet's category keys in the vault and clears an outdated record
-        index."""
+        """Stores the service wallet's category keys in the vault, and clears the record index if it
+        was built in an outdated format."""
         with self.database.writing():  # First, because this fails if the chain is behind.
             keys = self.submitter.wallet.category_keys
             self.vault.store_write_keys(*(key for key in keys if not self._is_erased(key.name)))

@@ -1,4 +1,4 @@
-"""Optional TOML files in the node directory that describe principals. Edits need no restart."""
+"""Reads per-principal settings from optional files such as `staff.toml`. Edits need no restart."""
 
 import logging
 import re

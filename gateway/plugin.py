@@ -40,7 +40,7 @@ _LOG: Final = logging.getLogger("medlock.daemon")
 
 
 class GatewayPlugin:
-    """Runs the gateway as a plugin of `node.daemon`.
+    """Runs the gateway inside the node's process.
 
     The plugin has its own threads, so that a slow database delays neither transaction admission nor
     peers. Requests use a separate pool, so that searches never delay key grants.
@@ -61,8 +61,8 @@ class GatewayPlugin:
         """Wraps the request handler `work` so that it uses the thread pool for requests, and raises
         `Busy` until the plugin has started.
 
-        Until the node has reached its trusted checkpoint, its chain may be forged, so the gateway
-        must not trust the staff and consents on that chain.
+        The plugin starts only once the member is admitted and the node has reached the checkpoint
+        that its operator trusts. Until then, the staff and consents on its chain may be forged.
         """
 
         async def serve(*arguments: P.args, **options: P.kwargs) -> T:

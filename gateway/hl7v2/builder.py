@@ -19,7 +19,8 @@ from node.operator.hl7_senders import Sender
 RESOURCES_MAX: Final = 1_000
 WARNINGS_MAX: Final = 20
 _AHEAD_MAX: Final = timedelta(days=1)
-"""The most that an event's time may exceed the sending time. This allows for a wrong time zone."""
+"""An event time further ahead of its message's sending time than this is ignored as a mistake. The
+margin allows for a wrong time zone."""
 DELETED: Final = object()
 """Marks an element that the message deletes, as with HL7 v2's null value (two double quotes)."""
 
@@ -117,9 +118,9 @@ class Builder:
         return period
 
     def numbered(self, *parts: str) -> str:
-        """Returns a hash of `*parts` by which later messages can find a resource. The hash includes
-        how often this message has used the same parts, so that repeated segments get different
-        hashes."""
+        """Returns a hash of the arguments, the field values by which later messages find a
+        resource. The hash also covers how often this message has used the same values, so that
+        repeated segments get different hashes."""
         key = key_of(*parts)
         self._counts[key] += 1
         return key_of(key, str(self._counts[key]))

@@ -27,8 +27,8 @@ _COMMANDS: Final = {
     "ADT^A23": "erasure request",
     **dict.fromkeys((f"ADT^A{each}" for each in (37, 43, 44, 45)), "patient separate"),
 }
-"""For HL7 v2 events that staff must apply by hand, the `medlock` command that the rejection
-suggests. For such events that are not listed, it suggests `patient merge`."""
+"""The gateway rejects HL7 v2 events that staff must apply by hand. This maps each such event to the
+`medlock` command that the error message suggests. The default is `patient merge`."""
 
 
 def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:

@@ -1,6 +1,6 @@
 """Converts HL7 v2 data types to FHIR data types.
 
-Empty parts of a result are removed later. A function raises `ValueError` for a malformed value.
+Functions may return empty elements, which callers remove. A malformed value raises `ValueError`.
 """
 
 import re
@@ -27,8 +27,8 @@ _SPANS_S: Final = {8: 86_400, 10: 3_600, 12: 60}
 
 
 def moment(field: Field, zone: tzinfo) -> Moment:
-    """Returns the range of instants that an HL7 v2 timestamp can mean. It must give at least the
-    day. `zone` applies if it has no UTC offset."""
+    """Returns the range of instants that the HL7 v2 timestamp in `field` can mean. The timestamp
+    must give at least the day. Without a UTC offset, it is read in the time zone `zone`."""
     found = _TIME.fullmatch(field.component())
     if found is None or len(found[1]) < _DAY:
         raise ValueError
@@ -105,7 +105,8 @@ def quantity_range(low: str, high: str, unit: Field) -> Element:
 
 
 def concept(field: Field, local_systems: Mapping[str, str]) -> Element:
-    """Converts an HL7 v2 coded value, including its alternative codes, to a CodeableConcept."""
+    """Converts an HL7 v2 coded value, including its alternative codes, to a CodeableConcept.
+    `local_systems` maps the sender's own coding system names to URIs."""
     codings = []
     for start in (1, 4, 10):
         code, display, name = (field.component(start + offset) for offset in range(3))
@@ -118,7 +119,7 @@ def concept(field: Field, local_systems: Mapping[str, str]) -> Element:
 
 
 def coded(system: str, code: str) -> Element:
-    """Returns a CodeableConcept in one of HL7's own code systems."""
+    """Returns a CodeableConcept for `code`. `system` is a name under HL7's terminology URL."""
     return {"coding": [{"system": codes.TERMINOLOGY + system, "code": code}]}
 
 
@@ -128,13 +129,13 @@ def label(field: Field) -> str:
 
 
 def identity(field: Field) -> str:
-    """Returns the code in a coded `field`, or else its text. Later messages are matched by it."""
+    """Returns the code in a coded `field`, or else its text, to recognize it in later messages."""
     return next(filter(None, map(field.component, (1, 4, 2, 5, 9))), "")
 
 
 def qualified_identity(field: Field) -> str:
-    """Returns `code|system` for a coded value, to recognize it in later messages. If it has no
-    system, its text is used instead, because many senders use one code for all free text."""
+    """Returns `code|system` for a coded value, to recognize it in later messages. Without a system,
+    returns `code|text`, because many senders use one code for all free text."""
     name = identity(field)
     return name and f"{name}|{field.component(3) or field.component(2).casefold()}"
 

@@ -1,9 +1,9 @@
 """Remembers accepted HL7 v2 messages, so that repeated and late ones change nothing.
 
 Each message's hash is stored in the gateway's database, and also on the chain in a `gateway.mark`
-action, from which it is recovered if the database is lost. The database also has the time of each
-record's latest event, because a message that only confirms stored content writes no new version. If
-those times are lost, the intake falls back on the times in the stored resources.
+action, from which it is recovered if the database is lost. The database also has the latest event
+time that any message gave for each record. The time in the record itself is only a fallback,
+because a message that changes nothing writes no new version.
 """
 
 import hmac
@@ -39,9 +39,9 @@ SCHEMA: Final = Schema(
 
 
 class MessageHistory:
-    """Stores the keyed hashes of accepted messages, and the time of each record's latest event. As
-    a block consumer, it recovers missing hashes from the chain. Methods that use the database are
-    blocking, and can raise `DatabaseProblem`."""
+    """Detects repeated and late HL7 v2 messages, by storing the keyed hashes of accepted ones and
+    each record's latest event time. As a block consumer, it recovers missing hashes from the chain.
+    Methods that use the database are blocking, and can raise `DatabaseProblem`."""
 
     name = "messages"
     kinds: frozenset[type[Action]] = frozenset({GatewayMark})
@@ -61,8 +61,8 @@ class MessageHistory:
     def mark_for(self, message: bytes) -> GatewayMark:
         """Returns the ledger action that records the message hash `message` on the chain.
 
-        The hash is encrypted with a new salt each time. Otherwise, an attempt that failed because
-        the patient was erased could be linked to the retry, which registers a new pseudonym.
+        The hash is encrypted with a new salt each time. If an attempt fails because the patient was
+        erased, the retry registers a new pseudonym, and equal values would link it to the old one.
         """
         salt = self._submitter.random(HASH_BYTES)
         return GatewayMark(salt + self._masked(salt, message))
@@ -75,8 +75,8 @@ class MessageHistory:
         return bool(self._own_marks(block))
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Stores the message hashes that this gateway recorded in `block`, if the database lacks
-        them, as it does after a restore."""
+        """Stores the hashes of accepted HL7 v2 messages that this gateway recorded in `block`, if
+        the database lacks them, as it does after being restored from a backup."""
 
         def store() -> None:
             hashes = (self._masked(it[:HASH_BYTES], it[HASH_BYTES:]) for it in marks)
@@ -111,8 +111,8 @@ class MessageHistory:
         """Returns `stored`, the content of `record`, marked with the time of the latest known event
         about it, so that the caller can tell whether the new content `converted` is outdated.
 
-        A stored time over a day in the future is ignored, unless `converted` is that far ahead too.
-        Otherwise, one mistyped year would make every later message look outdated.
+        A stored time over a day in the future is ignored, so that one mistyped year does not make
+        every later message look outdated. It is kept if `converted` is that far ahead too.
         """
         at = datetime.fromtimestamp((now_ms + DAY_MS) // 1_000, UTC)
         tomorrow = replace(converted, event_time=Moment(at, at), changes={})
@@ -131,8 +131,8 @@ class MessageHistory:
         return stored if is_older(latest, stored) else stamped(latest, stored)
 
     def add(self, message: bytes, events: Mapping[bytes, Converted]) -> None:
-        """Records the hash `message` as accepted. `events` maps record ids to what the message says
-        about each record. The times in it are stored as the times of that record's latest event."""
+        """Marks the message with the hash `message` as accepted. `events` maps record ids to the
+        data converted from it, whose event and sending times are saved as that record's latest."""
         with self._database.writing() as rows:
             rows.run(
                 "INSERT INTO hl7_message VALUES (?, 1)"

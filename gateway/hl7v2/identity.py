@@ -148,7 +148,7 @@ def _own_records(
     gateway: Gateway, state: DecodedState, key: tuple[str, str, str], owners: Sequence[bytes]
 ) -> list[bytes]:
     """Returns this organization's records about `owners` that match `key`, a (resource type,
-    identifier system, identifier value). The owner `b""` matches everyone."""
+    identifier system, identifier value). An empty ID in `owners` stands for all patients."""
     index = gateway.record_index
     found = [record for owner in owners for record in index.own_with_identifier(*key, owner)]
     for record in found:
@@ -175,7 +175,8 @@ def differences(gateway: Gateway, record: bytes, pid: Converted) -> tuple[str, .
 
 
 def check_correction(before: Resource, after: Resource) -> None:
-    """Raises `Rejected` if a message would change or delete more than one detail of a Patient."""
+    """Raises `Rejected` if the Patient `after` changes or omits more than one personal detail of
+    `before`, such as the birth date, because it may then describe another person."""
     if len(changed := changes(_details(before), _details(after))) > 1:
         raise another_person(changed)
 
@@ -200,8 +201,8 @@ def renumbering(
 
 
 def renumbered(patient: Resource, person: Person) -> Resource:
-    """Returns the Patient resource with the current patient numbers of `person` marked as in use,
-    and the prior ones as old."""
+    """Returns the resource `patient` with the patient numbers from `person`, a message's patient.
+    The current numbers are marked as in use, and the prior ones as old."""
     found = {
         (each.get("system"), each.get("value")): each
         for resource in (person.patient.resource, patient)

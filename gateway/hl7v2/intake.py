@@ -1,7 +1,7 @@
 """Stores the content of HL7 v2 messages through the FHIR write path (docs/hl7v2.md).
 
-To compare a message with what is stored, the intake decrypts its organization's own records without
-an access log entry. Their content must therefore never appear in an acknowledgment.
+To compare a message with what is stored, this module decrypts the organization's own records
+without an access log entry. Stored content must therefore never appear in an acknowledgment.
 """
 
 import hmac
@@ -53,7 +53,8 @@ VERSION_TAG: Final = "urn:medlock:hl7v2-version"
 """The system of the `meta.tag` in which the intake stores the number of each version that it
 writes. If the tag is missing or has another number, the version came from a FHIR update."""
 EDITS_MAX: Final = 16
-"""How many versions to look back, past FHIR updates, for the last one that a message wrote."""
+"""The most earlier versions of a resource that are examined to tell whether a message would only
+undo updates that were made through the FHIR API."""
 MERGE_PROPOSED: Final = Problem(
     "hl7v2.merge_proposed",
     "a patient has keys, so the merge takes effect only after a privacy officer has approved it",
@@ -61,7 +62,7 @@ MERGE_PROPOSED: Final = Problem(
     1,
 )
 _CHANGED: Final = LOST_RACE | STALE_KEYS | {"record.other_version", "transaction.expired"}
-"""The ledger's error codes that mean that records changed after the intake looked them up."""
+"""Ledger error codes after which storing a message is retried, as the records may have changed."""
 
 
 class Intake:
@@ -143,8 +144,8 @@ class _Feed:
         return {IDEMPOTENCY_HEADER: self.digest.hex()}
 
     def may(self, permissions: str, resource_type: str) -> bool:  # noqa: ARG002
-        """Returns False for every SMART scope. Without permission to update, creating a Patient
-        never turns into an update of a known one, which the intake decides for itself."""
+        """Returns False for every SMART scope. With permission to update, the FHIR code would turn
+        creating a known Patient into updating it, which only the HL7 v2 intake may decide."""
         return False
 
     def permissions(self, state: StateReader) -> Permissions:
@@ -207,8 +208,8 @@ class _Filing:
         """The message's content for each record that has no later event."""
 
     async def run(self) -> bool:
-        """Stores the message's content for this person. Returns False if the caller must start
-        over, because another write has registered the patient meanwhile."""
+        """Stores the message's data about one patient. Returns False if the caller must start over,
+        because another write has registered the patient meanwhile."""
         gateway = self._gateway
         if not gateway.submitter.backend.can_commit():
             raise NoQuorum(submitted=False)  # The node may not even know what is stored.
@@ -252,8 +253,9 @@ class _Filing:
         return self._found is not None and self._found != await self.feed.in_thread(self._look_up)
 
     def _look_up(self) -> tuple[Known | None, Known | None, dict[str, bytes]]:
-        """Returns (the message's stored patient or None, a patient to merge into that one or None,
-        a map from the message's temporary URNs to the ids of stored records)."""
+        """Returns (known, other, records). `known` is the stored patient whom the message names,
+        and `other` is a patient to merge into `known`. Either can be None. `records` maps the
+        temporary URN of each resource that is already stored to its record id."""
         person, gateway = self._person, self._gateway
         known = identity.find_patient(gateway, person.numbers, person.patient)
         other = identity.find_patient(gateway, person.prior, person.patient)
@@ -311,9 +313,9 @@ class _Filing:
         )
 
     def _addenda(self, known: Known | None) -> dict[str, bytes]:
-        """Returns the stored documents that append to or replace a restricted document in this
-        message, as record ids by FHIR reference. Also marks them to become restricted. `known` is
-        the stored patient, or None for a new one."""
+        """Finds the stored addenda and replacements of this message's confidential documents, and
+        schedules them for the restricted category too. Returns those that are not in the message,
+        as record ids by FHIR reference. `known` is the stored patient, or None for a new one."""
         documents = [it for it in self._restricted_reports() if it.type == "DocumentReference"]
         names = {each.record: name for name, each in self._stored.items()}
         found = {
@@ -341,8 +343,8 @@ class _Filing:
         return {it for each in found if each for it in _results(each.resource)}
 
     def _omitted_results(self) -> dict[str, bytes]:
-        """Finds the stored Observations of the reports that this message restricts or cancels.
-        Returns those that are not also in the message, as record ids by FHIR reference."""
+        """Finds the stored Observations of the reports that this message cancels or makes
+        confidential. Returns those that are not in the message, as record ids by FHIR reference."""
         canceled = [it for it in self._conversion.resources if _is_canceled(it.changes)]
         results = self._stored_results(self._restricted_reports() + canceled)
         taken = {each.record for each in self._stored.values()}
@@ -354,8 +356,8 @@ class _Filing:
         }
 
     def _entries(self, known: Known | None) -> tuple[list[Entry], list[Converted]]:
-        """Returns the bundle entries that store the message, and those of its resources that are
-        not outdated. `known` is the stored patient, or None for a new one."""
+        """Returns two lists: the FHIR bundle entries that store the message, and the message's
+        resources that are not outdated. `known` is the stored patient, or None for a new one."""
         pid, stored = self._person.patient, self._stored
         references = {
             name: f"{each.resource['resourceType']}/{record_id(each.record)}"
@@ -389,8 +391,8 @@ class _Filing:
         self, report: Converted, writes: Mapping[str, Resource]
     ) -> dict[str, Resource]:
         """Returns the Observations to mark as canceled along with `report`. If this message cancels
-        the report, these are the report's stored results. If a newer message has already canceled
-        it, they are the results in this message."""
+        the report, these are its stored results. If a newer message has already canceled it, they
+        are this message's results, taken from `writes`, the resources about to be stored."""
         before = self._before(report) or {}
         if is_older(report, before):
             names = _results(report.changes) if _is_canceled(before) else []
@@ -413,9 +415,9 @@ class _Filing:
 
     def _patient_writes(self, known: Known | None) -> tuple[dict[str, Resource], list[Converted]]:
         """Returns (writes, latest). `writes` has the Patient resource to store, if any, keyed by
-        its temporary URN. `latest` has the message's Patient, or is empty if the message is
-        outdated or may not change the patient's details. `known` is the stored patient, or None for
-        a new one."""
+        its temporary URN. `latest` has the message's Patient, so that the caller can save its event
+        time, or is empty if the message is outdated or may not change the patient's details.
+        `known` is the stored patient, or None for a new one."""
         person, is_master = self._person, self._sender.master
         pid, before = person.patient, self._before(person.patient)
         if person.prior and not is_master:

@@ -31,8 +31,8 @@ _CONTROL: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 class Problem:
     """The reason for a rejection or a warning. It never contains a value from the message.
 
-    `code` is a stable error code, and `text` says what happened and how to fix it. `segment` is a
-    name such as `PID`, and `sequence` counts the segments of that name. Unknown parts are "" or 0.
+    `code` is a stable error code, and `text` says what happened and how to fix it. `segment` (such
+    as `PID`), `sequence` (which one of that name) and `field` locate it, or are "" or 0 if unknown.
     """
 
     code: str
@@ -48,8 +48,8 @@ class Problem:
 
 
 class Rejected(Exception):  # noqa: N818 - completes "the message is ..."
-    """Raised to reject a message. The acknowledgment code is AE for faulty content, or AR for an
-    unsupported type, version or sender."""
+    """Raised to reject a message. `acknowledgment` is the code that the sender receives: AE for
+    faulty content, or AR for an unsupported type, version or sender."""
 
     def __init__(self, problem: Problem, acknowledgment: Literal["AE", "AR"] = "AE") -> None:
         super().__init__(problem.code)
@@ -74,7 +74,7 @@ class Encoding:
         self._unescaped: dict[str, str] = {}
 
     def unescape(self, text: str) -> str:
-        """Resolves the known escape sequences and keeps all others. The text never grows."""
+        """Replaces the known escape sequences in `text`. The result is never longer than `text`."""
         if self.escape in text and text not in self._unescaped:
             self._unescaped[text] = self._sequence.sub(self._meaning, text)
         return self._unescaped.get(text, text)

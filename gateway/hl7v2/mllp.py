@@ -41,7 +41,7 @@ END: Final = b"\x1c\r"
 HEAD_BYTES: Final = 64 << 10
 HANDSHAKE_S_MAX: Final = 10.0
 TRANSFER_S_MAX: Final = 60.0
-"""The timeout for each step: reading a message's start, reading the rest, and acknowledging it."""
+"""Separate timeout for reading a message's start, reading its rest, and sending the reply."""
 _UNKNOWN_SENDER: Final = Problem(
     "hl7v2.unknown_sender", "no sender has this application; see [hl7v2.senders]", "MSH", 3, 1
 )

@@ -1,4 +1,4 @@
-"""The result of converting a message, and how it changes the resources that are stored."""
+"""Defines the result of converting an HL7 v2 message, and applies it to stored FHIR resources."""
 
 import uuid
 from collections.abc import Mapping
@@ -13,9 +13,10 @@ from gateway.fhir.model.names import EXTENSION, Resource
 from gateway.hl7v2.message import Problem
 
 KEY_SYSTEM: Final = "urn:medlock:hl7v2:"
-"""With a sender's name appended, the system of the identifiers by which messages find resources."""
+"""Each stored resource gets an identifier by which later messages find it. That identifier's system
+is this prefix followed by the sender's name."""
 PARENT: Final = ":parent"
-"""Appended to an identifier's system if it names the document that this one extends or replaces."""
+"""The suffix of the identifier system with which an addendum or replacement names its original."""
 EVENT_TIME: Final = f"{EXTENSION}event-time"
 MESSAGE_TIME: Final = f"{EXTENSION}message-time"
 RESTRICTED: Final[Resource] = {
@@ -37,7 +38,8 @@ _STAGES: Final = {
     "corrected": 3,
     "amended": 3,
 }
-"""The order of statuses. Only a correction changes a final result (HL7 table 0085)."""
+"""Ranks the statuses of a test result or document, to tell which of two messages is the later one.
+Only a correction changes a final result (HL7 table 0085)."""
 _ATTACHMENTS: Final = ("content.attachment", "presentedForm")
 
 
@@ -61,9 +63,9 @@ class Converted:
     """The data for one FHIR resource, converted from an HL7 v2 message.
 
     Except for a Patient, later messages find the resource by an identifier with the value `key` and
-    the system `key_system`. If `per_patient` is true, `key` is unique only among one person's
-    records, so that it survives a new patient number. Otherwise, it must never match another
-    person's record.
+    the system `key_system`. If `per_patient` is true, they search only that person's records, so
+    `key` need not include a patient number, which can change. If it is false, `key` must be unique
+    across all patients.
 
     `changes` maps elements to new values, or to None to delete them. An element can be nested
     (`period.end`), or select list items by their `use` (`telecom:work`). `defaults` fill in what

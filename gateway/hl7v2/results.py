@@ -282,8 +282,8 @@ def _document_number(txa: Segment, position: int) -> tuple[str, str]:
 
 
 class _Files:
-    """Collects the files embedded in the report or document whose identifier value is `owner`. Each
-    file becomes a Binary, and a FHIR Attachment element that links to it."""
+    """Collects the files embedded in one report or document. `owner` is the value of its FHIR
+    identifier. Each file becomes a Binary, and a FHIR Attachment element that links to it."""
 
     def __init__(self, builder: Builder, owner: str) -> None:
         self.binaries: dict[str, Element] = {}
@@ -334,9 +334,8 @@ class _Files:
         self, source: Message, elements: Element, *, is_addendum: bool = False, **options: Any
     ) -> None:
         """Adds a DocumentReference with the collected files and `elements` to the message's
-        resources. `source` has the segments that describe it. With `is_addendum`, the files are
-        marked as an addendum. If there are no files, a stored document keeps its existing content.
-        """
+        resources. `source` is the part of the message that describes the document. `is_addendum`
+        marks the files as an addendum. Without files, a stored document keeps its content."""
         content = [
             {"id": ADDENDUM + each["id"] if is_addendum else None, "attachment": each}
             for each in self.attachments

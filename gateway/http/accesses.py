@@ -34,7 +34,7 @@ from node.api.server.routing import Router, responds_with
 Flag = Literal["no_encounter", "colleague", "same_family_name"]
 
 ENCOUNTER_MARGIN_MS: Final = 30 * DAY_MS
-"""How long before and after an encounter a read counts as normal preparation or follow-up."""
+"""A clinician's read is flagged unless it is within this time of an encounter with the patient."""
 ACCESS_ROUTES: Final = Router()
 
 

@@ -36,7 +36,7 @@ from node.api.server.routing import TEXT, Media, ResponseSpec, Router, responds_
 APP_ROUTES: Final = Router()
 APPROVAL_PAGE: Final = "/#/patient/connect?"
 QUERY_BYTES_MAX: Final = 4_096
-"""The longest query in an app's authorization request. Once encoded, it must still fit in a URL."""
+"""The longest query in an app's authorization request. It is passed on in a URL, in Base64."""
 _PEOPLE: Final = scoped(Scope.RECORDS_READ)
 _REQUEST: Final = Parameter(
     "request",
@@ -58,8 +58,8 @@ class AppList(Record, frozen=True):
 
 class AppRequest(Record, frozen=True):
     """The access that an app asks a patient for. `types` are FHIR resource types, or only `*` for
-    all. `offline` is true if the app wants to stay connected. `denial` is the URL to which the
-    browser navigates if the patient declines."""
+    all. `offline` is true if the app wants to keep its access while the patient is not using it.
+    `denial` is the URL to which the browser navigates if the patient declines."""
 
     app: PrincipalId
     name: str

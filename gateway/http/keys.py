@@ -65,7 +65,7 @@ async def prepare_organization_key(call: Call) -> web.Response:
 
 @KEY_ROUTES.route("GET /v1/gateway/staff-names", _OPERATE, responds_with(StaffNameList))
 async def list_staff_names(call: Call) -> web.Response:
-    """Lists staff names."""
+    """Lists the names of this organization's staff, with their principal IDs."""
     found = await call.backend.in_thread(gateway_of(call).staff_names.current)
     return call.reply(StaffNameList(tuple(StaffName(*each) for each in found.items())))
 

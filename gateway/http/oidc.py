@@ -129,7 +129,7 @@ async def finish_sign_in(call: Call) -> web.Response:
     problems=(400, 401, 403, 404, 413, 415, 422, 502, 503),
 )
 async def renew_lease(call: Call) -> web.Response:
-    """Keeps a session's key valid for a few more minutes, after rechecking with the provider."""
+    """Extends a staff session's signing key by a few minutes, if the identity provider agrees."""
     body = from_document(RenewLease, await read_document(call.request), "body")
     with _sessions(call) as sessions:
         return call.reply(LeaseDocument(*await sessions.renew(body.session, body.kind)))

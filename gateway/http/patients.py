@@ -36,8 +36,8 @@ PATIENT_ROUTES: Final = Router()
 
 class DuplicateDocument(Record, frozen=True):
     """Two pseudonyms that may belong to the same person. `number` is true if they share an
-    identifier, and false if they share only family name, birth date and sex. If `differs` lists any
-    Patient elements, one of the two has a wrong identifier."""
+    identifier, and false if they share only family name, birth date and sex. `differs` lists the
+    Patient elements that conflict despite a shared identifier, which suggests that it is wrong."""
 
     patient: PrincipalId
     other: PrincipalId
@@ -229,8 +229,8 @@ async def separate_patients(call: Call) -> web.Response:
 
 
 def _readable_patients(call: Call, *patients: bytes) -> list[bytes] | None:
-    """Returns the IDs of this organization's Patient records for the given pseudonyms, or None if
-    the caller may not read one of those records. Blocking."""
+    """Returns the IDs of this organization's Patient records for the pseudonyms passed after
+    `call`, or None if the caller may not read one of those records. Blocking."""
     gateway = gateway_of(call)
     records = [record for each in patients for record, _ in gateway.vault.patients_of(each)]
     with gateway.reader.permissions_for(Requester(call.authenticated.principal, "TREAT")) as rules:

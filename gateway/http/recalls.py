@@ -37,8 +37,8 @@ RECALL_ROUTES: Final = Router()
 
 
 class Candidates(Redacted, frozen=True):
-    """The patients to check in a recall, by the IDs that the pharmacy gave when it dispensed
-    goods."""
+    """The patients to check in a recall, by the IDs that the pharmacy entered for them when it
+    dispensed goods."""
 
     patients: Annotated[
         tuple[Annotated[str, Meta(min_length=1, max_length=256)], ...],

@@ -80,7 +80,8 @@ class ConsentExpiry:
             raise errors[0]
 
     def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:
-        """Deletes the stored expiry times of an erased patient or category."""
+        """Deletes the stored consent expiry times of the erased patient `owner`, or only of
+        `category` if one is given. Does nothing if only one `record` was erased."""
         tags = self._tags(owner, category or b"")
         with self._database.writing() as rows:
             if category is not None:
@@ -100,8 +101,8 @@ class ConsentExpiry:
         self._is_resumed = True
 
     def _assigned(self, height: int, failed: int) -> list[ConsentEnd]:
-        """Returns a page of the consent expiries that became due in the block at `height`. `failed`
-        is how many to skip, because their key rotations were already tried without success."""
+        """Returns the next batch of consent expiries that became due in the block at `height`. It
+        skips the first `failed` ones, whose key rotations were already tried without success."""
         with self._database.reading() as rows:
             found = []
             for at_ms, sealed, *tags in rows.all(

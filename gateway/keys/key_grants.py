@@ -37,8 +37,8 @@ ATTEMPTS_MAX: Final = 3
 """How many times a rejected batch of key grants is recomputed from the current state."""
 STANDBY_POLL_S: Final = 0.5
 STANDBY_LAG_BLOCKS: Final = 4 * CHECKPOINT_BLOCKS
-"""How many blocks the regular follower may lag before a temporary follower, which needs no
-database, starts granting keys."""
+"""If key granting lags this many blocks behind the tip, a temporary follower, which needs no
+database, starts granting keys for the newest blocks."""
 
 
 class PendingGrant(NamedTuple):
@@ -68,8 +68,8 @@ class KeyGranter:
     async def consume(self, block: FollowedBlock) -> None:
         """Grants the keys that the accesses in `block` need, in as few transactions as possible.
 
-        A surge of emergencies is logged as a warning first, but the keys are still granted, because
-        a major accident causes the same pattern.
+        If an organization has opened unusually many emergencies, logs a warning of possible abuse.
+        The keys are still granted, because a major accident also causes many emergencies.
         """
         accesses = list(_logged_accesses(block))
         if cited := _emergencies(block):

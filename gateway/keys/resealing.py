@@ -47,8 +47,8 @@ CHANGES_MAX: Final = 16
 
 
 def principals_with_new_keys(state: DecodedState, block: FollowedBlock) -> list[bytes]:
-    """Returns the principals who got their current encryption key in `block`, or whose provisional
-    keys became valid for all authors' records in it."""
+    """Returns the principals whose keys changed in `block`: they got their current encryption key,
+    or their provisional keys became valid for all authors' records."""
     named = [each.patients[0] for each in changes_in(state, block).values()]
     named += [each.action.principal for each in block.actions if isinstance(each.action, KeyRotate)]
     return [
@@ -66,7 +66,7 @@ class _PendingReseal(NamedTuple):
     changed_ms: int
     names: list[CategoryName]
     inherited: dict[bytes, str]
-    """The member IDs of this organization's predecessors, by owner ID."""
+    """Maps the owner ID of each of this organization's predecessors to its member ID."""
 
 
 class KeyResealer:
@@ -85,8 +85,8 @@ class KeyResealer:
         return any(type(each.action) in self.kinds for each in block.actions)
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Handles patients whose encryption key changed: rotates their category keys, and seals the
-        earlier ones to the new key. A missing key raises an error after the others are sealed."""
+        """Rotates the category keys of each patient whose encryption key changed, and seals the old
+        ones to the new key. If this gateway lacks one, it seals the rest and then raises."""
         in_thread = self._submitter.backend.in_thread
         store = self._submitter.backend.store
         for patient in await in_thread(
@@ -106,7 +106,7 @@ class KeyResealer:
             await self._reseal_all(name.owner, [name])
 
     def _first_epochs(self, block: FollowedBlock) -> list[CategoryName]:
-        """Returns the name of this organization's first key in each category created in `block`."""
+        """Returns this organization's first key name for each category that `block` creates."""
         return [
             CategoryName(action.owner, action.category, self._submitter.owner, FIRST_EPOCH)
             for action in (each.action for each in block.actions)
@@ -169,7 +169,8 @@ class KeyResealer:
 
     def _needs_rotation(self, patient: bytes, current: Sequence[CategoryName]) -> bool:
         """Returns whether the category keys named in `current` must still be rotated after
-        `patient` got a new encryption key. Returns False if the patient has since received any."""
+        `patient` got a new encryption key. That is so until one of them is granted to the
+        patient."""
         state = decoded(self._submitter.backend.store.state)
         changed_ms = key_changes.changed_ms(state, patient)
         return not any(
@@ -205,7 +206,8 @@ class KeyResealer:
 
 
 async def complete_changes(submitter: Submitter) -> None:
-    """Completes due identity changes on a timer, because an idle network produces no blocks."""
+    """Periodically completes the identity changes whose waiting period has ended. A block consumer
+    could not do this, because an idle network produces no blocks."""
     while True:
         await asyncio.sleep(CHANGES_POLL_S)
         await complete_due_changes(submitter)

@@ -63,7 +63,8 @@ def reader_of(access: AccessEntry) -> bytes:
 def needed_epochs(
     state: DecodedState, access_id: bytes, access: AccessEntry, content: AccessedContent, at_ms: int
 ) -> tuple[int, ...]:
-    """Returns the epochs, in order, whose keys must still be granted for a logged access.
+    """Returns the epochs, in order, whose keys must still be granted for the logged `access`.
+    `content` is one (category, author) pair that the access read.
 
     An access to specific records needs the epochs of all their versions, because reading a record
     includes its history. An access to a whole category needs the current epoch and every earlier
@@ -114,8 +115,8 @@ def _epochs_of_records(
 
 
 def epochs_in_use(state: DecodedState, patient: bytes, content: AccessedContent) -> set[int]:
-    """Returns the key epochs that still encrypt at least one record version of `patient`, in the
-    category and by the author that `content`, a part of a logged access, names."""
+    """Returns the key epochs that still encrypt at least one record version of `patient`. Only
+    records with the category and author given in `content` count."""
     found: set[int] = set()
     after = b""
     while page := RECORD.page(state, patient, PAGE, after):
@@ -138,7 +139,7 @@ def _versions(state: DecodedState, record: bytes) -> Iterator[RecordEntry]:
 
 
 def has_epoch_ended(state: DecodedState, name: CategoryName, at_ms: int) -> bool:
-    """Returns whether a category key is retired, so that it may not encrypt new records."""
+    """Returns whether the category key `name` may no longer encrypt new records at `at_ms`."""
     try:
         check_fresh(state, name.owner, name.category, name.author, name.epoch, at_ms)
     except Rejected as error:
@@ -195,7 +196,7 @@ def reader_grants(state: DecodedState, name: CategoryName) -> list[GrantedKey]:
 
 
 def all_grants(state: DecodedState, name: CategoryName) -> list[GrantedKey]:
-    """Returns the grants of all epochs of a category key."""
+    """Returns the grants of the category key `name` and of all of its other epochs."""
     prefix = RELEASE.prefix + name.owner + name.category + name.author
     end = len(prefix) + _EPOCH_BYTES
     return [

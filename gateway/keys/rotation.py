@@ -9,8 +9,8 @@ checks its key first (`KeyRotator.ready`), so confidentiality does not depend on
 state which epochs are overdue for rotation. An epoch that another principal started is always
 overdue, because that principal knows its key.
 
-A recipient with an unusable encryption key is skipped. If that is the patient, `consume` fails,
-shows up in `medlock status`, and is retried until a new epoch can be sealed to the patient.
+A recipient with an unusable encryption key is skipped. If that is the patient, `medlock status`
+shows a failure, and the rotation is retried until a new epoch can be sealed to the patient.
 
 A rotation takes these steps under one lock:
 1. Read the overdue epochs and their remaining readers from the state at the tip.
@@ -210,9 +210,9 @@ class KeyRotator:
     def _inspect(
         self, names: Sequence[CategoryName], *, force: bool = False
     ) -> tuple[list[OverdueRotation], list[CategoryName]]:
-        """Returns the overdue rotations among the category keys `names`, and the key name of each
-        one's latest epoch. With `force`, the keys of all unerased patient categories are overdue.
-        """
+        """Returns (overdue rotations, key names of the latest epochs) for the category keys
+        `names`. With `force`, every patient's key among them counts as overdue unless it was
+        erased."""
         with self._submitter.backend.store.snapshot() as snapshot:
             state = decoded(snapshot)
             at_ms = self._submitter.next_block_ms()
@@ -233,7 +233,7 @@ class KeyRotator:
             return overdue, current
 
     async def _commit(self, overdue: Sequence[OverdueRotation]) -> bool:
-        """Commits and stores new keys for `overdue`. Returns False if the ledger rejects them."""
+        """Commits and stores a new category key per rotation. Returns False on rejection."""
         builder = self._submitter.builder()
 
         def seal() -> list[CategoryKey]:

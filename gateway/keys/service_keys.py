@@ -1,8 +1,8 @@
 """Replaces the keys in the service wallet while the gateway is running.
 
 The gateway generates new keys and saves them, an administrator registers the public keys on the
-ledger, and the gateway then switches to them (`client.wallets.key_replacement`). The gateway signs
-nothing in this process, so it works even after an attacker has locked the service out.
+ledger, and the gateway then switches to them. The gateway signs nothing in this process, so it
+works even after an attacker has replaced the gateway's keys on the ledger.
 """
 
 import threading

@@ -51,12 +51,13 @@ _SIMILARITY: Final = 1
 _CORRECTED: Final = 2
 _RETIRED: Final = 3
 CORRECTIONS_MAX: Final = 1_024
-"""How many of the latest changes to a Patient's personal details are remembered."""
+"""The most changes of personal details remembered per Patient record. The oldest are dropped."""
 VAULT_KEY: Final = "gateway.key"
 KEY_BYTES: Final = 2 * SECRET_BYTES
 """The vault key's size in bytes. Half is for database encryption, and half for deriving IDs."""
 PURPOSE_PREFIX: Final = b"for "
-"""Prefixed to the purpose of other components' subkeys, so that none equals a database key."""
+"""Added to the label from which a subkey of the vault key is derived for another component, so that
+the subkey never equals one of the keys that encrypt the database."""
 _FILE_BYTES_MAX: Final = 4_096
 _WALLET_BYTES_MAX: Final = 64 << 20
 
@@ -133,8 +134,8 @@ class Vault(Cursors):
                 self._store_key(rows, key, general=general)
 
     def store_recovered_keys(self, *keys: CategoryKey) -> None:
-        """Stores category keys recovered from the chain. Unlike `store_write_keys`, it never marks
-        their category as the owner's general category."""
+        """Stores category keys recovered from the chain. This never changes which category the
+        vault treats as an owner's general category."""
         with self.database.writing() as rows:
             for key in keys:
                 self._store_key(rows, key, general=False)
@@ -296,7 +297,7 @@ class Vault(Cursors):
         self, owner: bytes, category: bytes | None = None, record: bytes | None = None
     ) -> None:
         """Deletes the vault's rows for `record`, for `category`, or for all of `owner` if neither
-        is given. Idempotent. Call `Database.purge` afterward to remove remnants from the disk."""
+        is given. Idempotent. Deleted rows stay on the disk until the caller purges the database."""
         assert category is None or record is None, "pass a category or a record, not both"
         scope, tags = "owner = ?", [self._tag(owner)]
         if record is not None:

@@ -37,7 +37,7 @@ CACHE_S: Final = 300.0
 """How many seconds the provider's metadata and signing keys are cached."""
 LEEWAY_S: Final = 60.0
 AUTHENTICATION_AGE_S_MAX: Final = 120.0
-"""The most seconds between a user's authentication at the provider and the end of the sign-in."""
+"""A sign-in must finish within this many seconds of the user's authentication at the provider."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +106,8 @@ class Provider:
         self._fetched_s = 0.0
 
     async def authorization_url(self, redirect: str, state: str, nonce: str, verifier: str) -> str:
-        """Returns the provider URL that the browser navigates to for sign-in."""
+        """Returns the provider URL that the browser navigates to for sign-in. The arguments are the
+        OAuth redirect URI and state, the OpenID Connect nonce, and the PKCE code verifier."""
         challenge = base64.urlsafe_b64encode(sha256(verifier.encode()).digest()).rstrip(b"=")
         query = {
             "response_type": "code",

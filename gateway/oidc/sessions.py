@@ -1,8 +1,8 @@
-"""Staff sessions authenticated by the identity provider, and the leases of their signing keys.
+"""Manages staff sessions from the identity provider, and keeps their signing keys valid.
 
 Anyone can start a sign-in, so nothing is stored until it completes. Instead, the browser keeps a
-ticket, from which the state, nonce and PKCE verifier are derived with a per-process secret. An
-authorization code is therefore useful only to the browser that requested it.
+random ticket, from which the OAuth state, nonce and PKCE verifier are derived with a per-process
+secret. An authorization code is therefore useful only to the browser that requested it.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ SESSION_MS: Final = 14 * 3_600_000
 """Maximum duration of a staff session, chosen to outlast a hospital shift."""
 SESSIONS_MAX: Final = 8_192
 SECRET_BYTES: Final = 48
-"""Length in bytes of a sign-in ticket and of a session token."""
+"""Length in bytes of the browser's secrets: its sign-in ticket, and then its session token."""
 _TIME_BYTES: Final = 8
 _ID_BYTES: Final = 16
 
@@ -64,7 +64,7 @@ class _Session:
 
 class StaffSessions:
     """The active staff sessions. Principal IDs are derived from the persistent secret `id_key`.
-    Runs in the event loop and propagates the exceptions of `Provider` and `Submitter.commit`."""
+    Runs in the event loop, and propagates errors from the identity provider and the ledger."""
 
     def __init__(
         self, settings: OidcSettings, submitter: Submitter, names: StaffNames, id_key: bytes
@@ -214,6 +214,5 @@ class StaffSessions:
 
 
 def _table_key(token: bytes) -> tuple[bytes, bytes]:
-    """Returns the keys under which the staff session with `token` is stored: its user's ID, and the
-    token's hash."""
+    """Returns (user's ID, hash of `token`), by which a staff session is looked up in memory."""
     return token[:_ID_BYTES], sha256(token).digest()

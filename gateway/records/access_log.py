@@ -23,15 +23,15 @@ from limits.usage import Producer, Usage
 from node.backend import Busy
 
 COMMIT_S: Final = 5.0
-"""How many seconds a read waits for its access to be committed."""
+"""How many seconds a read waits for its access log entry to be committed before it times out."""
 WAITING_MAX: Final = 4_096
-"""Maximum number of record accesses waiting to be logged on the chain."""
+"""Maximum number of accesses waiting to be logged on the chain. Further reads raise `Busy`."""
 BATCH_WEIGHT_SHARE: Final = 2
 """A batch of accesses may use at most 1/`BATCH_WEIGHT_SHARE` of a transaction's weight limit."""
 BATCH_WEIGHT_MAX: Final = 1_024
 """The most state writes in one batch of accesses, because a large batch delays the next reads."""
 SMALL_WEIGHT_MAX: Final = 64
-"""Access log transactions up to this weight are signed in the event loop, which is faster."""
+"""Access log transactions up to this weight are signed in the event loop, as a thread is slower."""
 _FRAME_BYTES: Final = 1_024
 """The bytes reserved in a transaction for everything other than its actions."""
 

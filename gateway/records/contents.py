@@ -1,7 +1,7 @@
 """Verifies record attachments against the chain and decrypts them.
 
-All methods block. The caller must have authorized and logged the access, and fetched the
-attachments with `Backend.obtain`, because this node may not store them.
+All methods block. The caller must have authorized and logged the access. It must also have fetched
+the attachments from peers if this node does not store them.
 """
 
 from collections.abc import Iterable, Iterator
@@ -26,7 +26,7 @@ from storage.errors import (
 )
 
 WHOLE_BYTES_MAX: Final = 64 << 20
-"""Maximum total ciphertext that one read decrypts in memory."""
+"""The most ciphertext that one read decrypts in memory. Records beyond that raise `TooLarge`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +62,7 @@ class Contents:
         self._chain_id = chain_id
 
     def size(self, entry: RecordEntry) -> int:
-        """Returns the bytes of ciphertext in a record version, or 0 if this node lacks it."""
+        """Returns the length of a record version's ciphertext, or 0 if this node lacks it."""
         if entry.content is None:
             return 0
         try:
@@ -71,7 +71,7 @@ class Contents:
             return 0
 
     def open(self, sealed: Sealed) -> tuple[bytes, bytes]:
-        """Returns the decrypted content of a record version, and its encrypted header.
+        """Returns the decrypted content of a record version, and the first bytes of its attachment.
 
         Raises `Unavailable` if the attachment has not been downloaded, `Erased`, `TooLarge`, or
         `Unreadable` if the hash, content ID or key commitment does not match. Raises `Busy` if the
@@ -85,7 +85,8 @@ class Contents:
         return opened.content, raw[:HEADER_BYTES]
 
     def open_event(self, entry: EventEntry, key: CategoryKey, bytes_max: int) -> bytes:
-        """Returns the decrypted document of an EPCIS event. Raises the same errors as `open`."""
+        """Returns the decrypted document of an EPCIS event. Raises `TooLarge` if its attachment
+        exceeds `bytes_max`, and otherwise the same errors as opening a record."""
         raw = self._read(entry.content.ciphertext, bytes_max)
         try:
             return open_document(raw, entry, key, self._chain_id)

@@ -48,9 +48,8 @@ def remember(rows: Rows, state: DecodedState, erased: Iterable[bytes]) -> None:
 
 
 def among(rows: Rows, suffixes: Sequence[bytes]) -> dict[bytes, bool]:
-    """Looks up which `suffixes` (hashed client-assigned ids) belong to erased records. Maps each
-    one found to True if all of the patient's data was erased, and otherwise to False. `rows` is the
-    database transaction to query."""
+    """Looks up which `suffixes` (hashed client-assigned ids) belong to erased records, in the
+    database transaction `rows`. Maps each one found to whether its patient was erased entirely."""
     marks = ", ".join("?" * len(suffixes))
     select = f"SELECT suffix, patient FROM erased_names WHERE suffix IN ({marks})"  # noqa: S608
     return {suffix: bool(patient) for suffix, patient in rows.all(select, suffixes)}

@@ -28,7 +28,8 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 DECLARE_POLL_S: Final = 1.0
 
 Forget = Callable[[bytes, bytes | None, bytes | None], None]
-"""A blocking callback (owner, category, record) that durably deletes local data. None means all."""
+"""A blocking callback (owner, category, record) that durably deletes local data about the record or
+category, or about the whole owner if both are None."""
 
 
 async def declare_object_store(submitter: Submitter) -> None:
@@ -48,8 +49,8 @@ async def declare_object_store(submitter: Submitter) -> None:
 
 
 class Eraser:
-    """A block consumer that deletes the gateway's copies of erased data. It does so by calling
-    `forget` callbacks, which clear the vault and the record index."""
+    """A block consumer that deletes the gateway's copies of erased data. It does so through
+    callbacks from the components that store such data, such as the vault and the record index."""
 
     name = "erasure"
     kinds: frozenset[type[Action]] = frozenset({ErasureApprove, RecordMove})
@@ -62,9 +63,10 @@ class Eraser:
         has_former_database: Callable[[], bool],
         indexed: Callable[[], Awaitable[None]],
     ) -> None:
-        """`submitter` attests erasures, but not while `has_former_database()` reports that a SQLite
-        file with the data remains from before a move to PostgreSQL. `database` is wiped of deleted
-        rows after each erasure. `indexed()` waits for the record index to catch up."""
+        """Each `forget` callback deletes one component's data, and `database` is then wiped of the
+        deleted rows. `indexed()` waits for the record index to catch up. `has_former_database()` is
+        true while an old SQLite file remains after a move to PostgreSQL. That file still has the
+        data, so no erasure is attested until it is gone."""
         self._indexed = indexed
         self._has_former_database = has_former_database
         self._database = database

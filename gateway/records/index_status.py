@@ -29,8 +29,8 @@ class IndexStatus:
         self, backend: Backend, database: Database, indexed: Callable[[int], int], first_live: str
     ) -> None:
         """The callback `indexed(needed)` returns the block height that the search index has
-        reached, and speeds up indexing if that is below `needed`. `first_live` is a database key.
-        Its value is the height at which the index's initial build ends."""
+        reached, and speeds up indexing if that is below `needed`. `first_live` is the name under
+        which `database` stores the height at which the index's initial build ends."""
         self._backend = backend
         self._database = database
         self._cursors = Cursors(database)

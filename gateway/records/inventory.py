@@ -1,8 +1,8 @@
 """Caches which of a patient's records are not indexed, so that searches need not check each one.
 
 The first request for a patient lists their records. Later requests examine only those that blocks
-have changed since. The inventory is a cache in memory and grants no access: `Permissions` still
-decides about every record that it names.
+have changed since. The cache is in memory and grants no access: the requester's permissions are
+still checked for every record.
 """
 
 import threading
@@ -30,7 +30,7 @@ OWNERS_MAX: Final = 2_048
 NOTED_MAX: Final = 1 << 18
 """The most record IDs that are cached. Beyond that, the least recently used owners are dropped."""
 BEHIND_BLOCKS_MAX: Final = 256
-"""How many blocks the cache of unindexed records may lag before it is cleared, not updated."""
+"""The cache of unindexed records is discarded if it falls more than this many blocks behind."""
 _WRITES: Final = (RecordPut, RecordAmend, RecordRetract, RecordMove)
 
 
@@ -69,7 +69,7 @@ class Inventory:
 
     def covering(self, permissions: Permissions, owner: bytes) -> list[ReadPlan]:
         """Returns the reads to log when the requester in `permissions` searches the records of
-        `owner`. If access is to whole categories, it returns one read per category and author."""
+        `owner`: one per category and author or, if access is partial, one per readable record."""
         groups = permissions.readable_groups(owner)
         if all(each.permit for each in groups.values()):
             samples, _ = self._look(owner, ())
@@ -91,7 +91,7 @@ class Inventory:
             self._owners.pop(owner, None)
 
     async def run(self) -> None:
-        """Notes which records each new block changes, until canceled."""
+        """Marks the cached records that each new block changes for a recheck, until canceled."""
         async for height in self._backend.heights(tip_height(self._backend)):
             if not self._owners or height <= self._height:
                 continue
@@ -129,9 +129,9 @@ class Inventory:
     def _look(
         self, owner: bytes, groups: Sequence[GroupKey]
     ) -> tuple[dict[GroupKey, bytes], list[bytes]]:
-        """Updates the cached list of the records of `owner`, and returns two values: a sample
-        record ID for each (owner, category, author) group, and the IDs of the unindexed records in
-        `groups`."""
+        """Updates the cached list of the records of `owner`. Returns a map from each (owner,
+        category, author) group to the ID of any one of its records, and the IDs of the unindexed
+        records in `groups`."""
         self._catch_up()
         with self._lock:
             if owner not in self._owners:
@@ -167,7 +167,7 @@ class Inventory:
 
 
 def _group(state: DecodedState, record: bytes, entry: RecordEntry | None) -> GroupKey | None:
-    """Returns the owner, category and author of a record, unless it is retracted or erased."""
+    """Returns a record's (owner, category, author), or None if it is retracted or erased."""
     if entry is None or entry.content is None or is_record_erased(state, record):
         return None
     return GroupKey(owner_of(record), entry.content.category, author_of(record, entry))

@@ -1,8 +1,8 @@
 """Matches Patient resources to the hospital's known patients.
 
-The demographics come from the current versions of this organization's Patient records. The record
-index keeps them up to date through updates, deletions and erasures, however those were submitted.
-The ledger determines which pseudonyms belong to the same person.
+Matching uses the demographics in the current versions of this organization's Patient records. The
+record index refreshes those demographics after every update, deletion or erasure, however it was
+submitted. The ledger determines which pseudonyms belong to the same person.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -191,9 +191,10 @@ class KnownPatients:
         *,
         is_correction: bool,
     ) -> None:
-        """Raises `AnotherPerson` if updating the Patient `stored` to `person` would give it the
-        personal details of a known patient, or of one of `more`, the other people in the
-        transaction. If `is_correction` is true, taking a known patient's number is an error too."""
+        """Raises `AnotherPerson` if updating the Patient `stored` to `person` would give it another
+        person's details. Other people are the known patients and `more`, the rest of the FHIR
+        transaction. With `is_correction`, which marks a deliberate correction of personal details,
+        taking another patient's number is an error too."""
         current, state, numbers = stored.person, self._state(), self.numbers(person)
         own = survivor(state, owner_of(stored.record))
         # If a correction removed the name or birth date, the update that adds them completes it.
@@ -228,8 +229,8 @@ class KnownPatients:
         return says_less(self._stored(record), person, self._systems)
 
     def identifies(self, record: bytes, person: Demographics) -> bool:
-        """Returns whether `person` would identify the anonymous Patient in `record`: `person` has a
-        family name or birth date, and the stored Patient has neither."""
+        """Returns whether `person` has a family name or birth date while the stored Patient in
+        `record` has neither, as when an unidentified patient is finally identified."""
         stored = self._stored(record)
         return bool(person.families or person.birth_date) and not (
             stored.families or stored.birth_date
@@ -302,8 +303,8 @@ class KnownPatients:
 
 def _differences(ones: Sequence[Demographics], others: Sequence[Demographics]) -> tuple[str, ...]:
     """Returns the personal details, such as the birth date, in which two people differ. `ones` and
-    `others` are their Patient records. A detail counts only if every record in `ones` that has it
-    contradicts `others`."""
+    `others` are their Patient records. A detail does not count if even one record in `ones` agrees
+    with `others` on it, or if either person lacks it."""
     return tuple(
         detail
         for detail in DETAILS

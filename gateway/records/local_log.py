@@ -3,11 +3,11 @@
  file = magic ‖ version ‖ previous entry count ‖ previous head ‖ line …
  line = size ‖ access ‖ new head
 
-A head is the hash of a line and the head before it (`ledger.access.local_log`), so the ledger
-accepts lines only in order. A separate mark file records how many lines are durable, authenticated
-with a key that someone editing the files does not have. Changed, removed or truncated lines are
-detected at startup and before each commit, and no more reads are logged locally until an operator
-intervenes. An incomplete line after the durable ones is a torn write that no reader relied on.
+A head is the hash of a line and the head before it, so the ledger accepts lines only in order. A
+separate file, local.mark, records how many lines are durable. It is authenticated with a key that
+someone editing the files does not have. Changed, removed or truncated lines are detected at startup
+and before each commit, and no more reads are logged locally until an operator intervenes. An
+incomplete line after the durable ones is a torn write that no reader relied on.
 
 Lines contain only pseudonyms, like the chain. All methods block.
 """
@@ -38,7 +38,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 FILE_BYTES_MAX: Final = 64 << 20
 """Maximum size of the local log file. Lines are dropped from it only after they are committed."""
 LINE_BYTES_MIN: Final = 1_024
-"""The fewest bytes that a line counts for against its reader's share of the local log's space."""
+"""Each line is charged at least this many bytes of its reader's share of the local log's space."""
 REPEATED_LINES_MAX: Final = 8_192
 """Once this many lines are uncommitted, repeated reads are logged directly on the chain. The rest
 of the local log is reserved for reads without a quorum."""
@@ -103,7 +103,7 @@ def _salvage_files(folder: Path, disk: Disk) -> list[str]:
 
 class LocalLog:
     """A thread-safe file that logs record reads before they are on the chain. Once corruption is
-    detected, the error is stored in `problem` and raised by `append` and `pending`."""
+    detected, adding or listing reads raises that error, which the `problem` attribute stores."""
 
     def __init__(self, folder: Path, key: bytes, disk: Disk | None = None) -> None:
         """Opens or creates the local log in `folder`. `key` is used to detect tampering."""
@@ -184,7 +184,7 @@ class LocalLog:
 
     def pending(self, known: LocalLogEntry) -> tuple[AccessLog, ...]:
         """Returns the logged reads that are not yet on the chain, which must be committed unchanged
-        and in order. `known` identifies the last line that the chain has. Raises
+        and in order. `known` is the number and hash of the last line that the chain has. Raises
         `LocalLogBroken`."""
         with self._changing:
             if self.problem is None:
@@ -209,10 +209,10 @@ class LocalLog:
         return self._entries == 0 or known.head in heads
 
     def _salvage(self, known: LocalLogEntry) -> None:
-        """Copies the intact lines of the oldest renamed local log into this one, and deletes it.
+        """Moves the intact lines of the oldest log file that was set aside into the current log.
 
-        Lines up to `known`, the last one on the chain, are skipped. If the file lacks that line,
-        all are copied, because logging a read twice is better than not logging it.
+        Lines up to `known`, the last one on the chain, are skipped. If the old file lacks that
+        line, all are moved, because logging a read twice is better than not logging it.
         """
         raw, start = self._raw_file(self._set_aside[0]), 0
         found: list[_Line] = []

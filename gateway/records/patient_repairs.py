@@ -66,9 +66,9 @@ from node.backend import Busy
 _LOG: Final = logging.getLogger("medlock.gateway")
 IDS_KEY: Final = b"moved"
 RECORDS_MAX: Final = 65_536
-"""Maximum number of records examined when separating two people who share a pseudonym."""
+"""The most records of one pseudonym that a separation examines. Any further ones are not moved."""
 CHANGES_MAX: Final = 4_096
-"""Maximum number of a patient's identity changes that are searched for related separations."""
+"""The most identity changes that are read for one patient when looking for earlier proposals."""
 VERSIONS_MAX: Final = 1_024
 """Maximum number of versions that a record can have and still be moved to another patient."""
 _CHUNK_VERSIONS: Final = 128
@@ -98,13 +98,14 @@ class _Record:
         return self.versions[-1].retracted
 
     def sealed(self) -> list[tuple[bytes, int]]:
-        """Returns (record ID, version number) for each version that is not a retraction."""
+        """Returns (record ID, version number) for each version that has content (no
+        retractions)."""
         return [(self.id, each.version) for each in self.versions if not each.retracted]
 
 
 class PatientRepairs:
-    """Proposes merges, separations and joins for a staff member, the `actor`. It is also the block
-    consumer that moves records."""
+    """Proposes merges, separations and joins on behalf of staff. It is also the block consumer that
+    moves records to their new pseudonym."""
 
     name = "moves"
     kinds: frozenset[type[Action]] = IDENTITY_ACTIONS | {RecordPut, RecordAmend}
@@ -215,10 +216,10 @@ class PatientRepairs:
     async def separate(
         self, patient: bytes, other: bytes | None, chosen: Collection[bytes], actor: bytes
     ) -> Separation:
-        """Proposes to move the `chosen` records and related ones (`gateway.fhir.model.separation`)
-        from the pseudonym `patient` to `other`, or to a new patient if `other` is None.
+        """Proposes, on behalf of `actor`, to move the `chosen` records and related ones from the
+        pseudonym `patient` to `other`, or to a new patient if `other` is None.
 
-        If there are too many records for one identity change, `actor` proposes several. Raises
+        If there are too many records for one identity change, it proposes several. Raises
         `Rejected`, `NoQuorum`, `Busy` or `ReadError`.
         """
         records = await self._backend.in_thread(lambda: self._records(patient)) if chosen else []

@@ -38,7 +38,7 @@ AGE_MS_MAX: Final = 3 * 24 * 3_600_000
 
 
 class PatientWebhook:
-    """A block consumer that calls the hospital's webhook about activity on patients' records."""
+    """A block consumer that notifies the hospital's webhook of accesses, consents and the like."""
 
     name = "webhook"
     kinds = frozenset(ALERTING) - {ErasureAttest}
@@ -54,7 +54,7 @@ class PatientWebhook:
         return bool(block.actions) and age_ms < AGE_MS_MAX
 
     async def consume(self, block: FollowedBlock) -> None:
-        """Sends one webhook notification for `block`, retrying until it is accepted or too old."""
+        """Notifies the webhook of `block`, retrying until that succeeds or the block is too old."""
         patients = await self._submitter.backend.in_thread(
             lambda: set(self._affected_patients(block))
         )
@@ -83,8 +83,8 @@ class PatientWebhook:
                         yield patient
 
     def _is_routine(self, state: StateReader, action: Action) -> bool:
-        """Returns whether an access is the hospital's read of its own record. That triggers no
-        notification, because the webhook's receiver makes such a read to find a phone number."""
+        """Returns whether `action` logs the hospital's read of its own record. That triggers no
+        notification, because the notified system makes such a read to find a phone number."""
         return (
             isinstance(action, AccessLog)
             and action.basis == "author"

@@ -49,7 +49,7 @@ class PendingWrites:
 
     async def send(self, built: BuiltTransaction, timeout_s: float = COMMIT_S) -> Committed:
         """Submits the transaction `built` and waits until it is committed. If the wait ends with
-        the outcome unknown, the transaction stays tracked, so that `settle` waits for it."""
+        the outcome unknown, the transaction stays tracked, so that later writes wait for it."""
         try:
             await self._submitter.backend.in_thread(lambda: self._save(built))
             committed = await self._submitter.send(built, timeout_s)

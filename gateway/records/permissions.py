@@ -35,9 +35,9 @@ from ledger.state import DecodedState, StateReader, decoded
 
 PAGE: Final = 256
 _ANY: Final = bytes(16)
-"""A placeholder category or author ID, used to test access to those that no consent names."""
+"""An ID that stands for any category or author that no consent names, in access checks."""
 GROUPS_MAX: Final = 4_096
-"""Maximum number of (category, author) pairs whose access is evaluated for one owner."""
+"""The most (category, author) pairs that are checked for one owner. The rest are left out."""
 _PATIENT: Final[PrincipalKind] = "patient"
 
 
@@ -97,9 +97,9 @@ class Basis:
 class ReadPlan:
     """A permitted read of the record version `entry`.
 
-    `basis` is None if the record belongs to an organization rather than a patient, because such
-    reads are not logged. If `whole_group` is true, the log entry covers all of the author's records
-    in the category.
+    `basis` is the grounds for the read, or None for an organization's record, whose reads are not
+    logged. If `whole_group` is true, the access log entry covers all of the author's records in the
+    category.
     """
 
     record: bytes
@@ -138,8 +138,8 @@ class Permissions:
 
     def searchable(self, only: Collection[GroupKey] | None) -> Collection[GroupKey] | None:
         """Returns the (owner, category, author) groups that the requester may search, or None for
-        no limit. `only` is the caller's own limit. For an app, it is narrowed to the app's consent.
-        """
+        no limit. For an app, these are the groups that its consent covers. If `only` is given, the
+        result has no groups outside it."""
         if self._requester.consent is None:
             return only
         groups = self.groups(owner_of(self._requester.consent))
@@ -274,8 +274,8 @@ class Permissions:
 
     def plans_of(self, owner: bytes, among: Iterable[bytes] | None = None) -> list[ReadPlan]:
         """Returns a `ReadPlan` for each current record of `owner` that the requester may read.
-        `among` limits the result to those record IDs. Raises the same errors as `readable_groups`.
-        """
+        `among` limits the result to those record IDs. Raises `Unknown` or `Erased` if `owner` is
+        unknown or erased, and `Denied` if there are records but none is permitted."""
         groups, plans = self.readable_groups(owner), []
         records = (
             RECORD.scan(self._state, owner)
@@ -335,7 +335,7 @@ class Permissions:
         return max(each for each in times if each <= self._at_ms)
 
     def export_plan(self, record: bytes, version: int) -> ReadPlan | None:
-        """Returns the plan for reading `version` of `record` in a bulk export, or None if denied.
+        """Authorizes reading `version` of `record` in a bulk export. Returns None if it is denied.
 
         For a retraction, the version before it is read. A record that another organization wrote
         needs a consent that explicitly lists the purpose of use, and cannot be exported for

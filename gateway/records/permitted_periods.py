@@ -18,12 +18,12 @@ from ledger.schema.fields import Purpose
 from ledger.state import DecodedState
 
 ANY_STAFF: Final = b""
-"""Placeholder for any staff member who is not named in one of the patient's consents."""
+"""The reader ID that stands for all staff whom a patient's consents do not name individually."""
 END_MS: Final = (1 << 43) - 1
 """The end of an open-ended period: the latest time (in 2248) that fits into a search index row
 id."""
 GRANTEES_MAX: Final = 4_096
-"""The most grantees examined to find the staff whom a patient's consents name individually."""
+"""The most different grantees that one patient's consents can name before `named_staff` fails."""
 _DECISION_COST: Final = 10
 """For estimating query cost: one access decision takes as long as examining this many consents."""
 

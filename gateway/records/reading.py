@@ -58,8 +58,8 @@ class Opened:
     """A decrypted record version.
 
     `access` and `transaction` identify the on-chain access, which for a repeated read is that of
-    the original read. They are None for a record that belongs to an organization, and for a read
-    without a quorum. `header` is the encrypted start of the attachment.
+    the original read. They are None for an organization's record, and for a read without a quorum.
+    `header` is the attachment's first bytes, from which the hash that care plans cite is computed.
     """
 
     record: bytes
@@ -165,7 +165,7 @@ class AuditedReader:
     async def outcomes(
         self, requester: Requester, records: Sequence[bytes]
     ) -> tuple[_Outcome, ...]:
-        """Reads `records` like `open`, but returns a `ReadError` in place of each failed read."""
+        """Logs and decrypts `records`. Returns the current version or the `ReadError` of each."""
         return await self.versions(requester, [(record, None) for record in records])
 
     async def continue_groups(
@@ -237,7 +237,8 @@ class AuditedReader:
     ) -> dict[bytes, _Outcome]:
         """Reads every record of `owner` that `requester` may see, except retracted and erased ones,
         logging one access per category and author. If `only` is given, just those records are
-        decrypted, and `covering(permissions, owner)` returns additional reads to log.
+        decrypted. The reads that `covering(permissions, owner)` returns are then logged as well,
+        but not decrypted.
 
         Maps each record to its current version or its `ReadError`. Raises `Unknown` or `Erased` if
         `owner` is unknown or erased, and `Denied` if there are records but none is permitted.
@@ -299,11 +300,10 @@ class AuditedReader:
     async def log_export(
         self, requester: Requester, select: Callable[[Permissions], Sequence[tuple[ReadPlan, int]]]
     ) -> tuple[list[Listed], dict[Listed, Unavailable]]:
-        """Logs the reads of a bulk export on the chain. The callback `select` returns them as
-        (plan, version) pairs, with plans from `Permissions.export_plan`.
+        """Logs the reads of a bulk export on the chain, without decrypting anything. The callback
+        `select(permissions)` returns them as (authorized read, version number) pairs.
 
-        Returns the logged versions, to pass to `reopen`, and an error for each one that was not
-        logged.
+        Returns the record versions that were logged, and an error for each one that was not.
         """
         selected: list[tuple[ReadPlan, int]] = []
 
@@ -331,8 +331,9 @@ class AuditedReader:
         reads are already logged. Access is checked again.
 
         Returns how many items of `listed` it consumed, and the content or error of each. A record
-        is left out if it may no longer be exported, or if `includes(permissions, owner)` is false.
-        Raises `Denied` if the requester is blocked from all reads.
+        is left out if it may no longer be exported, or if the callback
+        `includes(permissions, owner)` says that its owner is no longer part of the export. Raises
+        `Denied` if the requester is blocked from all reads.
         """
 
         def decide(permissions: Permissions) -> list[ReadPlan | None]:
@@ -413,8 +414,9 @@ class AuditedReader:
         may_repeat: bool = True,
     ) -> T:
         """Authorizes, logs and decrypts the reads that `planner` chooses among the records of
-        `owners`, and returns the result of calling `use` on them. `may_repeat` allows repeated
-        reads. Raises `Busy` if content cannot be fetched, rather than leaving it out."""
+        `owners`, and returns the result of calling `use` on them. Without `may_repeat`, no read
+        counts as a repeated read, and their total size is not limited. Raises `Busy` if content
+        cannot be fetched, rather than leaving it out."""
         is_current = may_repeat and await self._may_repeat(requester, owners)
         logged = await self._log(requester, owners, planner, may_repeat=is_current)
         return await self._open(logged, use, is_limited=may_repeat)
@@ -493,8 +495,9 @@ class AuditedReader:
         is_continued: bool = False,
     ) -> list[_Permitted | ReadError]:
         """Logs the reads that the callback `planner` chooses among the records of `owners`. Returns
-        each read with its access log entry, or the error that prevents it. `may_repeat` allows
-        repeated reads, and `is_continued` is true for a search's later pages."""
+        each read with its access log entry, or the error that prevents it. With `may_repeat`,
+        repeated reads go to the local log. With `is_continued`, which is for a search's later
+        pages, reads that a recent entry covers are not logged again."""
 
         def decide(permissions: Permissions) -> list[ReadPlan | _Permitted | ReadError]:
             plans = planner(permissions)
@@ -523,9 +526,9 @@ class AuditedReader:
         return [_unsettled() if isinstance(each, ReadPlan) else each for each in outcomes]
 
     async def _may_repeat(self, requester: Requester, owners: Iterable[bytes]) -> bool:
-        """Returns whether repeated reads are allowed: the requester recently read records of one of
-        `owners`, and this node is up to date. Call it before checking permissions, so that the
-        check sees every revocation committed before the request."""
+        """Returns whether reads may go to the local log as repeated reads: the requester recently
+        read records of one of `owners`, and this node is up to date. Call it before checking
+        permissions, so that the check sees every revocation committed before the request."""
         since_ms = self._submitter.clock.wall_ms() - REPEAT_MS
         found = (self._recent.get(requester.principal, (it, requester.purpose)) for it in owners)
         # A first read needs no confirmation, because the ledger decides it.
@@ -574,9 +577,9 @@ class AuditedReader:
     def _not_covered(
         self, requester: Requester, plans: Sequence[ReadPlan], first: Logged
     ) -> list[ReadPlan]:
-        """Returns those of the reads `plans` that need a new access log entry. A read needs none if
-        a recent entry covers its whole category and author, and the record version already existed
-        when `first`, the reader's earlier access, was committed."""
+        """Returns the reads in `plans` that need a new access log entry. `first` is the reader's
+        earlier on-chain access. A read needs no entry if its record version is older than `first`,
+        and a recent entry covers all records with its category and author."""
         header = self._backend.store.header(first.height)
         since_ms = header.timestamp_ms if header else 0
         whole = [replace(each, whole_group=True) for each in plans]
@@ -693,8 +696,8 @@ def _wanted(permitted: _Permitted) -> WantedKey:
 
 
 def _plan_under(permissions: Permissions, requester: Requester, line: Listed) -> ReadPlan | None:
-    """Returns the authorized read for exporting the record version `line`. Returns None if it is
-    denied, or if `line.access` is not this requester's access log entry for that record."""
+    """Authorizes exporting the record version `line`. Returns None if that is denied, or if the
+    access log entry that `line` cites is not this requester's entry for that record."""
     plan = permissions.export_plan(line.record, line.version)
     if plan is None or plan.basis is None:
         return plan
@@ -719,8 +722,8 @@ def _plan_or_error(
 
 
 def _again(permissions: Permissions, plan: ReadPlan) -> ReadPlan | ReadError:
-    """Authorizes the read in `plan` again under new `permissions`. If its log entry was to cover
-    all of an author's records in a category, that is kept while all are still permitted."""
+    """Authorizes the read in `plan` again under new `permissions`. A read that was to be logged for
+    a whole category and author is still logged that way if all of those records are permitted."""
     if plan.whole_group and plan.version is None:
         with suppress(ReadError):
             for each in permissions.plans_of(owner_of(plan.record), [plan.record]):
@@ -731,9 +734,9 @@ def _again(permissions: Permissions, plan: ReadPlan) -> ReadPlan | ReadError:
 def _claims(
     requester: Requester, plans: Sequence[ReadPlan]
 ) -> list[tuple[AccessClaim, Sequence[ReadPlan]]]:
-    """Groups the permitted reads in `plans` into access log entries. Reading all of an author's
-    records in a category takes one entry. Other reads share one entry per patient and legal basis,
-    with up to 128 records each."""
+    """Groups the authorized reads `plans`, and returns (access log entry, its reads) pairs. Reading
+    all of an author's records in a category takes one entry. Other reads share one entry per
+    patient and grounds, with up to 128 records each."""
     grouped: dict[tuple[object, ...], list[ReadPlan]] = {}
     for plan in plans:
         assert plan.basis is not None, "a read that is logged must have a basis"

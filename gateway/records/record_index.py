@@ -64,7 +64,7 @@ from node.containment import failing, in_short
 BATCH_RECORDS_MAX: Final = 128
 """Maximum number of records decrypted and indexed per batch."""
 BATCH_BYTES: Final = 1 << 20
-"""Maximum content size per batch. Parsed JSON can take fifty times as much memory."""
+"""The most record content that is indexed at once. Parsed JSON can take 50 times as much memory."""
 HISTORY_VERSIONS_MAX: Final = 100
 """Maximum number of earlier versions per record that FHIR `[type]/_history` can return."""
 CURSOR: Final = "catalogue"
@@ -228,8 +228,9 @@ class RecordIndex:
     def own_with_identifier(
         self, resource_type: str, system: str, value: str, owner: bytes
     ) -> list[bytes]:
-        """Returns this organization's records with an identifier, without checking permissions. An
-        empty `owner` matches all. Raises `InvalidMessage` if the identifier cannot be indexed."""
+        """Returns this organization's records of `owner` (of anyone if it is empty) whose
+        identifier has this `system` and `value`. Does not check permissions. Raises
+        `InvalidMessage` if the identifier cannot be indexed."""
         identifier: Value = {"system": system, "value": value}
         probe = extract({"resourceType": resource_type, "identifier": [identifier]})
         if not probe.tokens.get("identifier"):
@@ -421,9 +422,9 @@ class RecordIndex:
     async def index(
         self, records: Sequence[bytes], height: int = 0, *, force: bool = False
     ) -> None:
-        """Indexes those of `records` that this organization wrote or that belong to an organization
-        rather than a patient, and hides replaced versions. `force` also reindexes unchanged
-        records. `height` is saved as the last indexed block.
+        """Indexes those of `records` that this organization wrote or that no patient owns, and
+        hides outdated versions from searches. `force` also reindexes unchanged records. A nonzero
+        `height` is saved as the height of the last indexed block.
 
         Raises `Busy` if this node has not downloaded a record's content or key yet.
         """
@@ -443,9 +444,9 @@ class RecordIndex:
                     )
 
     async def rebuild(self) -> int:
-        """Reindexes the records that this organization wrote and those that belong to any
-        organization rather than a patient. Returns the number of records in the index. Searches
-        keep working. Failures are logged and skipped."""
+        """Reindexes the records that this organization wrote and those that no patient owns.
+        Returns the number of records in the index. Searches keep working. Failures are logged and
+        skipped."""
         after = b""
         while page := await self._backend.in_thread(partial(self._records, after)):
             after = page[-1]
@@ -497,7 +498,7 @@ class RecordIndex:
         self, records: Sequence[bytes], *, force: bool
     ) -> tuple[list[tuple[bytes, RecordEntry]], list[bytes]]:
         """Returns two lists: the `records` to decrypt and index, and those that may have an
-        outdated version in the index. With `force`, the first includes already indexed ones."""
+        outdated version in the index. Up-to-date records are skipped unless `force` is set."""
         wanted, outdated, indexed = [], [], self.known(records)
         with self._backend.store.snapshot() as snapshot:
             state = decoded(snapshot)

@@ -93,6 +93,7 @@ reports on, and affects neither their category nor whether they can be deleted."
 LASTING_TYPES: Final = frozenset(
     {"AllergyIntolerance", "FamilyMemberHistory", "List", "MedicationRequest"}
 )
-"""Types whose date records when an ongoing fact was noted, rather than when care took place."""
+"""Types that `$everything` returns regardless of its date range, because their date records when an
+ongoing fact was noted, rather than when care took place."""
 
 SYSTEM_INTERACTIONS: Final[tuple[SystemInteraction, ...]] = get_args(SystemInteraction)

@@ -37,8 +37,8 @@ _CODES_NAMED_MAX: Final = 40
 _UNREAD: Final = frozenset(
     {"fhir.wrong_json_type", "fhir.no_type", "fhir.unknown_type", "fhir.nested_contained"}
 )
-"""The errors that stop validation from looking inside a value, which leaves the value's size
-unchecked. FHIR invariants are therefore skipped for the objects that contain such a value."""
+"""Error codes after which validation skips a value's content, and so never checks its size. FHIR
+invariants are not evaluated on an object with such a value, which could be arbitrarily large."""
 
 Resource = dict[str, Value]
 
@@ -71,8 +71,8 @@ CODINGS: Final[Mapping[tuple[str, str], Mapping[str, frozenset[str]]]] = {
     for element, name in elements.items()
     if all(_VALUE_SETS[name].values())
 }
-"""The required bindings (FHIR R4 §4.1.3): valid codes per system, by (type, element). A
-CodeableConcept needs one valid coding. Media types and languages have no list and are unchecked."""
+"""The codes that FHIR requires (R4 §4.1.3), as {(type, element): {system: codes}}. A
+CodeableConcept needs one of them. Media types and languages have no list and are unchecked."""
 
 CODES: Final[Mapping[tuple[str, str], frozenset[str]]] = {
     place: frozenset().union(*systems.values()) for place, systems in CODINGS.items()
@@ -159,7 +159,7 @@ def wrong_type(resource: Resource, expected: str | None) -> Issue | None:
 
 
 class _LimitReached(Exception):  # noqa: N818 - internal control flow
-    """Raised to stop validation once a limit is reached."""
+    """Raised to stop validating a resource that has too many issues or too many JSON values."""
 
 
 class _Walk:

@@ -46,9 +46,9 @@ _NO_RESULTS: Final = ("vital-signs", "survey", "social-history", "activity")
 
 
 def _current_first(searches: Sequence[str], status: str, *past: str) -> tuple[str, ...]:
-    """Splits each of `searches` into one for current entries and one for past entries. An entry is
-    past if its search parameter `status` has a value in `*past`. Searches for current entries come
-    first, so that a long history cannot displace them."""
+    """Splits each FHIR search in `searches` into one for current resources and one for past ones,
+    whose search parameter named `status` has one of the remaining arguments as its value. Searches
+    for current resources come first, so that a long history cannot displace them."""
     parts = ("&".join(f"{status}:not={each}" for each in past), f"{status}={','.join(past)}")
     return tuple(f"{search}&{part}" for part in parts for search in searches)
 
@@ -103,7 +103,8 @@ _COLUMNS: Final = {
     "Status": ("status", "intent", "clinicalStatus", "verificationStatus"),
     "Date": ("effective", "onset", "occurrence", "performed", "authoredOn", "timing"),
 }
-"""The columns of a section's table, each with the prefixes of the elements that it shows."""
+"""Maps each column heading in a summary section's HTML table to name prefixes. The column shows the
+elements whose names start with one of them, such as `valueQuantity` for `value`."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -198,9 +199,9 @@ class Summary:
         return ", ".join(texts)
 
     def _linked(self, value: Value, urls: Mapping[str, str]) -> Value:
-        """Returns `value` with its references replaced by `urls`, the URLs of the summary's entries
-        by record id. A reference to anything outside the summary is replaced with an identifier,
-        whether or not the caller may read its target."""
+        """Returns `value` with each reference pointing to its target's URL in the summary, which
+        `urls` gives by record id. A reference to anything outside the summary keeps only an
+        identifier of its target, whether or not the caller may read that target."""
         if isinstance(value, list):
             return [self._linked(each, urls) for each in value]
         if not isinstance(value, dict):

@@ -1,4 +1,4 @@
-"""Selects a patient summary's records, and authorizes and logs the reads like `$everything`."""
+"""Serves `Patient/$summary`: selects a patient's records, and authorizes and logs their reads."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -34,7 +34,7 @@ from ledger.ids import owner_of, restricted_category
 from ledger.state import decoded
 
 MATCHES_MAX: Final = 200
-"""The most entries that each search of a section contributes."""
+"""The most resources that one search adds to a summary section. A note says if some are omitted."""
 SUPPORTING_MAX: Final = 1_000
 """The most referenced resources, such as Medications, that are added to a patient summary."""
 _Selection = dict[Section, tuple[list[bytes], list[str]]]
@@ -101,7 +101,7 @@ async def _patient(context: RequestContext) -> bytes:
 
 def _select(context: RequestContext, persons: Sequence[bytes]) -> tuple[list[bytes], _Selection]:
     """Searches the records of one person, whose pseudonyms are `persons`. Returns the ids of their
-    Patient records and, for each summary section, its record ids and notes on what is missing."""
+    Patient records, and a map from each summary section to (record ids, notices of omissions)."""
     named = ("patient", ",".join(f"Patient/{each.hex()}" for each in persons))
     selected: _Selection = {each: ([], []) for each in SECTIONS}
     with context.view() as view:
@@ -123,9 +123,9 @@ def _select(context: RequestContext, persons: Sequence[bytes]) -> tuple[list[byt
 
 
 def _current(records: Sequence[bytes], read: Mapping[bytes, Opened]) -> dict[bytes, Opened]:
-    """Looks up `records` in `read`, the decrypted records by ID, and leaves out any whose status
-    marks them as withdrawn. The search cannot filter these out, because DeviceUseStatement has no
-    `status` search parameter."""
+    """Returns the items of `read`, the decrypted records by ID, that are among `records` and whose
+    status does not mark them as withdrawn. The search cannot filter out withdrawn ones, because
+    DeviceUseStatement has no `status` search parameter."""
     opened = {each: read[each] for each in records if each in read}
     return {key: it for key, it in opened.items() if resource_of(it).get("status") not in WITHDRAWN}
 
@@ -145,7 +145,8 @@ def _referenced(
 
 
 def _supporting(context: RequestContext, named: Sequence[bytes]) -> list[bytes]:
-    """Returns the record IDs in `named` that are visible drugs, devices, staff or organizations."""
+    """Returns those of the record IDs `named`, which the summary's resources refer to, that are
+    drugs, devices, staff or organizations and that the requester may read."""
     with context.view() as view:
         return [
             each
