@@ -1,8 +1,8 @@
-"""Converts patches to updates.
+"""Converts FHIR PATCH requests to updates.
 
-A patch reveals a resource's content through its tests and errors, so it needs read permission, and
-the read is checked and logged like any other. The resulting update passes all the checks of a PUT,
-and commits only on top of the version that was read.
+Whether a patch succeeds can reveal the resource's content, so it needs read permission, and the
+read is checked and logged like any other. The resulting update passes all the checks of a PUT, and
+commits only if the version that was read is still the current one.
 """
 
 from collections.abc import Mapping, Sequence

@@ -56,8 +56,8 @@ _MATCHED_ANOTHER: Final = (
 
 
 class PatientEntries:
-    """Matches the Patients in one transaction to known patients, assigns their pseudonyms, and
-    looks them up to decide who owns each resource. `new` lists the patients to register."""
+    """Matches the Patients in one FHIR transaction to known patients, and assigns their pseudonyms.
+    Its `new` attribute lists the patients who must be registered on the ledger."""
 
     def __init__(self, context: Caller, entries: Sequence[Entry]) -> None:
         self.new: list[NewPatient] = []

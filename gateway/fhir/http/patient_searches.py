@@ -1,10 +1,10 @@
 """Decides which patients a search names, and logs an access to their records before it runs.
 
-Even an empty result or a count reveals content. A human user's search, with its chains and
-includes, therefore covers only the patients whom it names. The exception is looking up a Patient by
-name, birth date or number alone. The node's log records each human search: its user, resource
-types, parameter names (never values) and match count. A service may search all that it may read,
-and an access is logged for each patient whom it names by id or number.
+Even an empty result or a count reveals something about a record. A human user's search, including
+its chains and includes, therefore covers only the patients whom it names, unless it just looks up a
+Patient by name, birth date or number. A service may search all records that it may read, and an
+access is logged for each patient whom it names by id or number. Human users' searches also go to
+the node's log, with the user, resource types, parameter names (never values) and match count.
 """
 
 import logging
@@ -47,12 +47,12 @@ _OF_PEOPLE: Final = frozenset({"birthdate", "family", "given", "identifier", "na
 _NAMING: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
     {"Patient": _OF_PEOPLE, "RelatedPerson": _OF_PEOPLE}
 )
-"""The search parameters that identify a person, by resource type. Other types have only
-`identifier`."""
+"""The search parameters that can identify a person, by resource type. For a type that is not
+listed, only `identifier` can."""
 _NAMING_MODIFIERS: Final = frozenset({"", "exact"})
 _NUMBER: Final = parameters_of("Patient")["identifier"]
 _SELECTING: Final = ("_has:", ID.name)
-"""The search parameters starting with `_` that filter results. The node's log omits the others."""
+"""The node's log omits search parameters that start with `_`, except those with these prefixes."""
 _DAY_MS_MAX: Final = 2 * 86_400_000
 """The longest date range that counts as one day. It exceeds 24 hours to allow for clock changes."""
 _LETTERS_MIN: Final = 2
@@ -61,8 +61,8 @@ NAMED_PATIENTS_MAX: Final = 50
 
 
 async def named(context: RequestContext, searches: Sequence[Query]) -> set[bytes]:
-    """Returns the patients whom `searches` name. The caller must log an access to their records
-    with `context.logged`, and run the searches in the context that this call returns.
+    """Returns the patients whom `searches` name. Pass them to `context.logged`, which logs an
+    access to their records and returns the context in which the searches must run.
 
     Raises `FhirProblem` (403) if a human user names too many patients, or names none in a search of
     a clinical resource type.
@@ -92,11 +92,10 @@ def follows_references(query: Query) -> bool:
 
 
 def note_unopened(context: RequestContext, view: View, query: Query, opened: set[bytes]) -> None:
-    """Warns in the response that a search by patient details may be incomplete. Blocking.
-
-    A search finds only indexed records. The warning is added if the details match nobody, too many
-    patients, or a patient with unindexed records. Patients in `opened` were just indexed.
-    """
+    """Adds a warning to the response if a search by name or other patient details may have missed
+    records that are not indexed. This happens if, in the index snapshot `view`, the details match
+    nobody, too many patients, or a patient with unindexed records. The patients in `opened` are
+    known to be fully indexed. Blocking."""
     details = tuple(one for each in query.criteria for one in _details(query.type, each))
     if not is_indirect(query) or not (details or query.type == "Patient"):
         return
@@ -167,8 +166,8 @@ def _patients(context: RequestContext, view: View, query: Query) -> set[bytes]:
 
 
 def _lists_shared(query: Query) -> bool:
-    """Returns whether the `_revinclude` in `query` can list organization-owned records that refer
-    to another such record, for example all PractitionerRoles at a hospital."""
+    """Returns whether `query` uses `_revinclude` to go from one organization-owned record to
+    others, for example from a hospital to all of its PractitionerRoles."""
     return any(
         (query.type in SHAREABLE_TYPES or each.iterate) and each.source in {"", *SHAREABLE_TYPES}
         for each in query.revincludes
@@ -186,19 +185,20 @@ def is_lookup(query: Query) -> bool:
 
 
 def is_unlogged(context: RequestContext, query: Query) -> bool:
-    """Returns whether `query` can reach patients without naming them, so that no access is logged
-    for them. This is true of Patient lookups and of searches by a service."""
+    """Returns whether `query` may match patients for whom no access is logged before it runs. This
+    is true of Patient lookups, and of searches by a service, which need not name a patient."""
     return context.searchable is None or is_lookup(query)
 
 
 def may_search(context: RequestContext, view: View, query: Query) -> bool:
     """Returns whether the caller may run `query`. Only services may search without naming a
-    patient."""
+    patient. `view` is the caller's snapshot of the record index."""
     return not _is_person(context) or _names_patient(view.state, query)
 
 
 def check_names_patient(context: RequestContext, view: View, query: Query) -> None:
-    """Raises `FhirProblem` (403) if a human user searches clinical data but names no patient."""
+    """Raises `FhirProblem` (403) if a human user searches clinical data but names no patient.
+    `view` is the user's snapshot of the record index."""
     if not may_search(context, view, query):
         _check_administrative(context, query)
 
@@ -261,9 +261,10 @@ def _names_patient(state: DecodedState, query: Query) -> bool:
 
 
 def _named(view: View, query: Query, *, is_person: bool) -> set[bytes]:
-    """Returns the patients whom a search names by id or, failing that, by details such as a name
-    (only by number if the caller is not a person). Other criteria must not narrow the result, or
-    `Condition?patient.name=mr&code=…` could list everyone with a rare diagnosis."""
+    """Returns the patients whom `query` names by id or, failing that, whose details match it in the
+    index snapshot `view`. For a service (`is_person` is false), only patient numbers count.
+    Clinical criteria are ignored, so that the limit on named patients applies before them.
+    Otherwise, `Condition?patient.name=mr&code=…` could list everyone with a rare diagnosis."""
     ids: list[Operand] = []
     by_types: defaultdict[tuple[str, ...], list[tuple[Filter, ...]]] = defaultdict(list)
     for criterion in query.criteria:
@@ -361,8 +362,8 @@ def _details_name(resource_type: str, wanted: Filter) -> bool:
 
 
 def _is_about_patient(state: DecodedState, parameter: Parameter, operand: Operand) -> bool:
-    """Returns whether a reference in a search names a patient or a record about one. A Practitioner
-    or Device never counts, because it may serve several patients."""
+    """Returns whether the search value `operand` refers to a patient or a record about one. A
+    Practitioner or Device never counts, because it may serve several patients."""
     if not isinstance(operand, ReferenceOperand):
         return False
     # An untyped id in a compartment parameter means a Patient.

@@ -1,4 +1,4 @@
-"""The read-only interactions. Each one is a route and can also be a bundle entry."""
+"""Lists the read-only FHIR interactions, for use both as HTTP routes and inside bundles."""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace

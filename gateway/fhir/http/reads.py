@@ -71,7 +71,7 @@ class FoundVersion:
 
 
 def version_response(context: RequestContext, found: FoundVersion) -> web.Response:
-    """Returns the response to a read, or 304 if the client already has this version."""
+    """Returns the response with the resource version `found`, or 304 if the client has it."""
     headers = version_headers(found.version, found.updated_ms)
     if found.version in if_none_match(context.request):
         return web.Response(status=304, headers=headers)
@@ -132,7 +132,7 @@ async def resolve_record(
     context: RequestContext, resource_type: str, fhir_id: str, *, own: bool = False
 ) -> bytes:
     """Returns the record id for `Type/id`, or raises `FhirProblem` (404). A pseudonym resolves to
-    its newest Patient record, or with `own` to this organization's newest. A record's type is
+    its newest Patient record (by this organization, if `own` is true). A record's type is
     encrypted, so callers can check `resource_type` only after they have read the record."""
     fhir_id = await resolved_id(context, resource_type, fhir_id)
     record = to_record(fhir_id)
@@ -145,8 +145,8 @@ async def resolve_record(
 
 
 async def patient_record(context: RequestContext, owner: bytes, *, own: bool = False) -> bytes:
-    """Returns the id of the newest Patient record for the pseudonym `owner`, or with `own` the
-    newest that this organization wrote. Raises `ReadError` if the patient is unknown or erased, or
+    """Returns the id of the newest Patient record for the pseudonym `owner`. If `own` is true, only
+    this organization's records count. Raises `ReadError` if the patient is unknown or erased, or
     the caller may read none of their records."""
     context = context.fresh()
     await open_missing(context, owner)

@@ -40,8 +40,7 @@ search parameter for that reference)."""
 
 @dataclass(frozen=True, slots=True)
 class StoredRecords:
-    """Looks up the facts about stored records that decide a write's category (`categories.Stored`).
-    All methods are blocking."""
+    """Looks up stored records, to help choose a write's category. All methods are blocking."""
 
     gateway: Gateway
     state: DecodedState
@@ -70,7 +69,7 @@ class StoredRecords:
         return {"|".join(code) for each in entries for code in each.tokens.get("code", ())}
 
     def versions(self, records: Iterable[bytes]) -> Iterator[tuple[bytes, int]]:
-        """Yields (record, version) for the versions of `records` that are not restricted."""
+        """Yields (record, version) for each unrestricted version of each of `records`."""
         for record in records:
             last = queries.record(self.state, record)
             for each in queries.record_versions(self.state, record, last.version) if last else ():
@@ -93,7 +92,8 @@ class StoredRecords:
 
     def can_follow(self, part: bytes, record: bytes) -> bool:
         """Returns whether the record `part`, such as an attached Binary, can move to the category
-        of `record`. It must be an undeleted record of this organization about the same patient."""
+        of `record`. That requires that this organization wrote `part`, that it is not deleted, and
+        that both are about the same patient."""
         entry = queries.record(self.state, part)
         return (
             entry is not None
@@ -104,8 +104,8 @@ class StoredRecords:
 
 
 class Moves:
-    """The stored records that must change category because of a write, in the same transaction.
-    `written` maps each record in that write to its destination (owner and category) and content."""
+    """The stored records that a write forces into another category. They move in the write's own
+    transaction. `written` maps each record in the write to its destination and content."""
 
     def __init__(self, context: Caller, written: Mapping[bytes, tuple[Destination, bytes]]) -> None:
         self._context, self._written = context, written

@@ -33,7 +33,8 @@ from ledger.state import StateReader, decoded
 
 Resource = dict[str, Value]
 CARE_PLANS_MAX: Final = 256
-"""The most care plans per patient that are scanned for the patient's response."""
+"""How many of a patient's care plans are checked to find the ledger entry of a CarePlan resource. A
+plan beyond this limit is served without the patient's response to it."""
 
 
 _Kind = Literal["clinician", "patient", "proxy", "device", "service", "other"]
@@ -109,8 +110,8 @@ def to_response_resource(gateway: Gateway, opened: Opened) -> Resource:
 def _proposal(
     gateway: Gateway, opened: Opened, resource: Resource
 ) -> tuple[bytes, CarePlanEntry] | None:
-    """Returns (id, ledger entry) of the care plan whose document is `resource`, the CarePlan in the
-    decrypted record `opened`, or None if the ledger has no such plan."""
+    """Looks up a CarePlan on the ledger, and returns (plan id, ledger entry) or None. `opened` is
+    its decrypted record, and `resource` that record's parsed content."""
     with gateway.submitter.backend.store.snapshot() as state:
         plans = CARE_PLAN.page(state, owner_of(opened.record), CARE_PLANS_MAX)
         named, carried = document_reference(gateway, opened) if plans else None, citations(resource)
@@ -126,10 +127,10 @@ def _proposal(
 
 
 def still_cited(gateway: Gateway, opened: Opened, content: bytes) -> bytes:
-    """Returns `content`, an update of the record `opened`, keeping a patient's response. Blocking.
+    """Returns the JSON to store when the record `opened` is updated to `content`. Blocking.
 
-    The ledger stores a patient's response to a CarePlan under the hash of one version. If only the
-    plan's metadata changes, that hash is added to `content`, so that the response still applies.
+    The ledger ties a patient's response to a CarePlan to the hash of one version. If the update
+    changes only the plan's metadata, that hash is added to the JSON, so the response still applies.
     """
     if b"CarePlan" not in opened.content:
         return content

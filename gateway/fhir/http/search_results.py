@@ -1,9 +1,9 @@
 """Runs a FHIR search and decrypts its results.
 
-A search indexes any missing records, logs an access for the patients whom it names, queries the
-index, and logs the read of the matches before decrypting them. Permissions are checked against one
-state snapshot. If a consent changes before the access is logged, the request starts over, so a page
-never reveals records that are no longer visible.
+A search indexes the records that it needs, logs an access to the patients whom it names, and
+queries the index. Reading the matches is logged separately, before they are decrypted. Permissions
+are checked against one state snapshot. If a consent changes before the access is logged, the
+request starts over, so a page never reveals records that are no longer visible.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -46,8 +46,8 @@ ATTEMPTS_MAX: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The owners and records that a query refers to by id. These records, and all records of these
-    owners, are decrypted and indexed before the search runs."""
+    """The owners and records that a query refers to by id. Before the search runs, any of these
+    records or of these owners' records that are not indexed yet are decrypted and indexed."""
 
     owners: tuple[bytes, ...]
     records: tuple[bytes, ...]
@@ -227,8 +227,8 @@ async def find(context: RequestContext, query: Query, position: Position | None)
 async def opened_for(
     context: RequestContext, scope: Scope
 ) -> tuple[dict[bytes, Opened], tuple[Decision, ...]]:
-    """Decrypts and indexes the unindexed records among those that a search names (`scope`). Returns
-    them by id, and the reason for each denial of access to a patient's records."""
+    """Decrypts and indexes the records that a search names (`scope`), unless they are indexed.
+    Returns (the decrypted records by id, the access decision for each patient that was denied)."""
     opened: dict[bytes, Opened] = {}
     denials: list[Decision] = []
     for owner in await context.pseudonyms(scope.owners):
@@ -265,11 +265,11 @@ async def read_page(
     *,
     is_continued: bool = False,
 ) -> dict[bytes, Opened] | None:
-    """Logs and decrypts a page of search results. Returns None if a record changed meanwhile.
+    """Logs the read of `records`, a page of search results, and returns them decrypted, by id.
 
-    Records in `opened` are already decrypted. Those that this request has already failed to read
-    are skipped. Set `is_continued` if an access to the records' whole categories was already
-    logged, as for `$everything`. Oversized records are then omitted instead of causing an error.
+    Returns None if a record changed after the search. Skips those in `opened`, which are already
+    decrypted, and those that this request has failed to read. Set `is_continued` if a logged access
+    already covers the records, as in `$everything`. Oversized ones are then omitted, not an error.
     """
     omitted, reader = context.omitted, context.gateway.reader
     read = reader.continue_groups if is_continued else reader.outcomes

@@ -278,8 +278,8 @@ class Included:
 async def ledger_includes(
     context: RequestContext, query: Query, resources: Sequence[Resource]
 ) -> Included:
-    """Returns the records that `_include` adds to Consent, AuditEvent or Provenance results. Only
-    records that the requester may see are included, and each read is logged before decryption."""
+    """Returns the records that `_include` adds to `resources`, a page of Consents, AuditEvents or
+    Provenances. Only visible records are included, and each read is logged before decryption."""
     includes = [each for each in query.includes if each.source == query.type]
     if not includes or not resources:
         return Included((), truncated=False)
@@ -300,8 +300,8 @@ async def ledger_includes(
 def _named(
     context: RequestContext, view: View, includes: Sequence[Include], resource: Resource
 ) -> Iterator[bytes]:
-    """Yields the ids of the visible records that `resource` refers to through the `_include`
-    parameters."""
+    """Yields the ids of the records that `resource` refers to through the `_include` parameters, if
+    they are visible in `view`, the caller's snapshot of the record index."""
     references = extract(resource).references
     for include in includes:
         names = references if include.parameter is None else (include.parameter.name,)
@@ -315,7 +315,8 @@ def _named(
 
 
 def _record(view: View, kind: str, fhir_id: str) -> bytes | None:
-    """Returns the record id for a FHIR id. A Patient's FHIR id may also be a pseudonym."""
+    """Returns the record id for the reference `kind/fhir_id`, or None. A Patient's id may be a
+    pseudonym, whose Patient record is then looked up in the index snapshot `view`."""
     owner = to_pseudonym(fhir_id) if kind == _PATIENT else None
     if owner is None:
         return to_record(fhir_id)

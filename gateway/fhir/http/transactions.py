@@ -108,7 +108,7 @@ class TransactionWriter:
 
     @property
     def _request(self) -> RequestContext:
-        """The HTTP request being served. It must not be used for writes from HL7 v2 messages."""
+        """The HTTP request being served. Do not use this for HL7 v2 writes, which have none."""
         assert isinstance(self._exchange, RequestContext), "this entry must come from a request"
         return self._exchange
 
@@ -176,9 +176,9 @@ class TransactionWriter:
             _reject_unknown([it for it in wanted if (it.type, it.id, it.version) not in kept])
 
     async def _with_citation(self, change: _Change) -> _Change:
-        """Returns `change`. If it updates only a CarePlan's metadata, adds the hash that keeps the
-        patient's response attached to the plan. Reading the stored plan is authorized and
-        logged."""
+        """Returns `change`, adjusted if it updates only a CarePlan's metadata. It then gets the
+        hash of the version that the patient responded to, so that the response still applies.
+        Reading the stored plan is authorized and logged."""
         if (change.step.type, change.step.action) != ("CarePlan", "update"):
             return change
         gateway, context = self._gateway, self._exchange
@@ -450,10 +450,10 @@ class TransactionWriter:
         *,
         is_guarded: bool,
     ) -> dict[int, StepResult]:
-        """Commits `changes`, the access requests in `drafts` and any `mark` (which records an HL7
-        v2 message as accepted) as one ledger transaction. Returns the results by entry index. Set
-        `is_guarded` if the write depends on what is already stored, as a conditional create does.
-        Later such writes then wait for its outcome, so that a retry creates no duplicates."""
+        """Commits the record `changes` and access requests (`drafts`) as one ledger transaction.
+        Returns the results by bundle entry index. `mark`, if given, records an HL7 v2 message as
+        accepted. Set `is_guarded` if the write depends on stored data, as a conditional create
+        does. Later guarded writes wait for its outcome, so that a retry creates no duplicates."""
         if not changes and not drafts and mark is None:
             return {}
         gateway = self._gateway
@@ -505,8 +505,8 @@ class TransactionWriter:
         return StepResult(step, 201, fhir_id, stored.version, stored.updated_ms, stored.resource)
 
     def _update_index(self, changes: Sequence[_Change], updated_ms: int) -> None:
-        """Adds committed records to the vault and the record index. Failures are only logged,
-        because the data can be recovered from the chain."""
+        """Adds committed `changes` to the vault and the record index. A failure is logged instead
+        of raised, because the data can be recovered from the chain."""
         gateway = self._gateway
         try:
             deleted = [each.record for each in changes if each.step.action == "delete"]
@@ -565,8 +565,8 @@ def _reject_unknown(missing: Sequence[ExternalReference]) -> None:
 
 
 def _without_ledger_data(entry: Entry) -> Entry:
-    """Strips the ledger data that the gateway adds when it serves a Patient, CarePlan or Goal.
-    Clients send that data back with their updates, and it must not be stored in the record."""
+    """Strips what the gateway adds from the ledger on read: a Patient's merge links, or a patient's
+    response to a CarePlan or Goal. Clients send these back, and they must not be stored."""
     resource = entry.resource
     if resource is not None and resource.get("resourceType") == "Patient":
         return replace(entry, resource=without_links(resource))
@@ -612,8 +612,8 @@ async def unchanged_records(
     """Finds the updates that change nothing, and returns their records' current ledger entries.
 
     `updates` maps record ids to (type, content). The comparison reveals the stored content, so it
-    is authorized and logged as a read. Records that the caller may not read count as changed.
-    Without a read scope, the caller can compare only with a version that they wrote themselves.
+    is authorized and logged as a read. Records that the caller may not read count as changed. If
+    the caller's token has no read scope, so do records that someone else wrote last.
     """
     backend = context.gateway.submitter.backend
     contents = Contents(backend.attachments, context.gateway.submitter.network.chain_id)

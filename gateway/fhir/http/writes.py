@@ -94,10 +94,10 @@ def _request(context: RequestContext, method: Method, interaction: Interaction) 
 
 
 async def execute(context: RequestContext, entries: Sequence[Entry]) -> list[StepResult]:
-    """Commits `entries` as one transaction. Raises the errors of `TransactionWriter.execute`.
-
-    If a concurrent write wins, it retries, applying any patch to the newer version.
-    """
+    """Commits bundle `entries` as one transaction, and returns their results. After a conflict with
+    a concurrent write, retries and applies any patch to the newer version. Raises `FhirProblem`,
+    `InvalidMessage` or `Rejected` for a bad request, and `Busy` or `NoQuorum` if it must be
+    resent."""
 
     async def attempt() -> list[StepResult]:
         found = await context.in_thread(

@@ -45,7 +45,7 @@ class Item:
 
 
 def data_files(root: Path) -> dict[Path, str]:
-    """Returns the files to import, in order, each with its name relative to `root`."""
+    """Returns the files to import, sorted by path, each with its name relative to `root`."""
     if not (root := root.resolve()).is_dir():
         return {root: root.name}
     # Download tools link to files in subfolders, which must not be read twice.
@@ -56,8 +56,8 @@ def data_files(root: Path) -> dict[Path, str]:
 
 
 def items(path: Path, name: str) -> Iterator[Item]:
-    """Yields the resources in an import file as `Item`s. For content that cannot be parsed, the
-    item's `entry` is an `InvalidMessage` error."""
+    """Yields an `Item` for each resource in the import file at `path`, which reports call `name`.
+    For content that cannot be parsed, the item's `entry` is an `InvalidMessage` error."""
     try:
         with gzip.open(path) if name.endswith(".gz") else path.open("rb") as stream:
             # A damaged stream can yield wrong values, and its checksum comes last.
@@ -134,8 +134,8 @@ def _parsed(raw: bytes) -> Parsed:
 
 def _entries(stream: BufferedIOBase, envelope: bytearray) -> Iterator[bytes]:
     """Yields the raw JSON of each object in a Bundle's `entry` array, and appends the rest of the
-    Bundle's text to `envelope`. To bound memory use, an entry or envelope is truncated once it
-    exceeds the size limit for a resource."""
+    Bundle's text to the buffer `envelope`. To bound memory use, each entry and that buffer are
+    truncated once they exceed the size limit for a resource."""
     depth, is_in_entries, entry, open_string = 0, False, bytearray(), b""
     while chunk := stream.read(CHUNK_BYTES):
         skip, text, open_string = len(open_string), open_string + chunk, b""

@@ -32,7 +32,7 @@ CONCURRENT_REQUESTS: Final = 4
 KEY_BYTES: Final = 32
 _REJECTED: Final = (400, 403, 404, 405, 409, 410, 412, 413, 422)
 _FATAL: Final = ("auth.", "http.no_such_path", "organization.", "sender.")
-"""The prefixes of the error codes that would reject every resource, and so end the import."""
+"""The prefixes of the error codes that abort the import, because every resource would fail."""
 _MAY_PASS: Final = frozenset(
     {"reference.unknown", "reference.in_use", "reference.not_identifying", "condition.none"}
 )
@@ -50,8 +50,8 @@ Cycles = list[list[Row]]
 class Sender:
     """Sends the resources that an import has collected in `spool` to the gateway.
 
-    The file `journal` has a hash, keyed with `secret`, of each transaction that is known to be
-    committed. The progress callback `advance` is called for each finished resource.
+    The file `journal` lets a repeated import skip committed transactions. It stores their hashes,
+    keyed with `secret`. The progress callback `advance` is called for each finished resource.
     """
 
     def __init__(

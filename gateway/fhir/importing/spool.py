@@ -1,6 +1,6 @@
 """Sorts the resources of an import by owner and by their references, in a temporary database.
 
-The file is encrypted with a key that is never stored, and it is unlinked at once.
+The database file is encrypted with a key that is never stored, and is unlinked once it is open.
 """
 
 # ruff: noqa: S608 - statements are joined from constants
@@ -208,8 +208,9 @@ class Spool:
                 raise InvalidMessage("fhir.not_a_resource", "", "expected a FHIR R4 resource")
 
     def _is_reused(self, name: str, patient: Resource) -> bool:
-        """Returns whether the import already uses the id `name` for someone other than `patient`.
-        That is assumed if more than one detail, such as birth date or patient number, differs."""
+        """Returns whether the import already has someone other than `patient` under the id `name`.
+        Two Patients count as different if they differ in more than one detail, such as birth
+        date."""
         for (body,) in self.run("SELECT json FROM body WHERE name = ? AND length(json)", name):
             one, other = (
                 demographics_of(it, 0) for it in (patient, _DECODER.decode(body.decode()))
@@ -221,7 +222,7 @@ class Spool:
 
     def _identify(self, item: Item, entry: Resource, resource: Resource, kind: str) -> str:
         """Returns the `Type/id` under which `resource`, of type `kind`, will be imported. Also
-        stores its aliases in the input, such as the fullUrl of its Bundle `entry`."""
+        remembers the other names that the input uses for it, such as the fullUrl of its `entry`."""
         fhir_id, url = resource.get("id"), entry.get("fullUrl")
         method = it.get("method") if isinstance(it := entry.get("request"), dict) else None
         # Such an id need not be unique beyond its Bundle, unless its fullUrl confirms it.
@@ -270,9 +271,9 @@ class Spool:
             self.run("INSERT OR IGNORE INTO link VALUES (?, ?, ?, ?, ?)", *row)
 
     def ordered(self, owner: str | None) -> Iterator[list[Row]]:
-        """Yields the unsent resources of `owner`, or of all owners, and marks them as queued. A
-        resource comes after those that it refers to. Each list has one resource, or several that
-        refer to each other in a cycle (found with Gabow's algorithm)."""
+        """Yields the unsent resources of `owner` (None for all) in lists, and marks them as queued.
+        A list has one resource, or several that refer to each other in a cycle (found with Gabow's
+        algorithm). Each list comes after the resources that it refers to."""
         chosen = "?1 IS NULL" if owner is None else "owner = ?1"
         while first := self.run(f"{_ROWS} WHERE state = 'new' AND {chosen} LIMIT 1", owner):
             yield from self._reachable(Row(*first[0]), owner)
@@ -314,17 +315,17 @@ class Spool:
         return [each for each in rows if each.name in found]
 
     def of_owner(self, owner: str) -> Iterator[Row]:
-        """Yields the unsent resources of `owner`. The caller must change each one's import state
-        from queued to something else, or that resource is yielded again."""
+        """Yields the unsent resources of `owner`, marking each as `queued`. A resource is yielded
+        again and again until the caller gives it another import state."""
         select = f"{_ROWS} WHERE state IN ('new', 'queued') AND owner = ? LIMIT 1"
         while found := self.run(select, owner):
             self.move(found[0][0], "new", "queued")
             yield Row(*found[0])
 
     def resource(self, row: Row) -> Resource:
-        """Returns the resource for `row`, ready to send. Its id and references use the ids that the
-        import has assigned, and a Device or Medication may be tagged `private` (owned by one
-        patient) or `public` (readable by every member)."""
+        """Loads the resource that `row` describes, with the ids that the import has assigned to it
+        and its references. A Device or Medication is tagged `private` if it must belong to one
+        patient, or `public` if every member may read it."""
         ((body,),) = self.run("SELECT json FROM body WHERE name = ?", row.name)
         resource: Resource = _DECODER.decode(body.decode())
         links = {text: found for text, *found in self.run(_LINKS, row.name)}
@@ -343,9 +344,9 @@ class Spool:
         return resource | {"id": row.name.partition("/")[2]}
 
     def _is_public(self, row: Row, resource: Resource) -> bool:
-        """Returns whether a Device or Medication may be stored for every member to read. It may if
-        the import uses it for several patients or for none. However, if some input was unreadable,
-        an unused one stays private, because that input may have named its only patient."""
+        """Returns whether `resource` is a Device or Medication that every member may read. It is if
+        the imported records of several patients, or of none, refer to it. If none do but some input
+        was unreadable, it stays private, because that input may have named its only patient."""
         if not is_revealing(resource):
             return False
         ((first, last),) = self.run(_USERS, row.name)
@@ -372,8 +373,8 @@ def _plain(reference: str) -> str:
 
 
 def _subjects(resource: Resource) -> Iterator[str]:
-    """Yields the references that may name the resource's patient. A reference by search or by
-    patient number gets the prefix `~`, to mark that its Patient must be imported first."""
+    """Yields the references that may name the resource's patient. Those that use an identifier or a
+    `Patient?…` query get the prefix `~`, meaning that the Patient must be imported first."""
     for _, each, is_subject in mentions(resource):
         if isinstance(text := each.get("reference"), str):
             yield f"~{text}" if text.startswith("Patient?") else text

@@ -32,14 +32,13 @@ from gateway.fhir.model.search.index import Group, SearchItem
 
 TABLES: Final = ("resource", "history", "stamped_group", *LISTS, *DETAILS)
 _RECORDS_PER_STATEMENT: Final = 500
-"""The most records that one SQL statement looks up."""
 _PLACE: Final = (1 << TIME_SHIFT) - 1
 _SEALED: Final = b"index entry"
 
 
 class IndexedRecord(NamedTuple):
-    """A record in the index. `type` is `""` if it is not a FHIR resource. `searchable` is false for
-    such a record, and for one that was deleted or amended since it was indexed."""
+    """A record in the search index. If it is not a FHIR resource, `type` is `""`. `searchable` is
+    false if it is not FHIR, or if the indexed version has since been deleted or replaced."""
 
     id: int
     version: int
@@ -57,8 +56,8 @@ class PastVersion(NamedTuple):
 
 
 class Index:
-    """The FHIR search index of one organization. It stores codes and references as keyed hashes.
-    `keyed` computes those hashes. By default, the keyed hash function of `database` does."""
+    """The FHIR search index of one organization. It stores codes and references as keyed hashes,
+    which are computed by the function `keyed` or, by default, with the key of `database`."""
 
     def __init__(self, database: Database, organization: bytes, keyed: Hash | None = None) -> None:
         database.declare(SCHEMA)
@@ -87,8 +86,8 @@ class Index:
         return found
 
     def with_suffix(self, rows: Rows, suffixes: Sequence[bytes]) -> list[bytes]:
-        """Returns this organization's records, including deleted ones, whose id ends in one of
-        `suffixes`."""
+        """Returns the ids of this organization's records, even deleted ones, that end in one of
+        `suffixes`. A suffix is the keyed hash of a client-assigned id."""
         select = (
             f"SELECT record FROM resource WHERE {SUFFIX} IN ({_marks(suffixes)}) AND author = ?"
         )
@@ -107,7 +106,7 @@ class Index:
         return sorted(record for (record,) in found)
 
     def own_patients(self, rows: Rows) -> list[bytes]:
-        """Returns the Patient records that this organization wrote and has not deleted."""
+        """Returns the ids of the undeleted Patient records that this organization wrote."""
         select = "SELECT record FROM resource WHERE type = ? AND author = ? AND has IS NOT NULL"
         return [record for (record,) in rows.all(select, ("Patient", self._organization))]
 
@@ -171,7 +170,7 @@ class Index:
             _insert(rows, table, values)
 
     def _numbered(self, rows: Rows, listings: Iterable[SearchItem]) -> dict[int, SearchItem]:
-        """Assigns an unused row id to each record in `listings`, and returns them by row id."""
+        """Assigns an unused row id to each item in `listings`, and returns {row id: item}."""
         numbered: dict[int, SearchItem] = {}
         wanted = [(self.keys.place(each.record, each.updated_ms), each) for each in listings]
         while wanted:
@@ -186,8 +185,8 @@ class Index:
         return dict(sorted(numbered.items()))
 
     def withdraw(self, rows: Rows, known: IndexedRecord) -> None:
-        """Removes the record `known` from search results. Its row in the `resource` table stays, to
-        show that the record was indexed."""
+        """Removes an indexed record (`known`) from search results. Its row in the `resource` table
+        stays, to show that it was indexed."""
         if not known.searchable:
             return
         rows.many("DELETE FROM terms WHERE key = ? AND id = ?", self._terms(rows, known.id))

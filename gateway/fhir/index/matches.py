@@ -22,12 +22,13 @@ from gateway.fhir.model.search.references import reference_key
 from gateway.fhir.model.search.text import fold
 
 PROBED_ROWS_MAX: Final = 10_000
-"""The most rows counted when estimating how many resources match a criterion."""
+"""When criteria are compared to find the most selective, counting stops at this many matches."""
 SHORT_ROWS: Final = 200
-"""A criterion with at most this many matches is selective enough to start a search from."""
+"""If a criterion has at most this many matches, the search scans those matches without first
+looking for a criterion that has fewer."""
 SORTED_ENTRIES_MAX: Final = 10_000
-"""The most matches that a search sorts in memory, which it must do for sort keys that the index
-stores only as hashes, such as codes."""
+"""The most matches that can be sorted by a value that the index stores only as a hash, such as a
+code. Such a sort runs in memory, and the search fails if it has more matches."""
 _ENTRIES_PER_STATEMENT: Final = 200
 
 
@@ -40,9 +41,9 @@ class _Plan(NamedTuple):
 
 
 class Matches:
-    """The resources that match `query` and that the reader may see. If `position` is given,
-    resources written since the first page are excluded, except for copies made by a join or
-    separation."""
+    """The resources that match `query` and that the reader may see. On later pages (if `position`
+    is given), resources written since the first page are excluded, unless they are older records
+    that a join or separation has moved to another pseudonym."""
 
     def __init__(self, statements: Statements, query: Query, position: Position | None) -> None:
         self._sql = statements
@@ -231,9 +232,9 @@ class Matches:
 
 
 def id_at(sql: Statements, position: Position) -> int:
-    """Returns the row id of the previous page's last resource, even if it has since been removed.
-    Page tokens omit row ids, because an id that was changed to avoid a collision would reveal that
-    another, hidden resource exists."""
+    """Looks up the row id of the last resource before `position`, or recomputes it if that resource
+    is gone. Page tokens omit row ids: an id is incremented if it is already taken, so it could
+    reveal that a hidden resource exists."""
     found = sql.all(f"SELECT id FROM resource WHERE record = {sql.bind(position.after)}")
     if found and found[0][0] >> TIME_SHIFT == position.after_ms:
         return int(found[0][0])

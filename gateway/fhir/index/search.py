@@ -38,9 +38,11 @@ from ledger.ids import OWNER_BYTES
 SEARCH_S_MAX: Final = 10.0
 """The time limit for all SQL statements of one request, in seconds."""
 TOTAL_MAX: Final = 10_000
-"""The most matches counted unless the query asks for an accurate total."""
+"""The most matches that a search counts. Above this, the response has no total, unless the query
+asks for one, as with `_total=accurate`."""
 STAMPED_MAX: Final = 10_000
-"""The limit on how many changed resources are checked for matches missing from earlier pages."""
+"""How many changed resources a search checks to see whether its earlier pages lack a match. If more
+have changed, it assumes that they do."""
 ITERATIONS_MAX: Final = 3
 """The most times that `_include:iterate` or `_revinclude:iterate` is applied."""
 _FIRST_TYPES: Final = ("Patient", "AllergyIntolerance", "MedicationRequest", "MedicationStatement")
@@ -51,9 +53,9 @@ _CHECKSUM: Final = f"COALESCE(sum((id >> {TIME_SHIFT}) & {_SUMMED_BITS}), 0)"
 
 
 class Compartment(NamedTuple):
-    """The records to list for one person, whose pseudonyms are `owners`. It excludes records last
-    updated before `since_ms`, and those that match the criterion `without[type]` for their resource
-    type. The type must be in `types`, if any are given, and `allows(type)` must be true."""
+    """Selects which records to list for the person with the pseudonyms `owners`. A record is left
+    out if it was last updated before `since_ms`, or matches the criterion that `without` has for
+    its resource type. Its type must also pass the test `allows` and be in `types`, if given."""
 
     owners: Sequence[bytes]
     since_ms: int | None = None
@@ -109,8 +111,9 @@ class Search:
         return SearchResult(records, total, included, truncated, following, changed)
 
     def _stamp(self, position: Position | None, *, changed: bool) -> int:
-        """Returns the stamp for the next page token, normally the latest one. If the results have
-        `changed`, keeps the stamp in `position`, so that later pages also report the change."""
+        """Returns the stamp for the next page token, normally the latest one. If the matches have
+        `changed` during paging, keeps the stamp in `position`, so that later pages warn of it
+        too."""
         return position.stamp if position is not None and changed else latest_stamp(self._rows)
 
     def _has_gained(self, query: Query, position: Position) -> bool:
@@ -142,11 +145,11 @@ class Search:
     def compartment(
         self, wanted: Compartment, count: int, position: Position | None = None
     ) -> SearchResult:
-        """Returns the next `count` of a patient's visible records after `position`.
+        """Returns the next `count` visible records after `position`, for the patient in `wanted`.
 
-        Records are sorted by rank, and then newest first. Patient resources rank first, with those
-        by organizations ahead, then allergies and medications, then the rest. `position.offset` is
-        the rank at which the previous page ended.
+        Records are ranked in this order: Patient resources written by organizations, those written
+        by the patient, allergies, medications, and the rest. Within a rank, the newest come first.
+        `position.offset` is the rank at which the previous page ended.
         """
         sql = self._statements()
         conditions, ranges = Conditions(sql), map(records_of, wanted.owners)
@@ -249,8 +252,8 @@ def find_among(
 
 
 def _unkeyed(*parts: bytes | str) -> int:
-    """Hashes `parts` for a temporary in-memory search index. It uses no secret key, so that row
-    ids, and thus the order of results, are the same for every request."""
+    """Hashes its arguments for a temporary in-memory search index. It uses no secret key, so that
+    row ids, and thus the order of results, are the same for every request."""
     return int.from_bytes(blake2b(ascii(parts).encode(), digest_size=8).digest(), "big") >> 1
 
 
@@ -260,8 +263,8 @@ def _time(number: int) -> int:
 
 def _counted(sql: Statements, matches: Matches) -> tuple[int, int]:
     """Returns the number of search matches, and a checksum by which later pages detect a change in
-    them. Above 10,000 matches (`TOTAL_MAX`), counting stops, and the checksum is computed from the
-    references that the search looks for instead of from its matches."""
+    them. Counting stops above 10,000 (`TOTAL_MAX`). The checksum then covers only the references
+    that the search looks for, so it does not detect changes to individual matches."""
     limited = f"({matches.select} LIMIT {TOTAL_MAX + 1}) counted"
     ((count, checksum),) = sql.all(f"SELECT count(*), {_CHECKSUM} FROM {limited}")
     if count > TOTAL_MAX:
@@ -284,8 +287,8 @@ def _any_stamped(
     sql: Statements, position: Position, types: Iterable[str], relevant: str, fits: str
 ) -> bool:
     """Returns whether a visible resource of `types` has changed since the page at `position`, and
-    meets both SQL conditions, `relevant` and `fits`. They use the table alias `r`. If too many
-    changed resources meet `relevant`, returns True without checking `fits`."""
+    meets two SQL conditions on the table alias `r`: `relevant`, a cheap filter, and `fits`, the
+    search criteria. If too many resources pass the filter, returns True without checking `fits`."""
     in_group = "r.record BETWEEN g.low AND g.high AND r.category = g.category"
     sources = (
         f"resource r WHERE r.stamp > {position.stamp}",
@@ -368,8 +371,9 @@ def _round(
     seen: set[int],
     limit: int,
 ) -> list[int]:
-    """Runs one round of `_include` queries for `resources`, and returns the row ids that are new.
-    They are also added to the set `seen`, up to a total of `limit`."""
+    """Follows includes one step from `resources`. Each function in `statements` gives the SQL for a
+    resource type. Adds the row ids found to `seen`, up to size `limit`, and returns the new
+    ones."""
     fresh = []
     for resource in resources:
         for select in filter(None, (each(resource.type) for each in statements)):
@@ -399,8 +403,8 @@ def _targets(sql: Statements, include: Include, resource_type: str) -> str | Non
 
 
 def _referrers(sql: Statements, include: Include, resource_type: str) -> str | None:
-    """Returns a query for the records that `_revinclude` adds for one resource, or None if it
-    cannot add any. The query's `?` placeholder takes that resource's row id."""
+    """Returns SQL that finds the records that the `_revinclude` parameter `include` adds for one
+    resource, or None if it cannot add any. The `?` placeholder takes that resource's row id."""
     parameters = _parameters(sql, include, resource_type)
     if include.target not in {"", resource_type} or not parameters:
         return None
@@ -412,8 +416,8 @@ def _referrers(sql: Statements, include: Include, resource_type: str) -> str | N
 
 
 def _parameters(sql: Statements, include: Include, target: str) -> dict[int, tuple[str, ...]]:
-    """Returns the reference parameters that `include` follows to the type `target` (`""` for any).
-    The result maps each parameter's hash to its target types."""
+    """Returns {index hash: target types} for each reference search parameter that `include` follows
+    to the resource type `target` (`""` for any)."""
     return {
         sql.keys.parameter(source, each.name): (target,) if target else each.targets
         for source in ((include.source,) if include.source else sorted(TYPES))

@@ -1,7 +1,8 @@
 """Gives index changes increasing numbers (*stamps*), so that paging can detect new matches.
 
-A record gets a stamp when it is indexed, and a group of records when it may have gained a reader.
-A page token has the latest stamp, and the next page examines only what has a later one.
+A record is stamped when it is indexed. Records with the same owner, category and author are stamped
+together when someone may have gained access to them. A page token has the latest stamp, so the next
+page needs to check only the records that were stamped after it.
 """
 
 import time

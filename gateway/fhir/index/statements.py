@@ -20,7 +20,7 @@ PARTS_MAX: Final = 20_000
 """The complexity limit for one search's SQL, where each value counts as 1. It is needed because
 neither SQLite nor PostgreSQL can be interrupted promptly while parsing."""
 PARTS_OF_TABLE: Final = 10
-"""The number of values that one subquery counts as toward a search's complexity limit."""
+"""The cost of a subquery toward a search's complexity limit, where a search value costs 1."""
 _BOUND: Final = re.compile(r"\$(\d+)")
 
 
@@ -28,9 +28,9 @@ _BOUND: Final = re.compile(r"\$(\d+)")
 class ReaderFilter:
     """Limits a search to what one reader may see.
 
-    `condition` returns the SQL filter for a table alias. `same_person` maps a pseudonym to all of
-    that person's pseudonyms. If `author` is set, only that author's records are visible, plus those
-    that organizations own if `with_public` is true.
+    `condition` takes a table alias, and returns SQL that is true for that table's visible rows.
+    `same_person` maps a pseudonym to all of that person's pseudonyms. `author`, if set, hides other
+    authors' records, although `with_public` keeps organization-owned records visible.
     """
 
     condition: Callable[[str], str]
@@ -56,7 +56,7 @@ class Statements:
         self._parts = 0
 
     def all(self, statement: str, *last: int) -> list[tuple[Any, ...]]:
-        """Runs the SQL `statement` and returns its rows. `*last` fills any trailing `?` marks."""
+        """Runs the SQL `statement` and returns its rows. Further arguments fill its `?` marks."""
         values = [self._values[int(each)] for each in _BOUND.findall(statement)]
         return self._rows.all(_BOUND.sub("?", statement), [*values, *last])
 

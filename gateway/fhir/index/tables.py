@@ -20,7 +20,7 @@ from gateway.fhir.model.search.text import TEXT_CHARACTERS_MAX, fold, name_endin
 from ledger.ids import OWNER_BYTES
 
 SUFFIX_BYTES: Final = 12
-"""The number of bytes at the end of a record id that are derived from its client-assigned id."""
+"""The length of a record id's suffix, a keyed hash of the resource's client-assigned id."""
 SUFFIX: Final = f"substr(record, {RECORD_BYTES - SUFFIX_BYTES + 1})"
 SCHEMA: Final = Schema(
     "search",
@@ -171,12 +171,12 @@ class Keys:
         return self._hash("compartment", owner)
 
     def fhir_id(self, name: str) -> int:
-        """Returns the hash for looking up a resource whose FHIR id differs from its record id."""
+        """Returns the index hash of a resource's FHIR id (`name`), if that is not its record id."""
         return self._hash("id", name)
 
     def chosen(self, resource_type: str, own_id: str, owner: bytes, author: bytes) -> int:
-        """Returns the index hash for finding a resource of `owner` by `own_id`, the id that its
-        `author` gave it. `resource_type` is `""` if that id is a UUID."""
+        """Returns the index hash of `own_id`, the client-assigned id that `author` gave to a
+        resource of `owner`. `resource_type` is `""` if that id is a UUID."""
         return self._hash("chosen", resource_type, own_id, owner, author)
 
 
@@ -188,7 +188,7 @@ class Indexed(NamedTuple):
     fhir_id: str | None
     entry: Entry
     organization: bytes
-    """The organization whose gateway keeps this search index."""
+    """The owner ID of the organization whose gateway keeps this search index."""
     public: bool
 
 
@@ -317,8 +317,9 @@ def _names(keys: Keys, resource: Indexed) -> Iterator[int]:
 def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
     """Yields an index row for each possible target of each reference in `resource`.
 
-    A client-assigned id matches only resources by the author of `resource`, so no other member can
-    hijack a reference by reusing the id. A `urn:uuid:` also matches this organization's resources.
+    A reference by client-assigned id can point only to a resource by the same author, so no other
+    member can hijack it by reusing the id. A `urn:uuid:` reference can also point to a resource
+    written by this gateway's organization.
     """
     record, author, _, entry, organization, public = resource
     owner = record[:OWNER_BYTES]
@@ -342,8 +343,8 @@ def _refers(keys: Keys, resource: Indexed) -> Iterator[Values]:
 
 
 def _is_assigned(name: str, resource: Indexed) -> bool:
-    """Returns whether the FHIR id `name` was assigned by a gateway and not chosen by an author.
-    Such an id starts with the ID of the owner or author of `resource`."""
+    """Returns whether `name`, an id that `resource` refers to, is a ledger id rather than a
+    client-assigned one. It is if it starts with the ID of the owner or author of `resource`."""
     return name.startswith((resource.record[:OWNER_BYTES].hex(), resource.author.hex()))
 
 

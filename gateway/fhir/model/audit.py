@@ -125,8 +125,8 @@ def _patient_entity(access: bytes, entry: AccessEntry) -> Resource:
 
 
 def _entities(entry: AccessEntry, type_of: TypeOf) -> tuple[Resource, ...]:
-    """Returns the AuditEvent entities for the access log `entry`: one per record that it lists or,
-    if it lists none, one per category and author."""
+    """Returns the AuditEvent entities for the access log `entry`: one per record or, if it lists no
+    records, one per category and author. `type_of` looks up a record's resource type."""
     kind, role = coding(_ENTITY_TYPE, "2", "System Object"), coding(_OBJECT_ROLE, "4")
     if entry.records:
         return tuple(

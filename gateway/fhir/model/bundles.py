@@ -33,8 +33,8 @@ class Request:
     `query` is the text after `?`. `own_id` is the target's client-assigned id. `if_match` is the
     version that the client expects. For a patch, `based_on` is the version that it was applied to,
     and `matched` is true if a search selected `id`. For a conditional update, `claimed_id` is the
-    resource's `id` field, as a ledger id. `correction` marks a deliberate change of a Patient's
-    details.
+    resource's `id` field, as a ledger id. `correction` is true if the client has declared that it
+    is correcting a Patient's name, birth date or other details.
     """
 
     method: Method
@@ -195,7 +195,7 @@ def read_bundle(value: Resource) -> BundleRequest:
 
 
 def response_bundle(kind: Kind, responses: Sequence[EntryResponse]) -> Resource:
-    """Returns the response bundle, with its entries in request order (FHIR R4 §3.1.0.11.3)."""
+    """Builds the response to a transaction or batch (`kind`), in request order (R4 §3.1.0.11.3)."""
     bundle: Resource = {"resourceType": "Bundle", "type": f"{kind}-response"}
     return {**bundle, "entry": [each.document() for each in responses]} if responses else bundle
 

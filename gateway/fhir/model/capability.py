@@ -44,7 +44,8 @@ def capability_statement(  # noqa: PLR0913 - one argument per fact about the nod
     """Returns the CapabilityStatement for the gateway at URL `base`, running Medlock `version`.
 
     `search` has each type's search parameters. `includes` and `reverse_includes` have the values
-    that `_include` and `_revinclude` accept, such as `Observation:subject`.
+    that `_include` and `_revinclude` accept, such as `Observation:subject`. `date` is when the
+    statement last changed.
     """
     resources: list[Value] = [
         _resource(

@@ -1,11 +1,11 @@
-"""Adds ledger data to CarePlan resources.
+"""Adds the patient's response (accepted, declined or has questions) to CarePlan resources.
 
-The resource is sealed as its author wrote it. The patient's response (accepted, declined or has
-questions) is on the chain, and is added as an extension on read. The extension is stripped on
-write, because clients send back what they read.
+The response is stored on the chain, not in the resource. The gateway adds it as an extension on
+read, and strips that extension on write, because clients send back what they read.
 
 The ledger identifies a plan by a hash that changes whenever the plan is encrypted again, as when a
-security label is added. The gateway then stores the original hash in the plan, in that extension.
+security label is added. So that the response can still be found after such a change, the gateway
+stores the original hash in the plan, in the same extension.
 """
 
 from typing import Final
@@ -23,8 +23,8 @@ _DOCUMENT: Final = "document"
 def with_answer(
     resource: Resource, plan: bytes, entry: CarePlanEntry, answered_by: Party | None
 ) -> Resource:
-    """Returns the CarePlan `resource` with an extension that shows its ledger `entry`: the plan's
-    id (`plan`) and version, any response from the patient, and who gave it (`answered_by`)."""
+    """Returns the CarePlan `resource` with an extension for its status on the ledger. `plan` is its
+    id there. `entry` has its version and the patient's response, which `answered_by` gave."""
     parts = [
         part("plan", valueId=case_id(plan)),
         part("version", valuePositiveInt=Number(str(entry.version))),
@@ -46,8 +46,8 @@ def with_citation(resource: Resource, document: bytes) -> Resource:
 
 
 def citations(resource: Resource) -> set[str]:
-    """Returns the hashes, in hex, of the earlier versions that a CarePlan cites in an extension.
-    The ledger may have the patient's response under one of them. Most plans have none."""
+    """Returns the hashes, in hex, of the earlier versions that a CarePlan lists in an extension, if
+    any. The ledger may store the patient's response to the plan under one of these hashes."""
     return {
         str(inner.get("valueString"))
         for _, outer in objects_at(resource, ("extension",))
@@ -57,7 +57,7 @@ def citations(resource: Resource) -> set[str]:
 
 
 def is_same_plan(one: Resource, other: Resource) -> bool:
-    """Returns whether two CarePlans differ only in their id, metadata and ledger data."""
+    """Returns whether two CarePlans are equal, ignoring `id`, `meta` and the patient's response."""
     plans = (without_ledger_extensions(each) | {"id": None, "meta": None} for each in (one, other))
     return len(set(map(canonical, plans))) == 1
 
@@ -70,7 +70,7 @@ def _with_parts(resource: Resource, *parts: Resource) -> Resource:
 
 
 def without_ledger_extensions(resource: Resource) -> Resource:
-    """Removes the extension with the patient's response, which the gateway adds on read."""
+    """Removes the extension that the gateway adds to show a patient's response to a care plan."""
     found = resource.get("extension")
     if not isinstance(found, list):
         return resource

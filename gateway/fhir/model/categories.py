@@ -88,11 +88,13 @@ def categories(
     written: Mapping[bytes, Step], rules: CategoryRules, stored: Stored
 ) -> dict[bytes, bytes | None]:
     """Returns the category for each record that a transaction creates or updates (`written`).
+    `rules` are the node's category settings, and `stored` looks up existing records.
 
     A Binary or Medication is restricted if a restricted resource mentions it. Otherwise, a new
-    Binary with no category tag follows its securityContext, or else the resources that attach it
-    (422 if they differ). A Medication goes into the emergency summary if a resource there refers to
-    it. Otherwise, a new one takes the category of the resources that refer to it, if they agree.
+    Binary without a category tag takes the category of its securityContext or, failing that, of the
+    resources that attach it (422 if they differ). A Medication goes into the emergency summary if a
+    resource there refers to it. Any other new Medication takes the category of the resources that
+    refer to it, if they all have the same one.
     """
     found = {record: _own_category(record, written, rules, stored) for record in written}
     parts = [
@@ -146,10 +148,10 @@ def _with_trails(
 def _trail_category(
     record: bytes, step: Step, found: Mapping[bytes, bytes | None], stored: Stored
 ) -> bytes | None:
-    """Chooses the category of a Provenance or AuditEvent so that it does not reveal the records
-    that it reports on to anyone who may not know of them. Records in the emergency summary count as
-    being in the general category, because their existence is no secret. `found` has the categories
-    chosen so far for this transaction's records."""
+    """Chooses the category of `record`, a Provenance or AuditEvent that `step` writes, so that it
+    does not reveal the records it reports on to readers without access to them. The emergency
+    summary counts as the general category here, because its existence is no secret. `found` has the
+    categories of this transaction's records, and `stored` looks up those of other records."""
     restricted, theirs = restricted_category(owner_of(record)), set[bytes | None]()
     for each in (*_records(step.resource, "target"), *_records(step.resource, "entity.what")):
         category = found[each] if each in found else stored.category(each)

@@ -138,8 +138,8 @@ def consent_resource(
 
 
 def request_resource(request: bytes, entry: RequestEntry, organization: Member) -> Resource:
-    """Returns the FHIR Consent for an access request's ledger `entry`. It is `proposed` until the
-    patient responds, then `rejected`, or `inactive` with a link to the granted consent."""
+    """Returns the FHIR Consent for an access `request`. Its status is `proposed`, then `rejected`
+    if the patient declines, or `inactive` (with a link to the new consent) if they agree."""
     patient = owner_of(request)
     status = {None: "proposed", "deny": "rejected", "permit": "inactive"}[entry.effect]
     changed_ms = entry.requested_ms if entry.decided_ms is None else entry.decided_ms
@@ -219,7 +219,7 @@ class _ConsentReader:
             raise FhirProblem(422, *self._issues)
 
     def expect_status(self, *expected: str) -> None:
-        """Raises `FhirProblem` (422) unless the Consent has one of the given statuses."""
+        """Raises `FhirProblem` (422) unless the Consent's status is one of the arguments."""
         if self._resource.get("status") not in expected:
             raise problem(
                 422,
@@ -282,7 +282,7 @@ class _ConsentReader:
         return found
 
     def grantee(self) -> bytes | None:
-        """Returns the ID of the clinician or organization that the Consent applies to."""
+        """Returns the ID of the Consent's grantee, or adds an issue and returns None if invalid."""
         actors = self.terms.get("actor")
         if not isinstance(actors, list) or len(actors) != 1:
             self.add_issue("Consent.provision.actor", "expected exactly one actor")

@@ -46,7 +46,7 @@ class Definition(Struct, frozen=True, dict=True):
 
     @cached_property
     def counted(self) -> tuple[Element, ...]:
-        """The elements whose presence validation must check: those that are required, and the
+        """The elements that validation checks for being present: the required ones, and the
         alternatives of a choice such as value[x]. Most types have none."""
         return tuple(each for each in self.members if each.required or each.choice is not None)
 

@@ -84,7 +84,7 @@ def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | No
 
 def contradictions(one: Demographics, *others: Demographics) -> tuple[str, ...]:
     """Returns the details, such as `birthDate`, in which the person `one` differs from a second
-    person. `*others` are that second person's possibly incomplete details from several sources."""
+    person. Further arguments describe that second person, and each may be incomplete."""
 
     def differs(detail: str) -> bool:
         ours = one.values(detail)
@@ -116,10 +116,10 @@ def losses(current: Demographics, new: Demographics) -> tuple[str, ...]:
 
 
 def says_less(current: Demographics, new: Demographics, systems: Collection[str]) -> bool:
-    """Returns whether replacing a Patient's `current` demographics with `new` would lose
-    information: a detail, a name, a patient number or a whole element. A lost element does not
-    count if `new` gives a name to a previously unnamed patient. A patient number from one of the
-    identifier `systems` counts as lost even if another one replaces it."""
+    """Returns whether replacing a Patient's `current` demographics with `new` would lose a birth
+    date, sex, name, patient number or whole element, such as `address`. Whole elements may be
+    dropped if `new` gives an unnamed patient a name. A patient number from one of the identifier
+    `systems` counts as lost even if another one replaces it."""
     before, after = (*current.numbers, *current.former), (*new.numbers, *new.former)
     is_named_now = bool(new.families) and not current.families
     return (
@@ -131,8 +131,8 @@ def says_less(current: Demographics, new: Demographics, systems: Collection[str]
 
 
 def _implies(detail: str, precise: Collection[str], vague: Collection[str]) -> bool:
-    """Returns whether a value in `precise` confirms one in `vague` for a `detail` such as
-    `birthDate`. Equal values do, and a birth date or given name also confirms its own prefixes."""
+    """Returns whether a value in `precise` equals one in `vague`, for a Patient `detail` such as
+    `gender`. For a birth date or given name, it may also extend it, as `1980-05` does `1980`."""
     if detail in {"birthDate", "name.given"}:
         return any(each.startswith(tuple(vague)) for each in precise)
     return not set(precise).isdisjoint(vague)
@@ -174,9 +174,9 @@ def identity_conflicts(
 ) -> tuple[str, ...]:
     """Returns the Patient elements whose change from `current` to `new` suggests another person.
 
-    The result is empty if the update is plausible. If both versions have patient numbers from the
-    identifier `systems`, they must share one, even a former one. At most `changes_max` details may
-    change, and losing the last number counts as one. Name, birth date and sex may not all change.
+    The result is empty if the update is plausible. That requires that at most `changes_max` of
+    birth date, sex, family name and given name change, and not all of them. Patient numbers from
+    the identifier `systems` may not all be replaced. Removing them all counts as one change.
     """
     found = changes(current, new)
     before = issued_by(current.numbers, systems)

@@ -24,8 +24,9 @@ def subject_of(
 ) -> tuple[Resource, list[Resource]]:
     """Returns the Patient that a validated document Bundle is about, and the References to that
     patient. The Patient is `{}` if the document gives only an identifier. Raises `FhirProblem`
-    unless `bundle` is a document about exactly one patient. `mentions` lists a resource's possible
-    references to a patient, and `is_numbered` tells whether one has a patient number."""
+    unless `bundle` is a document about exactly one patient. `where` is its FHIRPath, for errors.
+    `mentions` lists a resource's possible references to a patient, and `is_numbered` tells whether
+    such a reference has a patient number."""
     if bundle.get("type") != "document":
         text, fix = "only documents are stored", "post a transaction or batch to the base URL"
         raise problem(400, "bundle.unsupported_type", text, f"{where}.type", fix=fix)

@@ -235,8 +235,8 @@ def _list_of(nodes: list[_Node]) -> tuple[_Node, Element, list[tuple[Value, Valu
 
 
 def _value(elements: list[Element], part: Resource) -> tuple[Element, Value]:
-    """Parses the value in a patch operation's `part`. Returns (element, value), where the element
-    is the one among `elements` that accepts the value's type."""
+    """Parses `part`, the Parameters part with a patch operation's new value. Returns (element,
+    value), where the element is the one among `elements` that accepts the value's type."""
     kind, value = _typed(part)
     fitting = [each for each in elements if len(elements) == 1 or each.kind.lower() == kind.lower()]
     if not fitting:

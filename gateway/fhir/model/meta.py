@@ -20,7 +20,8 @@ _LEDGER_MARKS: Final = (
     ("Provenance", "entity.what.identifier", "system", TRANSACTION),
     ("Provenance", "signature", "sigFormat", RECEIPT_FORMAT),
 )
-"""The values that identify a resource as built from the ledger: (type, path, field, value)."""
+"""How to recognize a resource that the gateway built from the ledger. Each item is (resource type,
+path to an object in the resource, field of that object, value that the field has)."""
 _SERVER_MANAGED: Final = (
     "versionId",
     "lastUpdated",

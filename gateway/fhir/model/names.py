@@ -66,7 +66,7 @@ _TYPES: Final = {
 
 
 def reference_to(party: Party) -> Resource:
-    """Returns a Reference to `party`, by URL for a patient or by identifier for anyone else."""
+    """Returns a Reference to a member or principal: by URL for a patient, or else by identifier."""
     match party:
         case Member(member, name):
             reference: Resource = {
@@ -84,8 +84,8 @@ def reference_to(party: Party) -> Resource:
 
 
 def source_of(organization: str | None, principal: bytes) -> str:
-    """Returns the URI that names a record's author in `meta.source`. It names `organization` or, if
-    that is None, the patient or proxy `principal`."""
+    """Returns the URI of a record's author, for `meta.source`. The author is `organization` or, if
+    that is None, `principal`, who is then a patient or proxy."""
     return f"{PRINCIPAL}:{principal.hex()}" if organization is None else f"{MEMBER}:{organization}"
 
 
@@ -108,7 +108,7 @@ def extension(name: str, **value: Value) -> Resource:
 
 
 def extensions(name: str, *parts: Resource) -> Resource:
-    """Returns the Medlock extension `name`, with `*parts` as its nested extensions."""
+    """Returns the Medlock extension `name`, with any further arguments as its nested extensions."""
     return {"url": EXTENSION + name, "extension": list(parts)}
 
 

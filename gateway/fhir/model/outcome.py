@@ -234,8 +234,8 @@ def from_invalid(error: InvalidMessage, root: str = "") -> FhirProblem:
 
 
 def from_rejected(error: Rejected, *expression: str) -> FhirProblem:
-    """Converts a ledger rejection to a `FhirProblem`. `*expression` gives the error's location in
-    the FHIR request, because the client never sees the ledger transaction."""
+    """Converts a ledger rejection to a `FhirProblem`. Further arguments give the error's location
+    in the FHIR request, because the client never sees the ledger transaction."""
     explained = REJECTIONS.get(error.code)
     status, code = _of_rejection(error.code)
     return problem(

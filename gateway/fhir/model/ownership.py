@@ -194,7 +194,7 @@ class Ownership:
         people: People,
     ) -> None:
         """Prepares to find the owners. `written` maps entry indexes to the bundle's create and
-        update entries. `stored` maps them to owner ids, for resources that already exist. `kept`
+        update entries. `stored` maps entry indexes to the owner ids of existing resources. `kept`
         has the indexes of conditional creates that found a match. `locate` resolves a reference in
         an entry, and `people` looks up patients."""
         self._kept = kept
@@ -312,7 +312,7 @@ class Ownership:
 
     def _mentioned(self, entry: Entry, mention: Resource, where: str) -> Referent:
         """Returns the bundle entry or stored record that the Reference `mention` in `entry` points
-        to, using both its URL and its identifier."""
+        to, using both its URL and its identifier. `where` is its FHIRPath, for errors."""
         text, kind = mention.get("reference"), mention.get("type")
         found = Referent(kind if isinstance(kind, str) else None)
         if isinstance(text, str):
@@ -392,9 +392,9 @@ class Ownership:
         self._follow_references()
 
     def _guess(self, index: int, only: Owner | None) -> None:
-        """Picks an owner for the bundle entry at `index`, which names no patient. `only` is the
-        bundle's patient, if it has exactly one, and is preferred. Otherwise, the organization
-        becomes the owner if the resource type allows that."""
+        """Picks an owner for the bundle entry at `index`, which names no patient. The first choice
+        is `only`, the bundle's patient if it has exactly one. The second is the organization, if it
+        may own resources of this type."""
         entry = self._written[index]
         if self._evidence[index].unclear:
             raise _no_patient(entry.resource_expression)
@@ -451,7 +451,7 @@ class Ownership:
         return self._numbered(mention) is not None
 
     def _check_matches(self, index: int, person: Owner | None) -> None:
-        """Raises `FhirProblem` (409) if a conditional request or reference in the entry at `index`
+        """Raises `FhirProblem` (409) if a conditional request or reference in bundle entry `index`
         matched a resource of a patient other than `person`. References by id are not checked."""
         entry = self._written[index]
         if self._is_bare_match(index) and self._persons and person not in self._persons:
@@ -488,7 +488,7 @@ class Ownership:
         return OwnOrganization() if self._people.person(owner) is None else KnownPatient(owner)
 
     def _person(self, owner: Owner | None) -> Owner | None:
-        """Normalizes `owner`, so that all pseudonyms of one person compare equal."""
+        """Returns `owner` with a patient's current pseudonym, so merged patients compare equal."""
         if isinstance(owner, KnownPatient):
             return KnownPatient(self._people.person(owner.patient) or owner.patient)
         return owner

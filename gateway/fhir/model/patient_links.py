@@ -1,7 +1,7 @@
 """Shows merged patients in Patient.link.
 
-A hospital records a merge on the chain, so every member's gateway shows it. These links are
-stripped on write: a link in a resource never merges anyone.
+Merges are recorded on the chain, and every gateway adds links for them when a Patient is read. It
+removes those links when a Patient is written, so writing a link never merges anyone.
 """
 
 import re

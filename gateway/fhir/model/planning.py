@@ -4,8 +4,8 @@ This module does no I/O. The caller runs the bundle's conditional searches, assi
 resources, and receives the steps in FHIR's processing order: DELETE, POST, PUT, then reads. If
 anything is wrong, one error lists every issue.
 
-A bundle may cover several patients, so each step names the owner whose category key the caller must
-encrypt it with. A batch is planned as one transaction per entry.
+A bundle may cover several patients, so each step names its resource's owner, whose category key
+must encrypt that resource. A batch is planned as one transaction per entry.
 """
 
 from collections import defaultdict
@@ -71,8 +71,8 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The plan for a FHIR transaction: its steps in processing order, and the references whose
-    targets the caller must verify."""
+    """The plan for a FHIR transaction: its steps in processing order, and its references to stored
+    resources, whose existence the caller must check."""
 
     steps: tuple[Step, ...]
     external: tuple[ExternalReference, ...]
@@ -91,7 +91,7 @@ def lookups(entries: Sequence[Entry]) -> dict[Lookup, Entry]:
         raise problem(
             413,
             "bundle.too_many_conditions",
-            f"a Bundle can have at most {LOOKUPS_MAX} conditions",
+            f"a Bundle can have at most {LOOKUPS_MAX} distinct search conditions",
             "Bundle.entry",
         )
     return found
@@ -99,7 +99,7 @@ def lookups(entries: Sequence[Entry]) -> dict[Lookup, Entry]:
 
 class EntryNames:
     """The names by which a bundle's resources can be referenced (FHIR R4 §2.36.4.1): each fullUrl,
-    and each `Type/id` that only one of them has."""
+    and each `Type/id` that is unique in the bundle."""
 
     def __init__(self, entries: Sequence[Entry]) -> None:
         by_id = defaultdict(list)
@@ -243,9 +243,8 @@ class _Planning:
                 conditions.add(lookup)
 
     def name_conditions(self) -> None:
-        """Points each conditional reference that matches no stored resource at the bundle entry
-        whose resource will match it. FHIR resolves such references after the transaction's
-        writes."""
+        """Resolves conditional references that match no stored resource against the resources that
+        the bundle itself writes. FHIR resolves references after the transaction's writes."""
         deleted = {fhir_id for action, fhir_id in self.actions.values() if action == "delete"}
         unmatched = {
             text: (condition, f"{entry.resource_expression}.{path}")
@@ -365,8 +364,8 @@ class _Planning:
         return Step(entry, action, request.type, fhir_id, without_server_elements(written), owner)
 
     def replace(self, text: str, use: Use, path: str, source: Entry) -> Target | Issue | None:
-        """Returns the new value for the URL `text` at `path` in the bundle entry `source`, an issue
-        if it is invalid, or None to keep it. `use` says whether it is a reference, URI or link."""
+        """Returns a replacement for the URL `text` at `path` in the bundle entry `source`, None to
+        keep it, or an issue if it is invalid. `use` says whether it is a reference, URI or link."""
         if use != "reference":
             name = split_suffix(text)[0]
             named = self.names.entries.get(name)

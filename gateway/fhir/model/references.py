@@ -86,7 +86,7 @@ def conditional(reference: str) -> tuple[str, str] | None:
 
 def references(value: Value, path: str = "") -> Iterator[tuple[str, str]]:
     """Yields (FHIRPath, text) for every `reference` string in `value`, whose own FHIRPath is
-    `path`. Those in a Bundle are left out, because they resolve only within it."""
+    `path`. Skips Bundle resources, because their references resolve only within them."""
     match value:
         case {"resourceType": "Bundle"}:
             pass

@@ -24,7 +24,7 @@ class StoredRecord:
     resource: dict[str, Value]
 
     def names(self) -> Iterator[str]:
-        """Yields the references that can point to this record, by server id or author-given id."""
+        """Yields each form of reference to this record, by ledger id or client-assigned id."""
         kind, own_id = self.resource.get("resourceType"), self.resource.get("id")
         yield f"{kind}/{record_id(self.record)}"
         if isinstance(own_id, str):
@@ -34,8 +34,8 @@ class StoredRecord:
 
 @dataclass(frozen=True, slots=True)
 class Separation:
-    """How to split two people's mixed-up records. `moved` go to the other person, with Patient
-    resources last. `unclear` records could belong to either person, and are not moved."""
+    """How to split two people's mixed-up records. `moved` lists those that go to the other person,
+    with Patient resources last. `unclear` lists those that could belong to either, which stay."""
 
     moved: tuple[bytes, ...]
     unclear: tuple[bytes, ...]
@@ -44,8 +44,9 @@ class Separation:
 def separate_records(records: Sequence[StoredRecord], chosen: Collection[bytes]) -> Separation:
     """Decides which `records` filed under one pseudonym must move to a second person.
 
-    Those in `chosen` always move. Any other goes with the Patient that it is about, or else with
-    the Patient written in the same transaction, or else with the resources that refer to it.
+    Those in `chosen` always move. Any other record moves if the Patient that it is about moves. If
+    it names none, it is treated like the Patient written in the same transaction or, failing that,
+    like the resources that refer to it.
     """
     patients = [each for each in records if _is_patient(each)]
     sides: dict[bytes, bool] = {each.record: each.record in chosen for each in patients}

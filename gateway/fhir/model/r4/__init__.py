@@ -40,8 +40,8 @@ class Pair(Struct, frozen=True, omit_defaults=True):
 class Parameter(Struct, frozen=True, omit_defaults=True):
     """A search parameter of one resource type.
 
-    `targets` are the types that a reference can point to; empty means any. `value_set` gives the
-    system of a code that has none. `compartment` is true if the parameter refers to the resource's
+    `targets` are the types that a reference can point to; empty means any. A code without a system
+    gets it from `value_set`. `compartment` is true if the parameter refers to the resource's
     patient, and `identifier` if its values are Identifiers. For a composite parameter, `pairs`
     lists the pairs of parameters that it combines, of which one must match.
     """
@@ -70,7 +70,7 @@ class ResourceType(Struct, frozen=True):
 
 
 class Invariant(Struct, frozen=True, omit_defaults=True):
-    """A FHIR invariant of severity `error`. Errors point to the child `element`, if it is set."""
+    """A FHIR invariant of severity `error`. `element`, if set, names the field to blame for it."""
 
     key: str
     text: str
@@ -81,7 +81,7 @@ class Invariant(Struct, frozen=True, omit_defaults=True):
 class Definitions(Struct, frozen=True):
     """The content of definitions.json. `common` lists the search parameters that all types share.
     `bindings` names the required value set for each type and element. `value_sets` has each value
-    set's codes by system. The set is empty for a system that HL7 does not maintain. `invariants`
+    set's codes by system. No codes are listed for a system that HL7 does not maintain. `invariants`
     has each type's list of `Invariant`, which is decoded on first use."""
 
     source: str

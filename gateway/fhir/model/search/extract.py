@@ -54,7 +54,8 @@ _NAME_PARTS: Final = ("family", "given", "prefix", "suffix", "text")
 _ADDRESS_PARTS: Final = ("text", "line", "city", "district", "state", "postalCode", "country")
 
 SECURITY_CONTEXT: Final = "securityContext"
-"""The element that ties a Binary to a record. Indexed so that both are restricted together."""
+"""The element by which a Binary refers to the record that it belongs to. It is indexed so that the
+Binary can be found and restricted when that record is."""
 
 
 def extract(resource: dict[str, Value], zone: tzinfo = UTC) -> Entry:
@@ -200,8 +201,8 @@ def _pairs(resource_type: str) -> tuple[Pair, ...]:
 
 @cache
 def _searched(resource_type: str) -> tuple[tuple[Parameter, frozenset[str]], ...]:
-    """Returns a type's search parameters, each with the top-level fields that hold its values. A
-    parameter that asks whether an element exists is always indexed, and so lists no fields."""
+    """Returns a type's search parameters, each with the top-level fields that hold its values. The
+    set is empty for one that tests whether an element exists, because it is indexed either way."""
     return tuple(
         (
             each,

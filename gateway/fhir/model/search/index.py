@@ -39,13 +39,12 @@ class SearchItem:
 
 class Position(NamedTuple):
     """Where a search resumes. The previous page ended with record `after`, written at `after_ms`.
-
-    If that record no longer matches, a sorted search resumes at `offset` instead. Versions newer
+    If that record no longer matches, a sorted search skips `offset` matches instead. Versions newer
     than `bound_ms` are ignored, so that pages stay consistent.
 
-    `checksum` detects results that change between pages. It sums the timestamps of all matches or,
-    in a list of one patient's records, of those on earlier pages. If there are too many to sum,
-    `stamp` is used instead: the number of the index's latest change as of the previous page.
+    `checksum` detects results that change between pages. It is the sum of the timestamps of all
+    matches (only of earlier pages, when listing one patient's records). If there are too many to
+    sum, the search instead looks for changes after `stamp`, the latest stamp at the previous page.
     """
 
     bound_ms: int
@@ -76,7 +75,7 @@ class SearchResult:
 
 
 class Version(NamedTuple):
-    """One version of a record, which may be its deletion."""
+    """One version of a record in a history listing. Deleting a record also creates a version."""
 
     record: bytes
     version: int

@@ -43,9 +43,9 @@ class OperandReader:
     def read(
         self, name: str, parameter: Parameter, modifier: Modifier, resource_type: str, text: str
     ) -> tuple[Operand, ...]:
-        """Parses the comma-separated values of `parameter`, which the search calls `name`.
-        `resource_type` is the type in a modifier such as `subject:Patient`. Raises `SearchProblem`.
-        """
+        """Parses `text`, the comma-separated values of `parameter`, or raises `SearchProblem`.
+        Errors call it `name`. `resource_type` is the type in a modifier such as
+        `subject:Patient`."""
         read = self._reader(parameter, modifier, resource_type)
         return tuple(read(name, part) for part in alternatives(name, text))
 

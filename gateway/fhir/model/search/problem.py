@@ -9,7 +9,7 @@ Issue: TypeAlias = Literal["invalid", "value", "not-supported", "too-costly", "e
 """Codes of FHIR R4's value set `issue-type`."""
 
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z_.:\-]{0,99}\Z")
-"""Parameter names that are safe to echo. They have no digits, unlike patient numbers."""
+"""Matches parameter names that an error may quote. Digits could be part of a patient number."""
 
 
 class SearchProblem(InvalidMessage):

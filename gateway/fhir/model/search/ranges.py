@@ -27,7 +27,8 @@ _MILLISECOND: Final = timedelta(milliseconds=1)
 _LOCAL_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - a local time, in any zone
 _LAST_LOCAL_MS: Final = (date.max.toordinal() + 1 - _EPOCH_DAYS) * _DAY_MS - 1
 _EDITION_DAYS: Final = range(-70 * 365, 90 * 365)
-"""The days (1900 to 2060; 0 is 1970) whose UTC offsets are hashed to detect new time zone rules."""
+"""The days, counted from 1970, on which a time zone's UTC offset is sampled to notice that its
+rules have changed. They cover 1900 to 2060."""
 _DATE: Final = re.compile(
     r"(\d{4})(?:-(\d\d)(?:-(\d\d)(?:T(\d\d):(\d\d)(?::(\d\d)(?:\.(\d+))?)?"
     r"(Z|[+\- ]\d\d:\d\d)?)?)?)?\Z",

@@ -14,7 +14,7 @@ _APOSTROPHES: Final = str.maketrans("", "", "'`´ʹʻʼ‘’′")
 _LETTERS: Final = str.maketrans("øłđðħŧıŋ", "olddhtin") | str.maketrans(
     {"æ": "ae", "œ": "oe", "þ": "th"}
 )
-"""The Latin letters that Unicode does not decompose into a base letter and an accent."""
+"""ASCII replacements for the Latin letters that Unicode cannot split into letter and accent."""
 _SOUNDS: Final = str.maketrans("aeiouybfpvcgjkqsxzdtlmnr", "000000111122222222334556", "hw")
 
 
