@@ -96,7 +96,7 @@ class Candidates:
         return min(backoff.next_at for backoff in self._fetching.values())
 
     def retain(self, wanted: Collection[bytes]) -> None:
-        """Drops all blocks, validation results and requests except for the hashes in `wanted`."""
+        """Forgets each block whose hash is not in `wanted`, and any fetch or validation of it."""
         self._blocks = {key: kept for key, kept in self._blocks.items() if key in wanted}
         self._verdicts = {key: kept for key, kept in self._verdicts.items() if key in wanted}
         self._checking = {key: kept for key, kept in self._checking.items() if key in wanted}

@@ -1,11 +1,12 @@
 """Detects a primary that omits a transaction it could include (rule 21 of docs/consensus.md).
 
 The node reports committed blocks and each sender's oldest valid pending transaction. A block
-*skips* such a transaction if it has room left or gives another member far more room. It also does
-so if it includes a transaction from the same member that has no higher priority and arrived at
-least `censorship_ms` (a network parameter) later. Smaller delays prove nothing, because
+*skips* such a transaction if it leaves the transaction out and either has room for it, gives
+another member far more space, or includes one from the same member that has no higher priority and
+arrived at least `censorship_ms` (a network parameter) later. Smaller delays prove nothing, because
 transactions reach nodes in different orders. The primary is suspected once two blocks have skipped
-a transaction and that much time has passed since the first. A backlog alone is not censorship.
+a transaction and `censorship_ms` has passed since the first of them. A backlog alone is not
+censorship.
 """
 
 from collections import Counter
@@ -34,9 +35,9 @@ class WatchedTransaction(NamedTuple):
 class CommittedBlock:
     """A summary of a committed block, for judging whether it unfairly left out a transaction.
 
-    `received_s` maps each (member, lane) to the time at which the last of its transactions in the
-    block reached this node. `weights` is the total weight of each member's transactions, and
-    `weight_max` is the weight of the heaviest transaction.
+    `received_s` maps each (member, lane) to the time at which this node received the block's
+    last-arriving transaction from that member in that lane. `weights` is the total weight of each
+    member's transactions, and `weight_max` is the weight of the heaviest transaction.
     """
 
     proposer: str
@@ -152,8 +153,8 @@ def _fits(transaction: WatchedTransaction, block: CommittedBlock) -> bool:
 
 
 def _latest_from(group: tuple[str, int], latest: Mapping[tuple[str, int], float]) -> float:
-    """Returns the latest time at which a transaction arrived from the same member as `group`, in
-    the same or a lower-priority lane. `group` and the keys of `latest` are (member, lane)."""
+    """Returns the latest arrival time in `latest` for the member of `group`, in its lane or a
+    lower-priority one. `group` and the keys of `latest` are (member, lane) pairs."""
     member, lane = group
     times = [at for (other, behind), at in latest.items() if other == member and behind >= lane]
     return max(times, default=float("-inf"))

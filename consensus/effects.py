@@ -63,8 +63,8 @@ class FetchBlock(Value, frozen=True):
 class CatchUp(Value, frozen=True):
     """Asks the engine to download blocks, because peers have decided this height or a later one.
 
-    A peer's certificate for a later height cannot be verified yet, so it is only a hint and does
-    not stop this replica from voting.
+    `certificate` is the proof that the peer `source` sent. If it is for a later height, it cannot
+    be verified yet, so it is only a hint and does not stop this replica from voting.
     """
 
     certificate: Certificate

@@ -100,7 +100,7 @@ def explain(
     abstains_until: int | None,
 ) -> Explanation:
     """Returns why the replica has not decided its current height yet. `work_pending` is true if the
-    node has a transaction to propose."""
+    node has a transaction to propose. `abstains_until` is the height that ends an abstention."""
     view_at, idle_at = timers.view, timers.idle
     timer: Timer = "view" if view_at is not None else "idle" if idle_at is not None else "none"
     waiting = _waiting_for(state, phase, work_pending=work_pending)

@@ -1,7 +1,7 @@
 """A bounded buffer of votes for later heights (rule 27 of docs/consensus.md).
 
-A block sent with a vote is dropped and fetched later, because it can be a thousand times larger
-than the vote. The one exception is a proposal that the next height's primary sends slightly early.
+If a vote arrives with a block, only the vote is kept, because the block can be a thousand times
+larger and can be fetched later. Only the block in the next primary's early proposal is kept too.
 """
 
 from typing import Final

@@ -192,8 +192,8 @@ class HeightState:
             self.candidates.add(block)
 
     def add_view_change(self, signed: Signed, asked: ViewChange, block: Block | None) -> None:
-        """Counts the ViewChange `asked`, which is the message in `signed`. If it is invalid, only
-        its view number is recorded, so that it cannot replace the sender's valid ViewChange."""
+        """Counts the ViewChange `asked`, which is the message in `signed`. An invalid one shows
+        which view its sender is in, but is not stored, so that it cannot replace a valid one."""
         if not is_valid_view_change(asked, self.height, self.tip.validators):
             self.ballots.observe_view(signed.sender, asked.view)
             return

@@ -1,8 +1,8 @@
 """Detects votes signed with this node's key that its record lacks (rule 28 of docs/consensus.md).
 
-Every vote is persisted before it is sent. The record keeps only the latest vote of each kind, so
-votes from lower views are never reported. Replaying a vote that this node really cast therefore
-cannot cause a false alarm.
+Every vote is recorded before it is sent, so a missing vote means that the record is out of date or
+that another node has the key. The record keeps only the latest vote of each kind, so votes from
+lower views are ignored. Replaying a vote that this node really cast cannot cause a false alarm.
 """
 
 from collections.abc import Iterator

@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 class Peers:
-    """The connection state, heartbeat and rate limits of each validator or connected peer."""
+    """Tracks each peer's connection state, latest heartbeat and rate limits."""
 
     def __init__(self, timing: Timing) -> None:
         self._timing = timing
@@ -78,9 +78,9 @@ class Peers:
         return self._status.get(member)
 
     def may_request_block(self, member: str, height: int, now: float) -> bool:
-        """Returns whether to honor the request of `member` for an empty block at `height`. An
-        abstaining validator needs new blocks before it may vote again (rule 18). Requests are
-        rate-limited, so that a Byzantine node cannot use them to replace primaries at will."""
+        """Returns whether to honor `member`'s request for an empty block at `height`, which an
+        abstaining validator needs in order to vote again (rule 18). Each such block takes a view
+        change, so a rate limit keeps a Byzantine node from replacing primaries at will."""
         period = self._block_requests.get(member)
         if period is None or now - period[0] >= REQUEST_PERIOD_S:
             period = self._block_requests[member] = (now, height)

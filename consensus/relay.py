@@ -15,7 +15,7 @@ so retransmissions are relayed but duplicates from another route are not (ADR 00
 
 
 class RelayTable:
-    """Decides which peers need a consensus message relayed, as they have no link to its author."""
+    """Decides when to forward a consensus message to peers that have no link to its author."""
 
     def __init__(self, me: str) -> None:
         self._me = me

@@ -2,12 +2,12 @@
 
 The same validator stays primary from one height to the next until it is replaced.
 
-Each input returns a list of effects, and `deadline` says when to call `on_timeout`. Rule numbers
-refer to docs/consensus.md.
+Each input, such as a message or a timeout, returns a list of effects for the engine to perform.
+`deadline` says when to call `on_timeout`. Rule numbers refer to docs/consensus.md.
 
-An input only adds to the current `HeightState`. `_apply_rules` then runs the rules (accept,
-prepare, decide, jump, re-propose) until none applies, so the order in which messages arrive does
-not matter. The phases of a height are:
+An input only adds to the current `HeightState`. `_apply_rules` then runs the rules (vote, decide,
+follow others to a higher view, re-propose) until none applies, so the order in which messages
+arrive does not matter. The phases of a height are:
 
     new ─ valid proposal ─▶ accepted ─ quorum of Prepares ─▶ prepared ─ quorum of Commits ─▶ decided
      └──── timeout, or f+1 validators ahead: ViewChange ─▶ view_change ─ valid NewView ─▶ accepted
@@ -99,8 +99,8 @@ class Replica:
 
         The primary changes every `term_blocks` blocks. `signer` returns the signing function for a
         validator set. If `abstaining`, the record is untrusted and ignored. Heartbeats are numbered
-        from `first_sequence`, which must increase with every restart. An operator has accepted that
-        the record may lack votes up to the block time `unrecorded_ms`.
+        from `first_sequence`, which must increase with every restart. If an operator has ended an
+        abstention by hand, the record may lack votes cast up to the block time `unrecorded_ms`.
         """
         self.me = me
         self._timing = timing
@@ -150,7 +150,6 @@ class Replica:
 
     @property
     def _phase(self) -> Phase:
-        """The consensus phase that this validator reports in its heartbeat."""
         if self._abstention is not None:
             return "abstaining"
         return "syncing" if self._is_below_record else self._state.phase
@@ -189,14 +188,14 @@ class Replica:
         return self._state.proposal_due(work_pending=self._work_pending) if self._can_vote else None
 
     def block(self, block_hash: bytes) -> Block | None:
-        """Returns a candidate block of the current height, for peers that request it."""
+        """Returns the block with this hash if it is stored for the current height, or else None."""
         return self._state.candidates.block(block_hash)
 
     @property
     def read_index(self) -> int | None:
-        """The highest height that this validator has committed or sent a Commit vote for. Peers
-        compare it with their own height before they serve a read (rule 30). None for an observer,
-        or if the vote record may be incomplete or is ahead of the chain."""
+        """The highest height that this validator has committed or sent a Commit vote for. A peer
+        asks for it before serving a read, to check that its own chain is up to date (rule 30). None
+        for an observer, or if the vote record may be incomplete or is ahead of the chain."""
         if not self._is_recorded:
             return None
         return self.height if self._state.record.prepared is not None else self.height - 1
@@ -281,7 +280,7 @@ class Replica:
         return self._apply_rules(now)
 
     def validated(self, block_hash: bytes, ok: bool, now: float) -> list[Effect]:  # noqa: FBT001
-        """Handles the engine's verdict that a block is valid (`ok`) or not, if it was requested."""
+        """Handles the engine's answer to a `Validate` effect. `ok` is true for a valid block."""
         self._state.candidates.record_verdict(block_hash, ok)
         return self._apply_rules(now)
 
@@ -440,8 +439,8 @@ class Replica:
             self._on_certificate(sender, status.tip)
 
     def _on_certificate(self, source: str, certificate: Certificate) -> None:
-        """Handles the certificate of the latest block of the peer `source`. This replica stops
-        voting if that block has the current height, and catches up if it has a later one."""
+        """Handles the `certificate` of the latest block of the peer `source`. One for the current
+        height decides it and ends voting. One for a later height makes this replica catch up."""
         if certificate.height > self.height:
             self._emit(CatchUp(certificate, source))
         elif self._state.certificate is None:

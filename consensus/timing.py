@@ -18,7 +18,8 @@ class Timing:
     the initial backoff, which grows to `backoff_s_max`. `response_s` is the minimum time before the
     same decided block is sent to a peer again (rule 10). The primary sends a Status every
     `primary_status_s` and the others every `status_s`. After a new connection, the next Status
-    follows within `links_status_s`, so that peers stop relaying.
+    follows within `links_status_s`, so that peers soon stop relaying messages between the two
+    nodes.
     """
 
     base_s: float = 1.0
@@ -38,8 +39,8 @@ class Timing:
 
 @dataclass(slots=True)
 class Timers:
-    """When to time out the `view`, give up on a silent (`idle`) primary, `resend` votes and send
-    the next `status` heartbeat. A timer that is not running is None."""
+    """A replica's deadlines, each None if not running: `view` for the view timeout, `idle` for
+    giving up on a silent primary, `resend` for retransmission and `status` for its heartbeat."""
 
     view: float | None = None
     idle: float | None = None
@@ -47,7 +48,7 @@ class Timers:
     status: float | None = None
 
     def first(self, *others: float | None) -> float | None:
-        """Returns the earliest deadline among these timers and the arguments, or None."""
+        """Returns the earliest of these timers and any deadlines passed in, or None if unset."""
         earliest = None
         for at in (self.view, self.idle, self.resend, self.status, *others):
             if at is not None and (earliest is None or at < earliest):

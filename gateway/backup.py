@@ -57,14 +57,15 @@ class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def __post_init__(self) -> None:
         if any(each.is_absolute() or ".." in each.parts for each in map(PurePath, self.files)):
-            raise ValueError("a file is outside the node's directory")
+            raise ValueError("the backup has a file path that leads outside the node's directory")
 
     def __repr__(self) -> str:
         return f"Backup(time_ms={self.time_ms})"
 
 
 def collect(directory: Directory, config: NodeConfig, time_ms: int) -> Backup:
-    """Returns a backup dated `time_ms` of a node that may be running. Raises `OperatorError`."""
+    """Reads a node's files and gateway data into a backup with the timestamp `time_ms`. The node
+    may be running. Raises `OperatorError` if its keys or database cannot be read."""
     root, files, entries = directory.path, key_files(directory), {}
     paths = [*(root / name for name in _PUBLIC_FILES), *directory.clients_path.glob("*")]
     paths += [each for each in configured_files(config) if is_inside(each, directory)]
@@ -102,7 +103,7 @@ def write_backup(path: Path, backup: Backup, passphrase: bytes) -> None:
 
 
 def read_backup(path: Path, passphrase: bytes) -> Backup:
-    """Decrypts a backup. Raises `BackupUnreadable`."""
+    """Decrypts a backup. Raises `BackupUnreadable` for a wrong passphrase or a damaged file."""
     try:
         plain = unlock(_KIND, read_bounded(path, FILE_BYTES_MAX), passphrase)
         return msgspec.msgpack.decode(plain, type=Backup)

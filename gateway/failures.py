@@ -1,7 +1,7 @@
 """Remembers each action that a block consumer failed to process, until a retry succeeds.
 
-A failure records only a position on the chain, never personal data or content. At the size limit,
-the transaction sender with the most failures is found, and their oldest failure is dropped.
+A failure records only a position on the chain, never personal data or content. If too many are
+stored, the oldest failure of the transaction sender with the most failures is dropped.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ from node.backend import Backend
 _LOG: Final = logging.getLogger("medlock.gateway")
 FAILURES_MAX: Final = 4_096
 STATUS_FAILURES_MAX: Final = 20
-"""Maximum number of unprocessed actions that `medlock status` lists."""
+"""The most block consumer failures that `medlock status` lists."""
 RETRY_S_MIN: Final = 60.0
 RETRY_S_MAX: Final = 3_600.0
 
@@ -51,7 +51,7 @@ class _StoredFailure(Record, frozen=True):
 
 
 class _PendingRetry(NamedTuple):
-    """The error, attempt count and retry time (event loop clock) of an unprocessed action."""
+    """A block consumer's failure on one action, with the time of its retry (event loop clock)."""
 
     error: str
     attempts: int
@@ -73,8 +73,8 @@ class Failures:
         self._counts: dict[str, int] = {}
 
     async def load(self) -> None:
-        """Loads the stored failures on the first call. All are retried immediately, because a
-        restart or an upgrade may have fixed the cause."""
+        """Loads the stored block consumer failures on the first call. All are retried immediately,
+        because a restart or an upgrade may have fixed the cause."""
         items = await run_with_retries(self._backend, self._storage.items)
         if self._is_loaded:
             return
@@ -105,7 +105,7 @@ class Failures:
             await self._remove_dropped()
 
     async def _remove_dropped(self) -> None:
-        """Deletes from the database the failures that were dropped from memory to make room."""
+        """Deletes the stored block consumer failures that were evicted from memory to make room."""
         stored = dict(await run_with_retries(self._backend, self._storage.items))
         kept = {_POSITION.encode(place) for _, place, _ in self._all()}
         for name in stored.keys() - kept:
@@ -143,7 +143,7 @@ class Failures:
         return len(self._waiting)
 
     def document(self) -> dict[str, Any]:
-        """Returns the count of unprocessed actions and the first few, for the node status."""
+        """Returns the number of block consumer failures and the first few, for the node status."""
         shown = [
             {
                 "consumer": place.consumer,

@@ -19,7 +19,8 @@ class FairExecutor:
     """Runs searches on dedicated threads, so that slow searches never delay reads and writes.
 
     Each caller may have only a few searches running or queued for a thread, which bounds the wait
-    for other callers. The API already limits each caller's pending requests.
+    for other callers. A caller's further searches wait their turn, and the API's request limit
+    bounds how many do.
     """
 
     def __init__(self) -> None:

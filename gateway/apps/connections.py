@@ -2,8 +2,9 @@
 
 An app exchanges an OAuth authorization code, and later refresh tokens, for access tokens. A
 connection has at most one valid secret: first its code, then its latest refresh token. Each secret
-starts with the connection's random ID. An invalid request with that ID therefore shows that a
-secret has leaked, and ends the connection (RFC 9700 §4.14).
+starts with the connection's random ID. Only someone who has seen a secret knows that ID, so an
+invalid request with it, such as a reused token, suggests a leak and ends the connection (RFC 9700
+§4.14).
 """
 
 import hmac

@@ -23,13 +23,13 @@ class App(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     redirect_uris: Annotated[tuple[str, ...], Meta(min_length=1)]
 
     def has_origin(self, origin: str) -> bool:
-        """Returns whether one of the redirect URIs is a web page at `origin`."""
+        """Returns whether a redirect URI of this app has the web `origin` (scheme, host, port)."""
         matches = map(_REDIRECT.fullmatch, self.redirect_uris)
         return any(each and each["origin"] == origin for each in matches)
 
 
 def read_apps(raw: bytes) -> dict[bytes, App]:
-    """Parses `apps.toml`. Raises `ValueError`."""
+    """Parses `apps.toml` into apps by principal ID. Raises `ValueError` if it is invalid."""
     apps = {}
     for principal, table in by_principal(raw).items():
         try:

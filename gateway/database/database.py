@@ -49,7 +49,7 @@ class Rows(ABC):
         return next(iter(self.all(sql, arguments)), None)
 
     def value(self, sql: str, arguments: Sequence[Any] = ()) -> Any:
-        """Runs a query and returns the first column of its first row, or None."""
+        """Runs a query and returns the first column of its first row, or None if it has no rows."""
         row = self.one(sql, arguments)
         return None if row is None else row[0]
 
@@ -64,7 +64,7 @@ class Connection(Rows):
 
     @abstractmethod
     def begin(self, *, writes: bool) -> None:
-        """Starts a database transaction. Only one transaction with `writes` runs at a time."""
+        """Starts a database transaction, for writing if `writes`. Writers run one at a time."""
 
     @abstractmethod
     def commit(self) -> None:
@@ -131,8 +131,8 @@ class Database(ABC):
         assert known == schema, "two different schemas have the same name"
 
     def follow(self, store: Store) -> None:
-        """Ties the database to the chain in `store`. From now on, transactions check that the
-        database was built from that chain, and each write also records the chain's tip."""
+        """Ties the database to the chain in `store`. From now on, database transactions check that
+        its rows were derived from that chain, and each write also records the chain's tip."""
         self.declare(SCHEMA)
         self.position = ChainPosition(store)
 
@@ -157,8 +157,9 @@ class Database(ABC):
         """Opens a write transaction that commits durably on exit and rolls back on an exception.
         Writers run one at a time. A nested call joins the outer transaction.
 
-        A commit that fails may still take effect. If that would do harm, pass an idempotent `undo`,
-        which then runs at the start of the next write transaction.
+        A commit that raises an error may still have taken effect. If that would do harm, pass an
+        idempotent `undo`, which runs at the start of the next write transaction after such an
+        error.
         """
         if self._open.writing is not None:
             assert undo is None, "only the outermost transaction can be undone"
@@ -210,7 +211,7 @@ class Database(ABC):
             pass
 
     def explain_problem(self) -> tuple[str, str] | None:
-        """Returns (cause, fix) for the current database error, or None. Does not block."""
+        """Returns (cause, fix) for the current database error, or None if all is well. No I/O."""
         if (problem := self.problem) is None:
             return None
         return f"{problem.description} ({problem.code})", problem.fix

@@ -16,7 +16,8 @@ _NONCE_BYTES: Final = bindings.crypto_aead_xchacha20poly1305_ietf_NPUBBYTES
 class Keys:
     """Hashes and encrypts database values with keys derived from the vault key.
 
-    The first half of the vault key protects the database. IDs are derived from the second half.
+    The first half of the vault key protects the database. The second half, which survives key
+    rotation, is for hashes that must never change, such as those in record IDs.
     """
 
     def __init__(self, secret: bytes) -> None:
@@ -34,7 +35,7 @@ class Keys:
         return blake2b(key=self._id_secret, person=purpose, digest_size=32).digest()
 
     def tag(self, *parts: bytes | str) -> bytes:
-        """Returns a 16-byte keyed hash of the arguments, encoded so that their boundaries count."""
+        """Returns a 16-byte keyed hash of the arguments. ("ab", "c") and ("a", "bc") differ."""
         state = self._hash.copy()
         state.update(_joined(parts))
         return state.digest()
@@ -44,16 +45,16 @@ class Keys:
         return int.from_bytes(self.tag(*parts)[:8]) >> 1
 
     def seal(self, plain: bytes, *context: bytes | str) -> bytes:
-        """Encrypts `plain` with XChaCha20-Poly1305. The remaining arguments identify its database
-        row, so that the ciphertext cannot be moved to another row."""
+        """Encrypts `plain` with XChaCha20-Poly1305. Pass values that identify its database row as
+        further arguments, so that the ciphertext cannot be decrypted in another row."""
         nonce = os.urandom(_NONCE_BYTES)
         return nonce + bindings.crypto_aead_xchacha20poly1305_ietf_encrypt(
             plain, _joined(context), nonce, self._sealing
         )
 
     def open(self, sealed: bytes, *context: bytes | str) -> bytes:
-        """Decrypts `sealed`. Raises `DatabaseProblem` if it was altered, or if the remaining
-        arguments differ from those given to `seal`."""
+        """Decrypts `sealed`. Raises `DatabaseProblem` if it was altered, or if the further
+        arguments, which identify its database row, differ from those given to `seal`."""
         try:
             return bindings.crypto_aead_xchacha20poly1305_ietf_decrypt(
                 sealed[_NONCE_BYTES:], _joined(context), sealed[:_NONCE_BYTES], self._sealing

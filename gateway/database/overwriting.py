@@ -3,9 +3,9 @@
 Rebalancing a b-tree leaves copies of moved rows in the unallocated part of their old page, and the
 write-ahead log is truncated without being overwritten. No setting prevents either, so this module
 wraps two I/O methods of the open log file during SQLite checkpoints (see
-https://sqlite.org/c3ref/io_methods.html). It uses ctypes because it must see decrypted pages. Never
-wrap the main file's methods: SQLite's encryption extension recognizes a database by them, and would
-leave the log unencrypted.
+https://sqlite.org/c3ref/io_methods.html). It hooks in with ctypes, above the encryption layer,
+because it must see decrypted pages. Never wrap the main file's methods: SQLite's encryption
+extension recognizes a database by them, and would leave the log unencrypted.
 """
 
 import ctypes
@@ -21,8 +21,8 @@ import apsw
 
 PAGE_BYTES: Final = 8_192
 PAGES_MAX: Final = (2 << 24) - 1
-"""The most pages in the database file. It keeps the first byte of page numbers below 2, so the code
-that wipes deleted data cannot mistake a page that starts with one for a b-tree page."""
+"""The database's page limit. It keeps the first byte of a page number below 2. Otherwise, wiping
+deleted data could mistake a page that starts with a page number for a b-tree page."""
 _HEADER_BYTES: Final = {2: 12, 5: 12, 10: 8, 13: 8}
 """The header size of each b-tree page type (https://sqlite.org/fileformat2.html, section 1.6)."""
 _HEADER: Final = struct.Struct(">B2xHH")
@@ -46,8 +46,8 @@ class _Methods(Structure):
 
 @contextmanager
 def overwriting(raw: apsw.Connection) -> Iterator[None]:
-    """Makes SQLite checkpoints in this context wipe deleted data. They zero the unused part of each
-    copied page, and zero the write-ahead log before truncating it. SQLite's locks keep other
+    """Makes SQLite checkpoints in the `with` body zero the unused part of each page that they copy
+    from the write-ahead log, and zero the log before truncating it. SQLite's locks keep other
     connections out meanwhile. The connection `raw` must already have read from the database."""
     path, log = Path(raw.filename_wal), c_void_p()
     raw.file_control("main", apsw.SQLITE_FCNTL_JOURNAL_POINTER, ctypes.addressof(log))

@@ -43,7 +43,7 @@ class ChainPosition:
         self.is_verified = True
 
     def advance(self, rows: "Rows") -> None:
-        """Records the chain's tip in the database. Call it at the end of each write transaction."""
+        """Records the chain's tip for `verify`. Call it at the end of each write transaction."""
         if self.is_verified and (tip := self._store.tip()) is not None:
             rows.run(
                 "INSERT INTO chain_position VALUES (1, ?, ?) ON CONFLICT (id) DO UPDATE "

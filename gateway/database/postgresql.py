@@ -39,7 +39,7 @@ _BEGIN_WRITING: Final = """
 """
 _BEGIN_READING: Final = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"
 _TIMEOUT_SLACK_S: Final = 0.1
-"""Seconds by which a statement may overrun its deadline, to avoid resetting its timeout often."""
+"""Seconds by which a statement may overrun, which saves setting `statement_timeout` each time."""
 _PROBLEMS: Final = {
     "53100": "database.full",
     "55P03": "database.locked",

@@ -30,9 +30,10 @@ class Schema:
     """The tables of one package. Increment `version` when they or their meaning change; a database
     with a different version is rejected.
 
-    `statements` may use `{id}` (a 64-bit primary key), `{bytes}`, `{text}` (sorted bytewise),
-    `{clustered}` (after a table, to store it in primary key order) and `{include:a, b}` (after that
-    key, to add columns to its index). `sqlite` and `postgresql` add SQL for just that engine.
+    `statements` may use the placeholders `{id}` (a 64-bit primary key), `{bytes}`, `{text}` (sorted
+    bytewise), `{clustered}` (after a table, to store it in primary key order) and `{include:a, b}`
+    (after a `PRIMARY KEY` clause, to add columns to its index). `sqlite` and `postgresql` add SQL
+    for just that engine.
     """
 
     name: str

@@ -142,7 +142,7 @@ class SqliteDatabase(Database):
         self.path = path
 
     def purge(self) -> None:
-        """Moves the write-ahead log into the database file, then overwrites the log."""
+        """Wipes deleted rows from the disk by checkpointing and zeroing the write-ahead log."""
         self._prepare()
         with self._write_lock, self._reporting_problems(writes=True):
             self._empty_log(PURGE_WAIT_MS)
@@ -201,9 +201,8 @@ class SqliteDatabase(Database):
         raw.pragma("key", "raw:" + self.keys.derive(b"pages").hex())
 
     def _check_encrypted(self) -> None:
-        """Verifies that the file is encrypted, because plain SQLite silently ignores a key. It
-        reads through SQLite, because closing a separate descriptor would release SQLite's file
-        locks."""
+        """Verifies that the file is encrypted, because plain SQLite silently ignores a key. Reads
+        it through SQLite, because opening and closing it directly would release SQLite's locks."""
         with closing(apsw.Connection(str(self.path), flags=apsw.SQLITE_OPEN_READONLY)) as keyless:
             if keyless.read("main", 0, 0, 16)[1] == b"SQLite format 3\0":
                 raise DatabaseProblem("database.not_encrypted")

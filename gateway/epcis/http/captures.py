@@ -1,4 +1,4 @@
-"""Capture routes: asynchronous jobs for documents, and synchronous single events (§12.6)."""
+"""Routes that capture a document as a job, or one event synchronously (EPCIS 2.0 §12.6)."""
 
 import struct
 from typing import Final

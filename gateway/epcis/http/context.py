@@ -232,7 +232,7 @@ def _media_type(request: web.Request) -> str:
 
 
 def _check_versions(request: web.Request) -> None:
-    """Raises `EpcisProblem` (406) unless the client accepts version 2.0."""
+    """Raises `EpcisProblem` (406) unless the client accepts version 2.0 of EPCIS and the CBV."""
     for standard in ("EPCIS", "CBV"):
         for suffix, fits in _FITS.items():
             header = f"GS1-{standard}-{suffix}"
@@ -265,7 +265,7 @@ def _epc_format(request: web.Request) -> EpcFormat:
 
 
 def _extensions(request: web.Request) -> dict[str, str]:
-    """Parses the prefixes in a header such as `GS1-Extensions: example=https://example.com/`."""
+    """Returns the standard JSON-LD prefixes and those in the `GS1-Extensions` request header."""
     declared = dict(names.STANDARD_PREFIXES)
     items = [
         each.strip()

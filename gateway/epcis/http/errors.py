@@ -1,4 +1,4 @@
-"""Converts errors on /epcis routes to problem responses with EPCIS exception types (§12.8).
+"""Converts errors on /epcis routes to problems with the exception types of EPCIS 2.0 §12.8.
 
 Messages never echo the request.
 """

@@ -52,7 +52,7 @@ async def one(context: RequestContext) -> web.Response:
 
 
 async def shipment_file(context: RequestContext) -> web.Response:
-    """Handles `GET /shipments/{eventID}`, which is Medlock's own route."""
+    """Handles `GET /shipments/{eventID}`, a Medlock extension, by returning a shipment file."""
     check_no_parameters(context)
     raw = await context.gateway.supply.shipments.file(context.call.arguments["eventID"])
     return web.Response(body=raw, content_type=XML)

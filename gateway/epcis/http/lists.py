@@ -116,7 +116,7 @@ def member(top: TopLevel) -> Handler:
 
 
 async def known(context: RequestContext, top: TopLevel) -> OneOf:
-    """Returns a query condition for the URL's value of the top-level resource `top`, such as
+    """Returns a query condition for the value that the URL path names under `top`, such as
     `shipping` in `/bizSteps/shipping`. Raises `EpcisProblem` (404) if the value is unknown."""
     name = canonical_name(context, top)
     index = context.gateway.supply.index
@@ -128,8 +128,8 @@ async def known(context: RequestContext, top: TopLevel) -> OneOf:
 
 
 def canonical_name(context: RequestContext, top: TopLevel) -> str:
-    """Returns the canonical name of the URL's value of the top-level resource `top`, such as
-    `shipping` in `/bizSteps/shipping`."""
+    """Returns the canonical name of the value that the URL path names under the top-level resource
+    `top`, such as `shipping` in `/bizSteps/shipping`."""
     text: str = context.call.arguments[top.parameter]
     expanded = names.expanded(text, context.prefixes)
     if top.has_identifiers:

@@ -306,7 +306,6 @@ _ROUTES: Final = (
 
 
 def _options_handler(path: str, methods: Sequence[str]) -> Handler:
-    """Returns the `OPTIONS` handler for the resource at `path`."""
     headers = {"Allow": ", ".join(methods), **_DISCOVERY_HEADERS}
     if path in {"", "/", "/capture"}:
         headers |= _CAPTURE_HEADERS

@@ -42,7 +42,7 @@ def check_no_controls(pairs: list[tuple[str, str]]) -> None:
     for name, _ in pairs:
         if name in _NAMES:
             raise invalid_controls(
-                "a WebSocket request, because this parameter is for subscriptions", f"query.{name}"
+                "this subscription parameter only in a WebSocket request", f"query.{name}"
             )
 
 
@@ -134,7 +134,7 @@ async def _send_new(
     controls: Controls,
 ) -> int:
     """Sends the query's results after event number `sent` over the WebSocket, and returns the
-    number of the last event searched. `controls` says whether to report an empty result."""
+    number of the last event searched. `controls` has the subscription's options."""
     supply = context.gateway.supply
     bound, empty = supply.indexer.progress.settled, True
     while True:

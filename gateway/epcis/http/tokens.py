@@ -23,8 +23,8 @@ def make(context: RequestContext, numbers: Numbers) -> str:
 
 
 def read(context: RequestContext, text: str, count: int) -> Numbers:
-    """Decodes a page token into `count` integers. Raises `EpcisProblem` (400) if it was issued for
-    another query."""
+    """Decodes the page token `text` into the `count` integers that say where the page starts.
+    Raises `EpcisProblem` (400) if it is invalid or was issued for another query."""
     body = open_page(text, context.gateway.supply.token_key, *_token_context(context))
     numbers = () if body is None else msgspec.msgpack.decode(body, type=Numbers)
     if len(numbers) != count:

@@ -128,8 +128,8 @@ class Exists:
 
 @dataclass(frozen=True, slots=True)
 class Compared:
-    """Matches an event by comparing the field `facet` with any of the `bounds`, using an operator
-    such as `GT` (`comparison`). Values are numbers, or Unix milliseconds if `timed` is true."""
+    """Matches an event if a value of its field `facet` satisfies `comparison`, such as `GT`,
+    against one of the `bounds`. Values are numbers, or Unix milliseconds if `timed` is true."""
 
     facet: str
     comparison: Comparison

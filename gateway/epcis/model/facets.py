@@ -35,7 +35,8 @@ Scope = Literal[
 ANY_EPC: Final = ("epc", "parentID", "inputEPC", "outputEPC")
 ANY_EPC_CLASS: Final = ("epcClass", "inputEPCClass", "outputEPCClass")
 PRODUCT: Final = "product of "
-"""The start of the name under which an item's product is indexed, for queries by EPC pattern."""
+"""Added before a field's name to form a second indexed field, which has the products (GTINs) of the
+items in the first. Queries by EPC pattern search it."""
 AMOUNTS: Final = ("value", "minValue", "maxValue", "meanValue", "sDev", "percValue")
 """The sensor report fields that are measured in the report's unit."""
 DEPTH_MAX: Final = 32
@@ -167,7 +168,7 @@ def number(value: object) -> Decimal | None:
 
 
 def number_text(value: Decimal) -> str:
-    """Formats a number for the event index. A NUL prefix keeps it from matching any text."""
+    """Formats a number for the event index, with a leading NUL so that it differs from strings."""
     return f"\0{value.normalize()}"
 
 
@@ -362,7 +363,6 @@ def _objects(value: Value) -> list[dict[str, Value]]:
 
 
 def _leaves(value: Value) -> Iterator[Value]:
-    """Yields the value of a field, or each of its values if it is a list."""
     for each in value if isinstance(value, list) else [value]:
         if isinstance(each, dict):
             yield each.get("@value", each.get("@id"))

@@ -26,7 +26,7 @@ STANDARD_PREFIXES: Final[Prefixes] = MappingProxyType(
         "gs1": "https://gs1.org/voc/",
     }
 )
-"""The prefixes that are implicitly declared in every EPCIS document (EPCIS 2.0 §10.3)."""
+"""The JSON-LD prefixes that every EPCIS document may use undeclared (EPCIS 2.0 §10.3)."""
 _CURIE: Final = re.compile(r"([A-Za-z_][A-Za-z0-9_.-]*):(?!//)([^/].*|)\Z")
 _EVENT_TYPE: Final = re.compile(r"(?:epcis:|https?://(?:ref|ns)\.gs1\.org/epcis/)(?=[A-Za-z]+\Z)")
 _SYMBOL: Final = ("(", "]")
@@ -61,7 +61,7 @@ def word(vocabulary: Vocabulary | None, text: str, prefixes: Prefixes = STANDARD
 
 
 def parse_query_term(vocabulary: Vocabulary, text: str, prefixes: Prefixes) -> str:
-    """Normalizes a vocabulary term. Raises `InvalidMessage` if it is neither standard nor a URI."""
+    """Returns a term's canonical name. Raises `InvalidMessage` unless it is a CBV term or a URI."""
     return vocabulary.normalize(expanded(vocabulary.normalize(text), prefixes))
 
 
@@ -95,7 +95,7 @@ def field(name: str, prefixes: Prefixes) -> str:
 
 
 def prefixes_of(context: object) -> dict[str, str]:
-    """Returns the standard prefixes together with those that an `@context` declares."""
+    """Maps the standard JSON-LD prefixes, and those that `context` declares, to their IRIs."""
     declared: dict[str, str] = dict(STANDARD_PREFIXES)
     for each in context if isinstance(context, list) else [context]:
         if not isinstance(each, dict):

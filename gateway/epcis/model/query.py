@@ -202,8 +202,8 @@ class QueryContext:
 
 
 def from_url(pairs: Sequence[tuple[str, str]], query_context: QueryContext) -> Query:
-    """Parses a query from URL parameters. Raises `EpcisProblem` with the parameter's position
-    (`query[n]`) as its field, so that untrusted names and values are never echoed."""
+    """Parses a query from the (name, value) `pairs` of a URL. An `EpcisProblem` points to an
+    invalid parameter by position (`query[n]`), so that untrusted text is never echoed."""
     if len(pairs) > PARAMETERS_MAX:
         raise parameter_problem(
             "epcis.too_many_parameters", f"over {PARAMETERS_MAX} query parameters", "query"
@@ -218,8 +218,8 @@ def from_url(pairs: Sequence[tuple[str, str]], query_context: QueryContext) -> Q
 def from_document(
     document: Mapping[str, Value], query_context: QueryContext, where: str = "query"
 ) -> Query:
-    """Parses a query from a JSON object of parameters (the EPCIS Query Language). `where` is the
-    object's path in the request, for error messages."""
+    """Parses a query from a JSON object of parameters (the EPCIS Query Language), located at the
+    path `where` in the request. `query_context` has the JSON-LD prefixes and the current year."""
     if len(document) > PARAMETERS_MAX:
         raise parameter_problem(
             "epcis.too_many_parameters", f"over {PARAMETERS_MAX} query parameters", where

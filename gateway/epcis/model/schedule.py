@@ -27,13 +27,13 @@ FIELDS: Final[Mapping[str, range]] = MappingProxyType(
 """The valid values of each schedule field, finest first. Day 1 of the week is Monday."""
 FIELD_CHARACTERS_MAX: Final = 256
 DAYS_AHEAD_MAX: Final = 366 * 9
-"""Days to search ahead. A schedule with no match by then, such as February 30, never runs."""
+"""How many days ahead to look for a schedule's next run. If there is none, it never runs."""
 _ELEMENT: Final = re.compile(r"(\d{1,2})\Z|\[(\d{1,2})-(\d{1,2})\]\Z|(\d{1,2})/(\d{1,2})\Z")
 
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """A parsed query schedule with the matching values of each field."""
+    """A parsed query schedule. `fits` has the allowed values of each time field, such as `hour`."""
 
     fits: Mapping[str, frozenset[int]]
 

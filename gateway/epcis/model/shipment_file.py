@@ -41,7 +41,7 @@ _NDC: Final = re.compile(r"([0-9]{4,5}-[0-9]{3,4}-[0-9]{1,2}|[0-9]{10,11})\Z")
 @dataclass(frozen=True, slots=True)
 class FileEvent:
     """One event of a shipment file. `original` is the corresponding event on the chain, or None if
-    this organization cannot read that. `expiry` is an ISO date. `vouched` is true for goods that a
+    this organization cannot decrypt it. `expiry` is an ISO date. `vouched` is true for goods that a
     member took in from outside the consortium."""
 
     id: str
@@ -58,8 +58,9 @@ class FileEvent:
 
 @dataclass(frozen=True, slots=True)
 class ShipmentFile:
-    """The contents of a shipment file. `addresses` has CBV master data attributes by GLN, and
-    `prefixes` the known GS1 company prefixes. `affirms` adds the DSCSA transaction statement."""
+    """The contents of a shipment file. `addresses` has the name and address fields of each GLN.
+    `prefixes` has the known GS1 company prefixes, which are needed to write URNs. If `affirms`, the
+    file includes the statement of compliance that US law (DSCSA) requires."""
 
     shipping: Event
     events: Sequence[FileEvent]

@@ -53,7 +53,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 RUNNING_BYTES_MAX: Final = 256 << 20
 """Memory limit for the events of all unfinished capture jobs."""
 JOB_BYTES_MIN: Final = 1 << 20
-"""The least memory that a job counts for, so that the memory limit also caps the job count."""
+"""Each job is charged at least this much of `RUNNING_BYTES_MAX`, which thus caps the job count."""
 RETRY_S_MIN: Final = 0.2
 RETRY_S_MAX: Final = 10.0
 _REJECTIONS: Final = (Rejected, InvalidMessage, EpcisProblem)
@@ -108,15 +108,19 @@ class Captures:
         found = await self._find(event, destination)
         if found is not None:
             return found.as_result(differs=False), event.is_export
-        raise Busy("epcis.not_readable_yet", "the event was captured but is not readable here yet")
+        raise Busy(
+            "epcis.not_readable_yet",
+            "the event was captured, but this node cannot read it yet; query for it shortly",
+        )
 
     # Jobs.
 
     async def accept(
         self, caller: bytes, raw: bytes, behaviour: Behaviour, options: CaptureOptions
     ) -> Job:
-        """Stores and queues a job that captures the events of the EPCIS document `raw`. Raises
-        `EpcisProblem` for invalid input, or `Busy` if `caller` has too many unfinished jobs."""
+        """Stores and queues a job that captures the events of the EPCIS document `raw`. `behaviour`
+        says whether the job stops at a rejected event. Raises `EpcisProblem` for invalid input, or
+        `Busy` if `caller` has too many unfinished jobs."""
         events = await self._backend.in_thread(lambda: self._composer.read(raw, options))
         if behaviour == "rollback":
             async with self._recording_if_refused(events):
@@ -185,8 +189,8 @@ class Captures:
         return captured, errors
 
     async def _is_kept(self, event: PlannedEvent) -> bool:
-        """Returns whether the outside supplier's file that `event` came in is already stored on the
-        chain as a record. Returns False if there is no such file."""
+        """Returns whether `event` was imported from an outside supplier's file, and that file is
+        already stored on the chain as a record."""
         record, state = event.record, decoded(self._backend.store.state)
         if record is None:
             return False
@@ -294,8 +298,8 @@ class Captures:
     async def _corrected(self, events: Sequence[PlannedEvent]) -> dict[PlannedEvent, bytes]:
         """Maps error declarations in `events` to the ledger keys of the events that they correct.
 
-        This is needed only if an event is private to its trading partners. Its ledger key then
-        depends on the encryption key that was current at capture, and cannot be recomputed.
+        This applies only to events encrypted for their trading partners. Such a ledger key depends
+        on the category key that was current at capture, so it must be looked up.
         """
 
         async def declares(document: bytes) -> bool:
@@ -384,7 +388,7 @@ def _exists(event: PlannedEvent, differs: str) -> EpcisProblem:
 def error_of(
     error: Rejected | InvalidMessage | EpcisProblem, events: Sequence[PlannedEvent]
 ) -> JobError:
-    """Converts an exception raised while capturing `events` to a `JobError`."""
+    """Converts `error` to a `JobError` that says which of `events` failed, if that is known."""
     index, field = _event_at(error.field, events)
     explained = REJECTIONS.get(error.code)
     fix = explained.fix if explained else ""
@@ -411,8 +415,8 @@ _UNEXPECTED: Final = JobError(
 
 
 def _event_at(field: str, events: Sequence[PlannedEvent]) -> tuple[int | None, str]:
-    """Returns (the failed event's index in the request or None if unknown, `field`) for an error at
-    the location `field`, such as `events[2]`."""
+    """Finds the event that an error's location `field`, such as `events[2]`, points to. Returns its
+    index in the request (None if unknown), and `field` unchanged."""
     found = re.match(r"(?:/epcisBody/eventList/|events\[)(\d+)", field)
     if found is not None:
         return int(found[1]), field

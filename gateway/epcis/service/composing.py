@@ -49,7 +49,7 @@ _NO_KEY: Final = bytes(32)
 
 
 class Composer:
-    """Builds `supply.capture` actions with the gateway's keys and its node's state."""
+    """Builds the `supply.capture` ledger actions for the events that the gateway captures."""
 
     def __init__(self, submitter: Submitter, products: ProductKeys) -> None:
         self._submitter = submitter
@@ -81,7 +81,9 @@ class Composer:
         except PlanTooLarge:
             raise _too_large_together() from None
         if single and len(planned) > 1:
-            raise _too_large(planned[0], "the event has too many items; POST /capture splits it")
+            raise _too_large(
+                planned[0], "the event has too many items; use POST /capture, which splits it"
+            )
         if len(planned) > EVENTS_MAX:
             raise too_many_events(EVENTS_MAX)
         return planned
@@ -95,7 +97,7 @@ class Composer:
         maximum = self._submitter.parameters().transaction_weight_max
         for each, weight in zip(events, weights, strict=True):
             if weight > maximum:
-                raise _too_large(each, "the event exceeds the transaction weight limit")
+                raise _too_large(each, "the event changes too much for one ledger transaction")
         if sum(weights) > maximum:
             raise _limit_exceeded(
                 "epcis.too_heavy",
@@ -134,8 +136,8 @@ class Composer:
         corrected: Mapping[PlannedEvent, bytes],
     ) -> list[CapturedEvent]:
         """Adds a capture action to `builder` for each (event, encryption key) pair. `corrected`
-        maps error declarations to the ledger keys of the events that they correct. Raises
-        `InvalidMessage` with a field such as `actions[2].items`."""
+        maps error declarations to the ledger keys of the events that they correct. An invalid event
+        raises `InvalidMessage` with a field path such as `actions[2].items`."""
         captured = []
         for index, (each, key) in enumerate(events):
 

@@ -68,7 +68,7 @@ class EventDocuments:
         self._contents = Contents(submitter.backend.attachments, submitter.network.chain_id)
 
     def numbers(self, committed: Iterable[Committed]) -> list[int]:
-        """Returns the event numbers of the `committed` events that this node has. Blocking."""
+        """Returns the event numbers of `committed`, except any not yet on this node. Blocking."""
         with self._backend.store.snapshot() as snapshot:
             state = DecodedState(snapshot)
             found = []

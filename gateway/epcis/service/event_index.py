@@ -3,8 +3,8 @@
 Values are stored as keyed hashes, except those that routes such as `/bizSteps` list. The index can
 return events that do not match, so the caller must decrypt each candidate and check it.
 
-Integers are inlined in statements so that PostgreSQL does not reuse a plan made for other values.
-On both SQLite and PostgreSQL, `+ 0` keeps the planner from using a column's index.
+The SQL has literal integers instead of placeholders, so that PostgreSQL does not reuse a plan made
+for other values. It adds `+ 0` to a column to steer the query planner away from its index.
 """
 # ruff: noqa: S608 - only integers and constants become part of statements
 
@@ -21,14 +21,15 @@ from gateway.epcis.model.query import Query, Times
 TERMS_MAX: Final = 65_536
 """Maximum number of (field, value) pairs indexed per event. Any more are ignored."""
 WORD_BYTES_MAX: Final = 2_048
-"""Size limit for values in lists such as `/bizSteps`. PostgreSQL can index about 2,700 bytes."""
+"""Lists such as `/bizSteps` omit longer values. PostgreSQL can index only about 2,700 bytes."""
 QUERY_S_MAX: Final = 5.0
 FEW_EVENTS: Final = 1_000
-"""If a query condition matches fewer events than this, all of them are read and sorted."""
+"""If a query condition matches fewer events than this, the search starts from those events."""
 PERIOD_EVENTS_MAX: Final = 100_000
-"""If a query's time range has fewer events than this, the search may read and sort them all."""
+"""A search may start from the events in its time range if there are fewer than this."""
 MERGED_TERMS_MAX: Final = 16
-"""The most values in one query condition for which separate SQL queries are run and merged."""
+"""A query condition with up to this many values runs as one SQL query per value. With more, it runs
+as a single query whose results must be sorted."""
 _KEYS_AT_ONCE: Final = 500
 _LAST_NUMBER: Final = 1 << 62
 _ORDERS: Final = {"eventTime": "e.event_ms", "recordTime": "e.recorded_ms"}
@@ -92,7 +93,7 @@ class Progress(NamedTuple):
 
 
 class EventIndex:
-    """The EPCIS event index. Methods are thread-safe, block, and raise `DatabaseProblem`."""
+    """The EPCIS event index. Methods are thread-safe and blocking, and raise `DatabaseProblem`."""
 
     def __init__(self, database: Database) -> None:
         database.declare(SCHEMA)
@@ -162,7 +163,7 @@ class EventIndex:
         return [each for each in numbers if (each,) not in known]
 
     def bound(self) -> int:
-        """Returns the highest indexed event number, which caps the results of a paginated query."""
+        """Returns the highest indexed event number, or 0. Paging uses it to ignore later events."""
         with self._database.reading() as rows:
             return rows.value("SELECT max(number) FROM event") or 0
 
@@ -170,8 +171,9 @@ class EventIndex:
         self, facet: str, standard: Collection[str], skipped: int, count_max: int
     ) -> list[str]:
         """Returns up to `count_max` sorted values of the field `facet`, after the first `skipped`.
-        The values in `standard` are listed even if no event uses them. Locations are spelled as
-        first captured, and vocabulary terms as bare words (`shipping`). Raises `TooCostly`."""
+        The values in `standard` are listed even if no event uses them. A location keeps the
+        spelling of the first event that named it, and a standard term is a bare word (`shipping`).
+        Raises `TooCostly` on a timeout."""
         with self._database.reading(QUERY_S_MAX) as rows:
             found = rows.all(
                 "SELECT written FROM (SELECT written FROM event_word WHERE facet = ? "
@@ -201,8 +203,8 @@ class EventIndex:
         timed: bool = True,
     ) -> list[Candidate]:
         """Returns the next events after `position` that may match `query`, ignoring those numbered
-        above `bound`. They are in the query's order, or in chain order if it sorts by a
-        user-defined field. If `timed`, a slow search raises `TooCostly`."""
+        above `bound`. Results are sorted as the query asks, except that sorting by a user-defined
+        field is left to the caller. If `timed`, a slow search raises `TooCostly`."""
         terms = [each.terms for each in query.criteria]
         criteria = [self._keys(each) for each in terms if each is not None]
         found: set[tuple[int, int, int]] = set()
@@ -222,8 +224,8 @@ class EventIndex:
 
 
 class _Planner:
-    """Chooses the SQL for an event search by counting rows, because the tables have no planner
-    statistics."""
+    """Chooses the SQL for an event search by counting how many events each condition matches,
+    because the database has no statistics with which to choose a good plan itself."""
 
     def __init__(
         self, rows: Rows, query: Query, position: Position | None, bound: int | None

@@ -30,7 +30,8 @@ from node.backend import Busy
 
 OPEN_BATCH_EVENTS: Final = 64
 SCANNED_EVENTS_MAX: Final = 10_000
-"""Maximum number of events decrypted for one request."""
+"""The most events decrypted for one request. The page then ends early, or a query that needs all of
+its results at once fails."""
 RETRY_S: Final = 1.0
 
 
@@ -68,8 +69,8 @@ class Events:
     async def existing(self, event_id: str, key: CategoryKey | None = None) -> list[Opened]:
         """Returns the events and error declarations with this `event_id` that the gateway can read.
 
-        Events that this gateway captured are found even before they are indexed, provided that all
-        members can read them or they are encrypted with the category key `key`.
+        An event that is not indexed yet is found only if this gateway captured it, and it is either
+        readable by all members or encrypted with the category key `key`.
         """
         names = [sha256(event_id.encode()).digest()]
         if key is not None:
@@ -95,12 +96,11 @@ class Events:
         *,
         complete: bool = False,
     ) -> Page:
-        """Returns the next `events_max` matches after `position`, ignoring event numbers over
-        `bound`.
+        """Returns the next `events_max` matches after `position`, up to event number `bound`.
 
-        The page is cut short if too many candidates must be decrypted. Events that are not
-        downloaded yet are skipped, unless `complete` is set: then they raise `Busy`, and the search
-        has no time limit.
+        The page is cut short once `SCANNED_EVENTS_MAX` events have been decrypted. Events that are
+        not downloaded yet are skipped, unless `complete` is set: then they raise `Busy`, and the
+        search has no time limit.
         """
         found: list[ResultEvent] = []
         last = position
@@ -152,7 +152,7 @@ class Events:
     ) -> tuple[ResultEvent, ...]:
         """Returns up to `events_max` matching events, sorted by a user-defined field.
 
-        Raises `EpcisProblem` if there are more candidates than one request may decrypt.
+        Raises `EpcisProblem` if that would take decrypting more than `SCANNED_EVENTS_MAX` events.
         """
         assert query.order_by is not None, "sorting requires a query with orderBy"
         facet = query.order_by
@@ -245,7 +245,7 @@ class Events:
         found: list[Opened | Missing] = await self._documents.open(numbers, list)
         opened = [each for each in found if isinstance(each, Opened)]
         if complete and len(opened) < len(found):
-            raise Busy("epcis.not_readable_yet", "this node has not downloaded an event yet")
+            raise Busy("epcis.not_readable_yet", "this node is still downloading events; try again")
         return opened
 
 
@@ -270,7 +270,8 @@ def too_complex(
 
 
 def _rank(facets: Facets, facet: str) -> tuple[int, Decimal, str]:
-    """Returns an event's sort key for a field: missing first, then numbers and times, then text."""
+    """Returns the key that sorts an event, given its `facets`, by the field `facet`. Events without
+    the field come first, then those with a number or time, then those with text."""
     if numbers := facets.numbers.get(facet):
         return 1, min(numbers), ""
     if times := facets.times.get(facet):

@@ -1,8 +1,8 @@
 """Indexes the events on the chain that the organization can decrypt.
 
 Events are numbered consecutively and the index stores the last number examined, so no event is
-missed when blocks are replayed. An event that is not downloaded yet is retried later. Indexing
-continues past it, but subscribers wait for it.
+missed when blocks are replayed. An event whose document or key has not reached this node yet is
+retried later. Indexing continues past it, but subscribers wait for it.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ BATCH_EVENTS: Final = 256
 RETRY_S: Final = 1.0
 
 Differs = Callable[[bytes, EventEntry, CategoryKey], bool]
-"""A function that returns whether an event document contradicts its ledger entry."""
+"""Returns whether an event's document contradicts its ledger entry. Also takes its category key."""
 
 
 class EventIndexer:
@@ -103,8 +103,8 @@ class EventIndexer:
         await self._add(await self._backend.in_thread(lambda: self._index.absent(numbers)), seen)
 
     async def _add(self, numbers: Sequence[int], seen: Sequence[int]) -> None:
-        """Indexes the events with these `numbers`. `seen` has the event numbers to mark as
-        examined. Any of those that cannot be decrypted yet are saved for a retry."""
+        """Indexes the events with these `numbers`, and marks the event numbers in `seen` as
+        examined. An event in `seen` that cannot be decrypted yet is saved for a retry."""
         listings: dict[int, Listing] = {}
         awaited: set[int] = set()
 

@@ -47,7 +47,8 @@ class Queries:
         return FairBudget.among(QUERIES_MAX, (each.caller for each in self._queries.values()))
 
     async def create(self, caller: bytes, document: Mapping[str, Value]) -> NamedQuery:
-        """Durably creates a query from `{"name": …, "query": {…}}`. Raises `EpcisProblem`."""
+        """Durably creates a query from `{"name": …, "query": {…}}`. Raises `EpcisProblem` if it is
+        invalid, its name is taken, or `caller` has too many queries."""
         name, definition = document.get("name"), document.get("query")
         if not isinstance(name, str) or not re.match(NAME, name) or name in RESERVED:
             raise _invalid("a name of 1 to 64 letters, digits and ._~-", "name")

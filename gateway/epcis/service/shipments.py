@@ -69,7 +69,9 @@ class Shipments:
         try:
             loads = await backend.in_thread(lambda: list(manifest.loads()))
         except BlockMissing:
-            raise Busy("epcis.not_readable_yet", "this node lacks the block of an event") from None
+            raise Busy(
+                "epcis.not_readable_yet", "this node is still downloading events; try again"
+            ) from None
         origins = await backend.in_thread(
             lambda: {name: manifest.origin(name) for load in loads for name in _names(load)}
         )
@@ -164,8 +166,8 @@ def _names(load: Load) -> Iterator[str]:
 
 
 class _Documents:
-    """The decrypted events behind a shipment file. `events` has them by event number, and
-    `prefixes` has the GS1 company prefixes that their URNs reveal."""
+    """The decrypted events from which a shipment file is built. `events` has them by event number,
+    and `prefixes` has the GS1 company prefixes found in their EPC URNs."""
 
     def __init__(self, opened: Sequence[Opened], products: ProductKeys) -> None:
         self.events = dict[int, Event]()
@@ -196,8 +198,8 @@ class _Documents:
             ) from None
 
     def event(self, load: Load, time_ms: int) -> FileEvent:
-        """Returns a packing event for the shipment file, without an event ID. `load` is one
-        container of the shipment, with the items and quantities in it."""
+        """Returns the shipment file's packing event for `load`, which is one container with the
+        items and quantities in it. Its event time is `time_ms`, and its event ID is empty."""
         items = [self.identifier(each) for each in load.items]
         quantities = [
             Quantity(

@@ -208,7 +208,6 @@ class Subscriptions:
         )
 
     async def _after(self, subscription: Subscription, sent: int) -> Subscription:
-        """Returns a copy of `subscription` with its progress set to the event number `sent`."""
         entry = await self._backend.in_thread(lambda: event(self._backend.store.state, sent))
         return replace(subscription, sent=sent, sent_ms=0 if entry is None else entry.recorded_ms)
 
@@ -291,8 +290,8 @@ class Subscriptions:
 
     async def _rewind_other_history(self, subscription: Subscription) -> None:
         """Restarts a subscription from the first event if its last handled event is not on the
-        chain. This happens when the network has lost blocks and reused their event numbers, and the
-        subscription comes from an earlier backup."""
+        chain. This happens if the network lost blocks and reused their event numbers, and the
+        subscription was restored from a backup made before the loss."""
 
         def chain_ms() -> int:
             with self._backend.store.snapshot() as state:

@@ -41,9 +41,9 @@ _TOKENS_KEY: Final = b"epcis tokens"
 
 @dataclass(frozen=True, slots=True)
 class EpcisSettings:
-    """The operator's EPCIS settings. If `binding` is true, captured events change custody;
-    otherwise they are only recordings. `hosts` are the allowed webhook hosts, and `visibility` is
-    the default for who can decrypt captured events."""
+    """The operator's EPCIS settings. `binding` says whether events are captured as binding events
+    or only as recordings. `hosts` are the allowed webhook hosts, and `visibility` is the default
+    for who can decrypt captured events."""
 
     binding: bool = True
     hosts: tuple[str, ...] = ()
@@ -98,7 +98,7 @@ class Supply:
 
     async def load(self) -> None:
         """Loads the named queries, subscriptions and unfinished capture jobs on first use, because
-        a node must start even if its database is down. Raises `Busy`."""
+        a node must start even if its database is down. Raises `Busy` while it is down."""
         async with self._loading:
             if self._loaded:
                 return

@@ -35,7 +35,7 @@ RECORDS_MAX: Final = 5_000_000
 """The most records in one export job. Each record takes 44 bytes of memory."""
 BATCH_PATIENTS_MAX: Final = 32
 BATCH_RECORDS: Final = 4_096
-"""An export logs the accesses to several patients together, until they total this many records."""
+"""An export logs its accesses in batches of patients. A batch is full at this many records."""
 RETRY_S: Final = 1.0
 _RECORD_ID: Final = re.compile(rb"/([0-9a-f]{64})")
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -146,10 +146,10 @@ class _Run:
         return batch
 
     def _plans(self, permissions: Permissions, patient: bytes) -> list[tuple[ReadPlan, int]]:
-        """Returns (read plan, current version number) for each record of `patient` that
+        """Returns a (`ReadPlan`, current version number) pair for each record of `patient` that
         `permissions` allows exporting. The list is empty if no record has changed or become
-        readable since the export's `_since` time. Otherwise it includes unchanged records, so that
-        the Patient resource can be found."""
+        readable since the export's `_since` time. Otherwise it includes unchanged records, because
+        the exported references need the ID of the Patient resource, which may be one of them."""
         if not is_included(self._job, permissions, patient):
             return []
         if permissions.widened_ms(patient) > self._since_ms:

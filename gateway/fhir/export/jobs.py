@@ -17,7 +17,8 @@ from node.clock import Clock
 LIFETIME_MS: Final = 24 * 3_600_000
 SWEEP_S: Final = 60.0
 _LINE: Final = struct.Struct("16sI24s")
-"""An exported record's ID, version and access ID. Both IDs omit their prefix, the owner ID."""
+"""The packed form of one exported record: its ID, its version, and the ID of the access log entry
+for its export. Both IDs omit the owner ID with which they start."""
 
 
 class File:
@@ -39,7 +40,8 @@ class File:
 @dataclass(slots=True, repr=False)
 class Job:
     """One bulk export, which includes every change up to the block time `at_ms`. `url` is the
-    request that started it. `files` has a file per resource type, and a `deleted` file."""
+    request that started it. `files` has a file per resource type, and under `deleted`, one that
+    lists the deleted resources."""
 
     id: str
     requester: Requester
@@ -55,7 +57,7 @@ class Job:
     is_complete: bool = False
     failure: FhirProblem | None = None
     registered: set[bytes] = field(default_factory=set)
-    """The organization's own patients, if the export is for the `registered` Group. They are
+    """The organization's own patients, if the request is `Group/registered/$export`. They are
     included even without consent."""
     patients: dict[bytes, bytes] = field(default_factory=dict)
     """Maps each pseudonym to the record ID of the Patient that represents it in the export."""

@@ -33,7 +33,7 @@ NDJSON: Final = "application/fhir+ndjson"
 JOBS: Final = "/$export-jobs"
 ERRORS: Final = "errors"
 _FORMATS: Final = (NDJSON, "application/fhir ndjson", "application/ndjson", "ndjson")
-"""The accepted `_outputFormat` values. One has a space, because many clients do not escape `+`."""
+"""The accepted `_outputFormat` values. An unescaped `+` in a URL arrives as a space."""
 _PSEUDONYM: Final = re.compile(r"Patient/([0-9a-f]{32})")
 _RETRY: Final = {"Retry-After": "1"}
 
@@ -191,8 +191,8 @@ class _Files:
         return {"resourceType": "Bundle", "type": "transaction", "entry": [entry]}
 
     def _linked(self, resource: Resource, record: bytes) -> Resource:
-        """Adds a `seealso` link to `resource`, the content of `record`, if it is a Patient and the
-        export's references use another Patient for the same person, such as another hospital's."""
+        """Returns `resource`, the content of `record`. A person can have several Patient resources,
+        but the export's references use only one, so the others get a `seealso` link to it."""
         first = self._job.patients.get(owner_of(record), record)
         if resource["resourceType"] != "Patient" or first == record:
             return resource

@@ -23,7 +23,8 @@ _BASE64: Final = re.compile(r"(?![0-9a-f]{64}\b)(?<![A-Za-z0-9.-])[A-Za-z0-9.-]{
 """Matches text that may be the base64 id of a Consent, AuditEvent or Provenance. Such an id starts
 with the patient's pseudonym, so it must not be exported."""
 _PREFIX_MAX: Final = 16
-"""The most characters that may precede a ledger id in a match, such as the `2F` of `%2F<id>`."""
+"""How far into a run of hex or base64 characters to look for the start of a ledger id. The id may
+follow other characters, such as the `2F` of `%2F<id>`."""
 
 
 def hashed(key: bytes, text: str) -> str:
@@ -32,8 +33,8 @@ def hashed(key: bytes, text: str) -> str:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Pseudonymizer:
-    """Replaces the ledger ids in one resource with keyed hashes. `owner` is the resource's owner
-    ID. Each client that receives exports has its own hash `key`. Blocking."""
+    """Replaces the ledger ids in one resource with keyed hashes. The resource belongs to the
+    patient or organization `owner`. Each exporting service has its own hash `key`. Blocking."""
 
     key: bytes
     state: DecodedState
@@ -85,7 +86,8 @@ class Pseudonymizer:
 
     def _replaced(self, text: str, starts: Iterable[bytes]) -> str | None:
         """Returns a keyed hash to replace `text` if it contains a ledger id, or else None. `starts`
-        is `text` decoded from several offsets, each of which is checked for a known owner ID."""
+        has the decoded bytes at each offset where an id could begin. An id is recognized by the
+        known owner ID at its start."""
         for named in (each[:OWNER_BYTES] for each in starts):
             if named == self.owner or queries.organization_of_owner(self.state, named):
                 return hashed(self.key, text)

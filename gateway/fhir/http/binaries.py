@@ -58,7 +58,7 @@ _SANDBOX_HEADERS: Final = {
 """Headers that disable active content: any member can upload HTML or SVG, and it is served from the
 same origin as the web app."""
 _BASE64_GROUP_BYTES: Final = 3 << 14
-"""The bytes encoded as base64 at a time. It is a multiple of three, to avoid padding."""
+"""How many bytes are base64-encoded at a time. It is a multiple of three, to avoid padding."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -166,7 +166,7 @@ async def _declared_size(context: RequestContext) -> int:
     whole = sealed_size(4 * (size + 2) // 3 + 4 + 4_096)
     if size > BINARY_BYTES_MAX or whole > parameters.attachment_bytes_max:
         raise problem(
-            413, "http.body_too_large", "the Binary exceeds the size limit", "http.content-length"
+            413, "http.body_too_large", "the Binary is too large to store", "http.content-length"
         )
     return size
 
@@ -196,9 +196,9 @@ def _no_owner(status: int) -> FhirProblem:
 async def _upload(
     context: RequestContext, record: bytes, key: CategoryKey, parts: tuple[bytes, int, bytes]
 ) -> _Uploaded:
-    """Encrypts the request body as it arrives, as the content of `record` under the category `key`,
-    and writes it to the node's attachment store. `parts` is (the Binary's JSON before the data, the
-    body's size in bytes, the JSON after the data)."""
+    """Encrypts the request body as it arrives, and writes it to the node's attachment store as the
+    content of `record`. `key` is the category key. `parts` is (the Binary's JSON before the data,
+    the body's size in bytes, the JSON after the data)."""
     submitter, backend = context.gateway.submitter, context.call.backend
     head, body_size, tail = parts
     content_size = len(head) + 4 * -(-body_size // 3) + len(tail)

@@ -1,7 +1,8 @@
 """Splits a streamed Binary resource into its media type, its data and its other JSON fields.
 
 Canonical JSON sorts fields by name, so a Binary almost always starts with `contentType` and `data`.
-Any other Binary is read into memory. This module knows nothing about HTTP.
+A Binary that starts differently cannot be streamed, and is read into memory. This module knows
+nothing about HTTP.
 """
 
 import base64
@@ -23,7 +24,7 @@ from node.backend import Backend
 _DATA: Final = b'"data":"'
 _HEAD: Final = re.compile(rb'\{"contentType":"([ !#-\[\]-~]{1,255})",' + _DATA)
 _WHITE_SPACE: Final = (b" ", b"\\n", b"\\r", b"\\t")
-"""The whitespace that base64Binary allows, as it appears in canonical JSON."""
+"""The whitespace that FHIR allows in base64 data, as it is escaped in a JSON string."""
 _MEDIA_TYPE: Final = re.compile(r"[ -~]{1,255}\Z")
 _FALLBACK: Final = "application/octet-stream"
 
@@ -51,7 +52,7 @@ class BinaryParts:
         """The first chunk of the data, or None if the whole Binary was read into memory."""
 
     async def open(self) -> None:
-        """Reads up to the start of the data. Raises `Unreadable` if this is not a Binary."""
+        """Reads the JSON up to its `data` value. Raises `Unreadable` if it is not a Binary."""
         first = await anext(self._chunks, b"")
         head = _HEAD.match(first)
         if head is None:

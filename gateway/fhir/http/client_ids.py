@@ -2,8 +2,8 @@
 
 The record still gets a ledger id, which ends in a keyed hash of the type and the alias. Nothing
 extra is stored, and the alias is not visible on the chain. An alias is valid only at this gateway,
-for records that its organization wrote. References are sealed with ledger ids, so an alias assigned
-later cannot change their meaning.
+for records that its organization wrote. Aliases in references are replaced by ledger ids before a
+resource is stored, so reassigning an alias cannot redirect a reference.
 """
 
 import hmac
@@ -64,8 +64,8 @@ def ledger_id(gateway: Gateway, resource_type: str, fhir_id: str) -> str:
 
 def readable_id(context: RequestContext, resource_type: str, fhir_id: str) -> str:
     """Returns the ledger id for the client-assigned id `fhir_id`. If the caller may not read the
-    record, returns `fhir_id` unchanged, so as not to reveal the record's type. The id of a Patient
-    always resolves, just as a lookup by patient number does."""
+    record, returns `fhir_id` unchanged, because resolving it would reveal the record's type. The id
+    of a Patient always resolves, just as a lookup by patient number does."""
     found = ledger_id(context.gateway, resource_type, fhir_id)
     if found == fhir_id or resource_type == "Patient":
         return found
@@ -98,8 +98,8 @@ def new_names(entries: Sequence[Entry]) -> dict[Name, Entry]:
 
 
 def check_unused(gateway: Gateway, named: Mapping[Name, Entry]) -> dict[Name, list[bytes]]:
-    """Checks that the client-assigned ids in `named` are available for new resources, and returns
-    the deleted records that once had them. Blocking.
+    """Checks that the client-assigned ids in `named` are available for new resources, and maps each
+    to the deleted records that once had it. Blocking.
 
     Raises `FhirProblem` (410) if an id belonged to an erased record, and `Rejected` if a concurrent
     request has taken one.
@@ -149,8 +149,8 @@ def _outlives_patient(gateway: Gateway, alias: bytes) -> bool:
 def new_record(
     gateway: Gateway, owner: bytes, resource_type: str, own_id: str, random: Random
 ) -> bytes:
-    """Returns a new record id that encodes the client-assigned id `own_id`. Part of it comes from
-    the generator `random`, because clients may reuse ids after a delete, but the ledger may not."""
+    """Returns a new record id that encodes the client-assigned id `own_id`. It is partly random,
+    because a client may reuse `own_id` after a delete, but a record id can be used only once."""
     fresh = random(16 - SUFFIX_BYTES)
     return new_record_id(owner, fresh + _suffix(gateway, resource_type, own_id))
 

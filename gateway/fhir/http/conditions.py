@@ -19,7 +19,7 @@ from gateway.fhir.model.search.parameters import TYPES, find_parameter
 from gateway.fhir.model.search.query import decode_pairs
 
 DEPTH_MAX: Final = 8
-"""The longest chain of bundle entries in which each one's conditional search refers to the next."""
+"""How deeply a bundle's conditional searches may depend on each other. Deeper ones get a 400."""
 _NO_RECORD: Final = "00" * RECORD_BYTES
 """A record id that matches nothing. Searches use it for a resource that is not stored yet."""
 _LINK: Final = re.compile(r"\.|_has:\w+:[\w-]+:")
@@ -36,8 +36,7 @@ async def match_entries(
     conditions: Mapping[Lookup, Entry],
     people: People,
 ) -> _Found:
-    """Runs the search of each conditional request in a bundle, and maps it to the ids that it
-    finds.
+    """Runs the searches of a bundle's conditional requests, and returns the ids found by each.
 
     `conditions` maps each search to its bundle entry, and `people` looks up existing patients. A
     search that refers to another entry runs after that entry's own search. Raises `FhirProblem` if
@@ -77,9 +76,9 @@ async def match_entries(
 
 
 def _stored_target(entry: Entry, found: _Found, people: People) -> str:
-    """Returns the `Type/id` of the stored resource that a bundle entry matches, with an all-zero id
-    if there is none. `found` has the results of the conditional searches run so far, and `people`
-    finds a stored Patient that the entry duplicates."""
+    """Returns the `Type/id` of the stored resource that a bundle entry matches. If there is none,
+    the id is one that matches nothing. `found` has the results of the conditional searches run so
+    far, and `people` is used to look up whether a Patient is already stored."""
     request = entry.request
     assert request is not None, "a validated bundle entry must have a request"
     fhir_id, query = request.id, request.if_none_exist or request.query
@@ -94,9 +93,9 @@ def _stored_target(entry: Entry, found: _Found, people: People) -> str:
 
 
 def with_ids(search: Lookup, names: EntryNames, target: Callable[[str], str | None]) -> Lookup:
-    """Returns `search` with its references to bundle entries replaced by the `Type/id` that the
-    function `target` returns for them. `names` has the URLs and ids of the entries. Only reference
-    parameters change, because an identifier often has the same URN as an entry's fullUrl."""
+    """Rewrites the references to bundle entries in `search`. `names` has the entries' URLs and ids,
+    and `target` maps each to the `Type/id` of a stored resource. Only reference parameters change,
+    because an identifier often has the same URN as an entry's fullUrl."""
     pairs = decode_pairs(search.query)
 
     def resolved(value: str, types: set[str]) -> str:

@@ -136,8 +136,7 @@ class OmittedRecords:
 
 
 class Caller(Protocol):
-    """The request from which a write to the ledger originates: a FHIR request or an HL7 v2
-    message."""
+    """The context that a write to the ledger needs, from a FHIR request or an HL7 v2 message."""
 
     @property
     def gateway(self) -> Gateway: ...
@@ -199,7 +198,7 @@ class RequestContext:
 
     @property
     def source(self) -> str:
-        """The URI that names the caller as the author, in `meta.source` of written resources."""
+        """The URI of the caller, which is stored as `meta.source` in the resources they write."""
         return source_of(self.gateway.submitter.member, self.requester.principal)
 
     @property
@@ -285,17 +284,17 @@ class RequestContext:
         return self if self.searchable is None and not failed else replace(self, searchable=groups)
 
     async def confirm_consents(self) -> None:
-        """Checks that this node is up to date, before a search that writes no access log entry. The
-        ledger does not check consents for such a search, so if the node may have missed a
-        revocation, the search omits all records that need a consent."""
+        """Checks that this node is up to date, before a search that logs no access. Logging one
+        would make the ledger check the current consents. Without that check, a node that is behind
+        could miss a revocation, so the search then omits all records that need a consent."""
         # Break-glass access must work without a quorum.
         if self.requester.purpose != EMERGENCY_PURPOSE and not self.omitted.unconfirmed:
             self.omitted.unconfirmed = not await self.call.is_current()
 
     def missing(self, owner: bytes) -> tuple[bytes, ...]:
         """Returns the IDs of the records of `owner` that the caller may read and whose current
-        version is not indexed. Raises `Unknown` or `Erased` for such an owner, and `Denied` if the
-        caller may read none of the owner's records. Blocking."""
+        version is not indexed. Raises `Unknown` if `owner` does not exist, `Erased` if they were
+        erased, and `Denied` if the caller may read none of their records. Blocking."""
         with self.gateway.reader.permissions_for(self.requester) as permissions:
             return self.gateway.record_index.inventory.missing(permissions, owner)
 
@@ -303,7 +302,7 @@ class RequestContext:
     def view(self, *, logged_only: bool = True) -> Iterator[View]:
         """Opens the part of the record index that the caller may search. With `logged_only`, a
         human caller sees only the records for which this request has logged an access. If the index
-        has not evaluated all consents yet, the response will include a warning. Blocking."""
+        does not reflect all consents yet, the response will include a warning. Blocking."""
         only = self.searchable if logged_only else None
         with self.gateway.record_index.view(self.requester, only) as view:
             self.omitted.undecided |= view.row_filter.incomplete
@@ -343,8 +342,8 @@ class RequestContext:
         return {"Medlock-Warning": "search.emergency"} if is_emergency else {}
 
     def warnings(self) -> Iterator[Issue]:
-        """Yields warnings that a list of results may be incomplete. Break-glass access always
-        causes a warning, so as not to reveal whether any record is actually hidden."""
+        """Yields warnings that a list of results may be incomplete. Break-glass access always gets
+        one, because warning only when records are hidden would reveal that they exist."""
         if self.requester.purpose == EMERGENCY_PURPOSE:
             text = "only part of the record was searched, so there may be more than these results"
             fix = "ask the patient, a relative or the patient's hospital"
@@ -377,8 +376,8 @@ class RequestContext:
         return await self.in_thread(lambda: parse(raw))
 
     async def resource(self, *types: str) -> Resource:
-        """Returns the resource in the request body. Raises `FhirProblem` (400) unless its type is
-        one of the arguments."""
+        """Returns the resource in the request body. Raises `FhirProblem` (400) unless it has one of
+        the resource types passed as arguments."""
         value = await self.body()
         if not isinstance(value, dict):
             raise problem(400, "fhir.not_a_resource", "expected a FHIR resource", "http.body")

@@ -1,7 +1,7 @@
 """Converts errors under /fhir/R4 to OperationOutcome responses (FHIR R4 §3.1.0.4).
 
-Messages never echo the request or contain clinical data: their text is constant, and expressions
-only name elements. A denial lists the consents that were considered.
+Messages never echo the request or contain clinical data: their text is constant, and error
+locations only name elements. A denial lists the consents that were considered.
 """
 
 from collections.abc import Mapping
@@ -49,8 +49,8 @@ _CONSIDERED_MAX: Final = 16
 
 
 def respond(error: Exception, explain: problems.Explain) -> web.Response:
-    """Returns the OperationOutcome response for `error`. The function `explain` may reword the
-    message and suggested fix of the first issue."""
+    """Returns the OperationOutcome response for `error`. The first issue's message and suggested
+    fix are passed through `explain`, which may reword them."""
     failure = to_problem(error)
     first, *others = failure.issues
     text, fix = explain(failure.status, first.reason, first.text, first.fix)
@@ -130,13 +130,13 @@ def ledger_only(expression: str) -> FhirProblem:
 
 
 def unknown(expression: str = "http.id") -> FhirProblem:
-    """Returns a 404 error at the error location `expression`. It does not reveal the cause."""
+    """Returns the 404 error for an unknown resource id, at the error location `expression`."""
     return problem(404, "resource.unknown", "no resource of this type has this id", expression)
 
 
 def denied(decision: Decision, expression: str = "http.id") -> FhirProblem:
-    """Returns the error for a denied read, with the error location `expression`. It lists the
-    consents that were evaluated, starting with the one that decided the result."""
+    """Returns the error for a denied read, with the error location `expression`. The error lists
+    the consents that were evaluated, starting with the one that decided the result."""
     error = from_denial(decision, expression)
     considered = tuple(
         Issue(

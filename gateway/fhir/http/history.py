@@ -1,7 +1,7 @@
-"""Paged instance, type and system history (FHIR R4 §3.1.0.12).
+"""Serves `_history`: the versions of one resource, one type or all types (FHIR R4 §3.1.0.12).
 
-Access to every returned version is checked and logged. Type and system history list resources, so
-the rules for searches apply to them.
+Access to every returned version is checked and logged. The history of a type, or of all types,
+reveals which resources exist, so it is restricted like a search.
 """
 
 from bisect import bisect_left

@@ -51,7 +51,8 @@ class Inputs:
         return Inputs(context, values)
 
     def instant(self, name: str) -> int | None:
-        """Parses parameter `name` as an instant in Unix ms. A space is read as an unescaped `+`."""
+        """Returns the timestamp parameter `name` in Unix ms, or None if it is absent. A space
+        counts as `+`, because clients often fail to escape the `+` of a UTC offset."""
         if name not in self.values:
             return None
         at_ms = to_milliseconds(self.values[name].replace(" ", "+"))

@@ -5,8 +5,8 @@ its own access requests and the consents that name it. A patient's app sees neit
 AuditEvents from the ledger. Only privacy officers may search AuditEvents without naming a patient.
 
 A record's type is confidential. A Provenance reveals that type, so reading one is logged as a read
-of the record. A person sees record types only in the AuditEvents of their own reads. Searches run
-on a temporary index, and also find resources of these types that clients have stored as records.
+of the record. A person sees record types only in the AuditEvents of their own reads. Searches also
+find resources of these types that clients have stored as ordinary records.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -148,8 +148,8 @@ class _ResourceBuilder:
         return is_known and self._without_restricted(access, entry) is not None
 
     def _without_restricted(self, access: bytes, entry: AccessEntry) -> AccessEntry | None:
-        """Returns the access log `entry`, whose ID is `access`, without the restricted records
-        hidden from the requester, or None if none remains. Privacy officers get the whole entry."""
+        """Removes the restricted records that the requester may not see from the access log `entry`
+        with the ID `access`. Returns None if none is left. Privacy officers see them all."""
         if self._is_auditing:
             return entry
         if entry.records:
@@ -159,9 +159,9 @@ class _ResourceBuilder:
         return None if any(hides(it.category, it.author) for it in entry.contents) else entry
 
     def may_see_consent(self, consent: bytes, entry: ConsentEntry) -> bool:
-        """Returns whether the requester may see the consent `entry` with the ID `consent`. It must
-        name them or this node's organization. A care relationship with its patient also suffices,
-        unless it names the restricted category, which hints at sensitive records."""
+        """Returns whether the requester may see the consent `entry` with the ID `consent`. They may
+        if it names them or this node's organization. A care relationship with the patient suffices
+        too, unless the consent names the restricted category, which hints at sensitive records."""
         patient = owner_of(consent)
         hints = restricted_category(patient) in entry.categories and not self._is_auditing
         is_named = is_grantee(consent, self._reader, self.our_member)
@@ -230,9 +230,9 @@ async def read(context: RequestContext, resource_type: str, fhir_id: str) -> Led
 
 
 async def _is_confirmed(context: RequestContext, resource_type: str) -> bool:
-    """Returns whether this node is known to have every revocation of consent, and so may show the
-    ledger's Consents or AuditEvents. Always True for a privacy officer who reads AuditEvents,
-    because that needs no consent."""
+    """Returns whether this node is up to date. If not, it may have missed a revoked consent, and
+    must not show the ledger's Consents or AuditEvents. Always True for a privacy officer who reads
+    AuditEvents, because that needs no consent."""
     if resource_type == "AuditEvent" and context.call.may(Scope.LEDGER_AUDIT):
         return True
     return await context.call.is_current()
@@ -366,10 +366,10 @@ async def find(context: RequestContext, query: Query, position: Position | None)
 
 async def _stored(context: RequestContext, query: Query) -> list[SearchItem]:
     """Returns the Consents, AuditEvents or Provenances that match `query` and that clients wrote as
-    ordinary records. The search is logged, if the caller can see any record of this kind.
+    ordinary records. An access is logged only if the caller can see such a record.
 
-    A zero byte is appended to each record id, so that it cannot collide in the temporary search
-    index with the id of a resource that is built from the ledger.
+    These results are later merged with resources built from the ledger. A zero byte is appended to
+    each record id, so that the two kinds of id cannot collide.
     """
 
     def has_any() -> bool:
@@ -406,8 +406,8 @@ def _unpaged(query: Query) -> Query:
 
 async def _find_others(context: RequestContext, query: Query) -> list[_Candidate]:
     """Returns the Consents or AuditEvents built from the ledger that `query` may match. If this
-    node may be out of date, returns an empty list and adds a warning instead of failing, so that
-    the search can still find those stored as records, such as advance directives."""
+    node may be out of date, returns an empty list and adds a warning. An error would also hide the
+    Consents that clients stored as ordinary records, such as advance directives."""
     if context.requester.is_app:
         return []
     if (query.type, context.requester.purpose) == ("Consent", EMERGENCY_PURPOSE):
@@ -493,7 +493,7 @@ def _accesses(
 
 def _consents(builder: _ResourceBuilder, view: View, owner: bytes) -> Iterator[_Candidate]:
     """Yields a Consent for each consent and access request of the patient `owner` that the
-    requester may see. An empty `owner` means all patients."""
+    requester may see. An empty `owner` means all patients. `view` supplies the ledger state."""
     for key, raw in view.state.scan(CONSENT.prefix + owner):
         consent, granted = key.removeprefix(CONSENT.prefix), CONSENT.decode(raw)
         if builder.may_see_consent(consent, granted):
@@ -559,9 +559,9 @@ def _page(
     position: Position | None,
     tip_ms: int,
 ) -> SearchResult:
-    """Returns one sorted page of search results from two sources: the `candidates` built from the
-    ledger that match `query`, and the `stored` records, which are already known to match. The
-    previous page ended at `position`, and `tip_ms` is the latest block time."""
+    """Returns the sorted page of search results after `position`, from two sources: those of the
+    ledger's `candidates` that match `query`, and the `stored` records, which are known to match. A
+    new search covers versions up to `tip_ms`, the latest block time."""
     # Ids were already matched. Unlike tokens in the index, they are case-sensitive.
     rest = tuple(each for each in query.criteria if not _is_id(each))
     query = replace(query, criteria=rest)
@@ -666,7 +666,7 @@ async def _targets(context: RequestContext, query: Query) -> list[bytes]:
         raise problem(
             400,
             "search.no_target",
-            "a Provenance search needs a target",
+            "a Provenance search must say which resources it is about",
             "http.target",
             code="required",
             fix="add the target, patient or _id parameter",
