@@ -1,11 +1,11 @@
 """How `scripts/environment.bash` chooses a Python, installs Medlock and reports problems."""
 
-import os
 import shutil
 import socket
 import subprocess
 import sys
 import tomllib
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -126,23 +126,46 @@ def test_rejects_unsupported_versions(machine: Machine, minor: int) -> None:
     assert f"PYTHON={python} is not" in machine.error('install ""', PYTHON=python)
 
 
-@pytest.mark.slow
-def test_replaces_a_partial_venv_and_reports_an_unreachable_registry(machine: Machine) -> None:
-    venv = machine.checkout / ".venv"
-    subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
+@pytest.fixture
+def closed_url() -> Iterator[str]:
+    """The URL of a port that refuses connections."""
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
-        output = machine.error(
-            'install ""',
-            PYTHON=sys.executable,
-            PATH=f"{machine.path / 'bin'}{os.pathsep}{os.defpath}",
-            PIP_INDEX_URL=f"http://127.0.0.1:{closed.getsockname()[1]}",
-            PIP_RETRIES="1",
-        )
+        yield f"http://127.0.0.1:{closed.getsockname()[1]}"
+
+
+def test_replaces_a_partial_venv_and_reports_that_uv_reaches_no_registry(
+    machine: Machine, closed_url: str
+) -> None:
+    machine.add("checkout/.venv/bin/activate", "")
+    (machine.path / "bin/uv").symlink_to(Path(sys.executable).with_name("uv"))
+    output = machine.error(
+        'install ""', PYTHON=sys.executable, UV_DEFAULT_INDEX=closed_url, UV_HTTP_RETRIES="0"
+    )
     assert "Replacing .venv" in output
     assert "[1/2] Python packages" in output
     assert "a package registry could not be reached" in output
-    assert not (venv / ".medlock-installed").exists()
+    assert not (machine.checkout / ".venv/.medlock-installed").exists()
+
+
+def test_replaces_a_venv_without_pip(machine: Machine) -> None:
+    venv = machine.checkout / ".venv"
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", venv], check=True)
+    machine.add(
+        "bin/python3", f'[ "$1" != -m ] || {{ echo "$@"; exit; }}; exec {sys.executable} "$@"'
+    )
+    done = machine.run("is_venv_usable || create_venv")
+    assert "Replacing .venv" in done.stderr
+    assert (done.stdout, venv.exists()) == ("-m venv .venv\n", False)
+
+
+@pytest.mark.slow
+def test_reports_that_pip_reaches_no_registry(machine: Machine, closed_url: str) -> None:
+    machine.add("checkout/.venv/bin/python", f'exec {sys.executable} "$@"')
+    output = machine.error(
+        "step Installing install_packages absent", PIP_INDEX_URL=closed_url, PIP_RETRIES="1"
+    )
+    assert "a package registry could not be reached" in output
 
 
 def test_installs_with_uv_when_it_is_available(machine: Machine) -> None:

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
+from typing import Final
 
 from aiohttp import web
 
@@ -12,7 +13,7 @@ from gateway.fhir.http import context, errors
 from gateway.fhir.http.routes import FHIR_ROUTES
 from gateway.gateway import Gateway
 from gateway.http.accesses import ACCESS_ROUTES
-from gateway.http.app_key import GATEWAY
+from gateway.http.app_key import GATEWAY, gateway_of
 from gateway.http.apps import APP_ROUTES
 from gateway.http.keys import KEY_ROUTES
 from gateway.http.oidc import OIDC_ROUTES
@@ -24,7 +25,7 @@ from node.api.server.dispatch import API
 from node.api.server.routing import Extension, Route
 
 
-def _await_complete_index(gateway: Gateway, route: Route) -> Route:
+def _await_complete_index(route: Route) -> Route:
     """Returns a copy of `route` that first waits until the record index is complete. Public routes
     and reads by ID do not need the index, and are returned unchanged."""
     is_read = route.method == "GET" and route.path.endswith(("{id}", "{version}"))
@@ -32,10 +33,23 @@ def _await_complete_index(gateway: Gateway, route: Route) -> Route:
         return route
 
     async def respond(call: Call) -> web.StreamResponse:
-        await gateway.index_status.wait_until_complete()
+        await gateway_of(call).index_status.wait_until_complete()
         return await route.respond(call)
 
     return replace(route, respond=respond)
+
+
+_ROUTES: Final = (
+    *(_await_complete_index(route) for route in FHIR_ROUTES),
+    *EPCIS_ROUTES,
+    *PATIENT_ROUTES,
+    *RECORD_ROUTES,
+    *RECALL_ROUTES,
+    *KEY_ROUTES,
+    *OIDC_ROUTES,
+    *APP_ROUTES,
+    *ACCESS_ROUTES,
+)
 
 
 def extension_of(gateway: Gateway) -> Extension:
@@ -51,17 +65,7 @@ def extension_of(gateway: Gateway) -> Extension:
         return {"records": records, "events": await gateway.supply.indexer.rebuild()}
 
     return Extension(
-        (
-            *(_await_complete_index(gateway, route) for route in FHIR_ROUTES),
-            *EPCIS_ROUTES,
-            *PATIENT_ROUTES,
-            *RECORD_ROUTES,
-            *RECALL_ROUTES,
-            *KEY_ROUTES,
-            *OIDC_ROUTES,
-            *APP_ROUTES,
-            *ACCESS_ROUTES,
-        ),
+        _ROUTES,
         {context.BASE: errors.respond, epcis_context.BASE: epcis_errors.respond},
         attach,
         reindex,

@@ -10,7 +10,7 @@ import subprocess
 import tempfile
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
@@ -18,7 +18,7 @@ from urllib.parse import quote
 
 import pytest
 
-from gateway.database import Database, Keys
+from gateway.database import Database, Keys, Schema
 from gateway.database.engines import PostgresqlDatabase, open_database
 from gateway.database.sqlite import SqliteDatabase, in_memory
 from tests.support.programs import require_program
@@ -185,6 +185,26 @@ def new_database(engine: str = "sqlite", folder: Path | None = None, key: bytes 
     if engine == "sqlite":
         return in_memory(Keys(key))
     return PostgresqlDatabase(server().new_url(), Keys(key))
+
+
+def create_tables(database: Database) -> None:
+    """Gives a new SQLite database the tables declared so far, by copying a file that has them.
+    Creating them would take a third of the time of a typical test with a gateway."""
+    if isinstance(database, SqliteDatabase) and not database.path.exists():
+        content = _empty_file(tuple(database._schemas.values()), SqliteDatabase._unlock)
+        database.path.touch(mode=0o600)
+        database.path.write_bytes(content)
+
+
+@cache
+def _empty_file(schemas: tuple[Schema, ...], _encryption: object) -> bytes:
+    """Returns a SQLite file with empty tables. `leave_unencrypted` changes the second argument."""
+    with tempfile.TemporaryDirectory() as folder:
+        with closing(SqliteDatabase(Path(folder, "empty"), Keys(KEY))) as database:
+            for schema in schemas:
+                database.declare(schema)
+            database.ping()
+        return database.path.read_bytes()
 
 
 def leave_unencrypted(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,13 +6,14 @@ Browser credentials such as cookies are never allowed, so a caller needs a token
 """
 
 from collections.abc import Awaitable, Callable, Sequence
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from ipaddress import ip_network
 from pathlib import Path
 from typing import Final
 
 import msgspec
 from aiohttp import web
+from aiohttp.typedefs import Middleware
 
 from client.wire import DISCOVERY_PATH, TOKEN_PATH
 from node.api.auth.assertions import LatestExpiry
@@ -47,6 +48,7 @@ _MODULES: Final = (
     *(cosigning, privacy, supply, stock, consortium, operations),
 )
 ROUTES: Final = tuple(route for module in _MODULES for route in module.ROUTES)
+_HANDLE_ERRORS: Final = web.AppKey[Middleware]("handle errors")
 _APP_PATHS: Final = ("/fhir/", DISCOVERY_PATH, TOKEN_PATH)
 _CORS_PATHS: Final = (*_APP_PATHS, "/epcis/capture", "/v1/", "/readyz")
 _PREFLIGHT: Final = {
@@ -110,18 +112,29 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     error_handlers = extension.error_handlers if extension is not None else {}
     handle_errors = problem_middleware(error_handlers, backend.reasons)
     app = web.Application(middlewares=[delay_anonymous, _handle_preflight, handle_errors])
-    app[API] = api
+    app[API], app[_HANDLE_ERRORS] = api, handle_errors
     if extension is not None:
         extension.attach(app)
     app.on_response_prepare.append(add_security_headers)
     app.on_response_prepare.append(_add_cors_headers)
     app.on_shutdown.append(_end_streams)
     for route in served:
-        handler = counted(route, partial(handle_errors, handler=endpoint(route)))
-        for pattern in (route.pattern, *route.aliases):
-            for method in (route.method, "HEAD") if route.head else (route.method,):
-                app.router.add_route(method, pattern, handler)
+        for resource in _resources(route):
+            app.router.register_resource(resource)
     return app
+
+
+@lru_cache(maxsize=512)
+def _resources(route: Route) -> tuple[web.AbstractResource, ...]:
+    """Returns the aiohttp resources that serve `route`. All applications in a process share them,
+    so they must find an application's state through the request."""
+    respond = endpoint(route)
+    handler = counted(route, lambda request: request.app[_HANDLE_ERRORS](request, respond))
+    router = web.UrlDispatcher()
+    for pattern in (route.pattern, *route.aliases):
+        for method in (route.method, "HEAD") if route.head else (route.method,):
+            router.add_route(method, pattern, handler)
+    return tuple(router.resources())
 
 
 async def _end_streams(app: web.Application) -> None:

@@ -55,7 +55,7 @@ def responds_as(media_type: str, schema: Any, description: str) -> tuple[Respons
     return (ResponseSpec(200, description, (Media(media_type, schema),)),)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Route:
     """One operation of the API. `problems` lists the HTTP error statuses that it can return, in
     addition to those that any route can.

@@ -34,7 +34,7 @@ from storage.errors import AttachmentMissing
 from tests.gateway.harness import HOUR_MS, Hospitals, RecordingLog, WallClock, logged_accesses
 from tests.node.api.conftest import open_port
 from tests.node.api.solo import Clock, Solo
-from tests.support.databases import new_database
+from tests.support.databases import create_tables, new_database
 from tests.support.randomness import random_bytes
 from tests.support.samples import FHIR
 from tests.support.waiting import async_until
@@ -288,6 +288,7 @@ async def hospital(
     backend.me, backend.registry = member, CollectorRegistry()
     staff = hospitals.staff[member]
     gateway = open_gateway(hospitals, path, backend, member, epcis=epcis, oidc=oidc, engine=engine)
+    await asyncio.to_thread(create_tables, gateway.database)
     app = make_app(
         backend,
         development=False,
