@@ -28,13 +28,13 @@ from storage.errors import AttachmentErased, QuotaExceeded
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 VALIDITY_MS: Final = 60_000
-"""Validity period of a transaction. It exceeds both a view change and the allowed clock skew."""
+"""How long a transaction stays valid: longer than a view change or the permitted clock skew."""
 COMMIT_S: Final = 10.0
 """How long the gateway waits by default for its transaction to be committed, in seconds."""
 MANY_ATTACHMENTS: Final = 256
 LARGE_PENDING_MAX: Final = 3
-"""How many transactions with many attachments the gateway may have pending at once. The limit
-exists because a primary tracks only `replication.HOLDINGS_MEMBER_MAX` attachments per member."""
+"""How many transactions with many attachments the gateway may have pending at once. With more, a
+primary could forget which attachments this node has, as it remembers a limited number per peer."""
 
 
 class NoQuorum(Exception):  # noqa: N818 - nobody here is at fault
@@ -73,8 +73,8 @@ class Submitter:
     def recipient(self) -> Recipient:
         """This organization's ID and public key, for sealing category keys to it.
 
-        Raises `Busy` if the gateway lacks the private half of the organization key on the ledger,
-        because an attacker may have registered that key.
+        Raises `Busy` if the ledger has a public key for which the gateway lacks the private key,
+        because an attacker may have registered it.
         """
         key = self._registered_key()
         if key is None:

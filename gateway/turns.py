@@ -12,7 +12,7 @@ from typing import Final, Literal
 from node.backend import Busy
 
 TURN_S_MAX: Final = 30.0
-"""How many seconds a request waits for a lock that earlier requests hold before raising `Busy`."""
+"""How many seconds a request may wait for a lock. After that, it fails with `Busy`."""
 
 
 @asynccontextmanager

@@ -16,7 +16,7 @@ EMERGENCY_TYPES: Final = ("AllergyIntolerance", "MedicationRequest", "Medication
 """The FHIR types that gateways put in the emergency summary by default."""
 _ORGANIZATION: Final = b"organization"
 RESTORED_SUFFIX: Final = b"restored"
-"""The last bytes of the principal ids that are reserved for restore cards."""
+"""The suffix of the id of every principal on a restore card. No other principal may use it."""
 _DEVICE: Final = b"measuring device"
 _EMERGENCY_SUMMARY: Final = b"emergency summary"
 _RESTRICTED: Final = b"restricted records"
@@ -32,7 +32,7 @@ def restored_principal(genesis_hash: bytes, signing_key: bytes) -> bytes:
     """Derives the id of a principal on a restore card from its signing key and the genesis hash, so
     that the card is valid on one network only.
 
-    No one can enroll or register such an id, so a thief cannot stop a restore by taking it first.
+    No one can enroll or register such an id, so an attacker cannot block a restore by taking it.
     """
     digest = sha256(genesis_hash + signing_key).digest()
     return digest[: OWNER_BYTES - len(RESTORED_SUFFIX)] + RESTORED_SUFFIX
@@ -123,7 +123,8 @@ def event_category(parties: Iterable[bytes] = ()) -> bytes:
 
 
 def event_record(organization: bytes, event: bytes) -> bytes:
-    """Returns the record id used to encrypt an organization's EPCIS event document."""
+    """Returns the record id of the event document that `organization` captured under the ledger key
+    `event`. The document's ciphertext is tied to this id."""
     return organization + event[:RANDOM_BYTES]
 
 

@@ -39,7 +39,7 @@ def parameters_in(state: EntryReader) -> Parameters:
 
 
 def highest_parameters_in(state: EntryReader) -> Parameters:
-    """Returns the highest value that each parameter has ever had, which no past block exceeds."""
+    """Returns each parameter's highest value so far. All past blocks fit these limits."""
     return HIGHEST_PARAMETERS.get(state) or parameters_in(state)
 
 

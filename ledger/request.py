@@ -82,8 +82,8 @@ class Request:
         raise Rejected("approval.missing", field)
 
     def require_approval(self, principal: bytes, field: str) -> None:
-        """Rejects the transaction unless `principal` co-signed it. Whether the signing key is
-        theirs is checked later, in `Request.check_approvals`."""
+        """Rejects the transaction unless `principal` co-signed it. The method `check_approvals`
+        later checks that the co-signing key belongs to `principal`."""
         if all(approval.principal != principal for approval in self._approvals):
             raise Rejected("approval.missing", field)
 

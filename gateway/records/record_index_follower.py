@@ -19,15 +19,16 @@ from node.backend import Backend
 from node.condition import CONSUMER_STALLED_S
 
 BATCH_RECORDS: Final = 64
-"""Number of records indexed between pauses."""
+"""How many records background indexing handles before it pauses to leave the CPU to requests."""
 LAG_S: Final = 0.5
-"""Seconds to wait before indexing a new block, unless a request is waiting for the index."""
+"""Seconds by which indexing is delayed so that it can handle several blocks together. There is no
+delay while a request is waiting for the index."""
 SENDERS_MAX: Final = 65_536
 """Size of the cache that maps transaction senders to their organizations."""
 THROTTLE_FACTOR: Final = 20
 """Background indexing pauses between batches, so that it runs 1/`THROTTLE_FACTOR` of the time."""
 THROTTLED_S_MAX: Final = CONSUMER_STALLED_S / 3
-"""The longest total pause while indexing one block, so that the index does not look stalled."""
+"""Seconds after which the indexing of a block stops pausing, so that it does not look stalled."""
 
 Change: TypeAlias = RecordPut | RecordAmend | RecordRetract
 
@@ -73,8 +74,8 @@ class RecordIndexUpdater:
                     await asyncio.sleep(READY_POLL_S)
 
     def _may_be_indexable(self, sender: bytes, change: Change) -> bool:
-        """Returns False for a new patient record by another organization, which is not indexed.
-        This quick test saves a state read for most records on a busy chain."""
+        """Returns False if `change` creates another organization's patient record, which is not
+        indexed. This quick test saves a state read for most records on a busy chain."""
         organization = self._organizations[sender]
         if organization == self._member or not isinstance(change, RecordPut):
             return True

@@ -25,7 +25,7 @@ class View:
     """Searches a snapshot of the record index with one requester's permissions. Use it from one
     thread. Methods raise `TooCostly` after the search time limit.
 
-    If `only` is set, patients' records are limited to those (owner, category, author) groups.
+    If `only` lists (owner, category, author) tuples, patients' records must match one of them.
     Records that organizations own are not affected.
     """
 
@@ -69,7 +69,8 @@ class View:
         position: Position | None = None,
     ) -> History:
         """Returns up to `count` visible versions of resources of `types`, newest first, for FHIR's
-        `_history`. `since_ms` leaves out the versions written before that time."""
+        `_history`. `since_ms` leaves out the versions written before that time. `position` says
+        where the previous page ended."""
         return self._search().history(types, since_ms, count, position)
 
     def owners(self, query: Query, limit: int, *, reported: bool = True) -> set[bytes]:
@@ -96,8 +97,8 @@ class View:
     def compartment(
         self, wanted: Compartment, count: int, position: Position | None = None
     ) -> SearchResult:
-        """Returns up to `count` visible records about one person, which FHIR calls a compartment.
-        `wanted` has the person's pseudonyms, and filters such as the resource types."""
+        """Returns up to `count` visible records about one person (a FHIR compartment), after the
+        page that ended at `position`. `wanted` has their pseudonyms and the search filters."""
         return self._search().compartment(wanted, count, position)
 
     def visible_type(self, record: bytes) -> str | None:
@@ -129,8 +130,8 @@ class View:
 
     @cached_property
     def _listed(self) -> str:
-        """Returns an SQL condition that is true if the index row with the alias `own` is in one of
-        the (owner, category, author) groups to which this view is limited."""
+        """Returns an SQL condition that limits a search to the (owner, category, author) tuples
+        that this view was created with. The query must give the searched table the alias `own`."""
         numbers = one_of("og.id + 0", group_numbers(self._rows, self._only or ()))
         same = "og.category = own.category AND og.author = own.author"
         owner = f"og.owner = substr(own.record, 1, {OWNER_BYTES})"

@@ -33,7 +33,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 STAFF_NAMESPACE: Final = "staff names"
 NAME_LENGTH_MAX: Final = 200
 PROXIES_MAX: Final = 16
-"""Maximum number of a patient's proxies that a staff name is also sealed to."""
+"""A reader's name is sealed to the patient and to at most this many of the patient's proxies."""
 TRANSACTION_NAMES_MAX: Final = 16
 
 

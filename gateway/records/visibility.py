@@ -1,12 +1,12 @@
 """Stores who may see which records in SQL tables, which searches join against (ADR 0045).
 
-Each index row has a permission group. All staff may see group 0 for any purpose, and group -1 for
-any but research. For other groups, the table `permission` limits each reader to the records written
-in certain periods. Before each search, the tables are updated to the current tip and time. Records
-whose access is not yet evaluated are hidden.
+Each row of the search index has a permission group. All staff may see group 0 for any purpose, and
+group -1 for any but research. For other groups, the table `permission` limits each reader to the
+records written in certain periods. Before each search, the tables are updated to the current tip
+and time. Records whose access is not yet evaluated are hidden.
 
-This is deliberately not a block consumer, because those postpone failed work and wait for a quorum.
-A revocation must apply at once, and searches must work without a quorum.
+A block consumer could not maintain these tables, because it postpones failed work and waits for a
+quorum. A revocation must apply at once, and searches must work without a quorum.
 """
 
 import asyncio
@@ -107,9 +107,11 @@ that it affects."""
 ID_SHIFT: Final = 20
 """The number of bits by which a write time is shifted left to form a search index row id."""
 UPDATE_COST_MAX: Final = 10_000
-"""The most work, in consents examined, spent on one patient when their permissions change."""
+"""The most consents that are examined to precompute who may see one patient's records. The
+remaining permissions are computed when a search needs them."""
 SEARCH_COST_MAX: Final = 500_000
-"""The most consents that a search examines for patients whose permissions were not precomputed."""
+"""The most consents that a search examines to compute the permissions that were not precomputed.
+Past this limit, the records of the remaining patients stay hidden from that search."""
 STEP_PATIENTS_MAX: Final = 32
 """Maximum number of patients whose permissions are updated per database transaction."""
 RETRY_MS: Final = 60_000
@@ -121,7 +123,7 @@ _BITS: Final[Mapping[Purpose, int]] = MappingProxyType(
 )
 _EVERY_PURPOSE: Final = sum(_BITS.values())
 _SHARED_GROUPS: Final = MappingProxyType({_EVERY_PURPOSE: 0, _EVERY_PURPOSE - _BITS[RESEARCH]: -1})
-"""The permission groups that are open to all staff, by bit mask of permitted purposes of use."""
+"""Maps a bit mask of purposes of use to the permission group that all staff may see for them."""
 _UNDECIDED: Final = (
     "SELECT u.owner, u.reader FROM undecided u WHERE u.reader IN (0, ?) AND (u.purposes & ?) <> 0"
     " AND (u.reader <> 0 OR NOT EXISTS"
@@ -130,9 +132,11 @@ _UNDECIDED: Final = (
 _LOG: Final = logging.getLogger("medlock.gateway")
 
 Regroup: TypeAlias = Callable[[Rows, bytes, bytes, bytes, int], None]
-"""A callback that sets the permission group of the index rows of an owner, category and author."""
+"""A callback `(rows, owner, category, author, group)` that moves the matching records to another
+permission group in the search index."""
 Relink: TypeAlias = Callable[[Rows, bytes, Sequence[bytes], Iterable[bytes]], None]
-"""A callback that tells the search index which other pseudonyms belong to the same person."""
+"""A callback `(rows, patient, merged ids, merged or joined ids)` that makes references to those ids
+lead to the patient in the search index."""
 Outdate: TypeAlias = Callable[[Rows, Sequence[bytes]], None]
 """A callback that takes record IDs, and removes their outdated versions from the search index."""
 
@@ -141,9 +145,9 @@ Outdate: TypeAlias = Callable[[Rows, Sequence[bytes]], None]
 class RowFilter:
     """The SQL filter that restricts a search to the index rows that one requester may see.
 
-    `purpose` is the purpose of use as one bit of a mask, or 0 to hide everything. `reader` is a
-    number for the requester if a consent names them, and otherwise 0. `incomplete` is true if some
-    records are hidden because their permissions have not been computed yet.
+    `purpose` is the purpose of use as one bit of a mask, or 0 to hide everything. `reader` is the
+    requester's number in the permission tables, or 0 if no consent names them. `incomplete` is true
+    if some records are hidden because their permissions have not been computed yet.
     """
 
     purpose: int
@@ -178,9 +182,9 @@ class RowFilter:
 
 @dataclass(slots=True)
 class _Decisions:
-    """The access decisions for one patient's records, as bit masks of purposes of use. `permitted`
-    is keyed by ((owner, category, author), reader, period start, period end). `undecided` has, for
-    each reader, the purposes that have not been evaluated yet."""
+    """The access decisions for one patient's records. `permitted` maps ((owner, category, author),
+    reader, period start, period end) to the permitted purposes of use. `undecided` maps each reader
+    to the purposes that have not been evaluated yet. Purposes are bit masks."""
 
     undecided: dict[bytes, int]
     permitted: dict[tuple[GroupKey, bytes, int, int], int] = field(default_factory=dict)
@@ -243,8 +247,8 @@ class Visibility:
     def groups(
         self, rows: Rows, keys: Iterable[tuple[bytes, bytes, bytes]]
     ) -> dict[tuple[bytes, bytes, bytes], int]:
-        """Maps each (owner, category, author) in `keys` to its permission group, the number that
-        controls who finds those records in a search. Missing groups are created."""
+        """Maps each (owner, category, author) tuple in `keys` to the permission group that controls
+        who finds the matching records in a search. Missing groups are created."""
         by_owner: defaultdict[bytes, set[GroupKey]] = defaultdict(set)
         for key in keys:
             by_owner[key[0]].add(GroupKey(*key))
@@ -350,7 +354,7 @@ class Visibility:
 
     def _can_skip(self, height: int) -> bool:
         """Returns whether the block at `height` needs no permission updates: it is already applied,
-        or it is the next block, is still in memory, and has no relevant action."""
+        or it is the next one and its cached copy has no action that affects permissions."""
         if height <= self.height:
             return True
         fresh = self._backend.fresh(height) if height == self.height + 1 else None
@@ -375,8 +379,8 @@ class Visibility:
                 pause_s = min(2 * pause_s, RETRY_S_MAX)
 
     def _step(self, tip: int, at_ms: int) -> bool:
-        """Does one batch of the updates that bring the permission tables up to the height `tip` and
-        the block time `at_ms`. Returns False if none were needed."""
+        """Does one batch of the work of updating the permission tables to the height `tip` and the
+        block time `at_ms`. Returns False if they were already up to date."""
         if self._stored is None:
             self._resume()
             return True
@@ -459,8 +463,9 @@ class Visibility:
         cost_max: int,
     ) -> _Decisions:
         """Computes who may see one patient's records, per (owner, category, author) in `groups`.
-        `wanted()` maps the readers to bit masks of the purposes of use to evaluate. The work stops
-        after `cost_max` consents are examined. If the evaluation fails, all access is denied."""
+        The callback `wanted` returns the readers to evaluate, each with a bit mask of purposes of
+        use. The work stops after `cost_max` consents are examined. If the evaluation hits a defect,
+        all access is denied."""
         member, at_ms = self._submitter.member, self._submitter.next_block_ms()
         try:
             decided = _Decisions(wanted())
@@ -545,8 +550,9 @@ def _single_records(state: DecodedState, actions: Sequence[Action]) -> Iterator[
 
 
 def _groups_of(rows: Rows, owner: bytes) -> dict[GroupKey, tuple[int, int]]:
-    """Maps each (owner, category, author) of a patient's records to two permission groups: its own,
-    and the one that the search index uses for it now, which may be one that all staff see."""
+    """Maps each (owner, category, author) of a patient's records to a pair of permission groups:
+    the one reserved for those records, and the one that the search index uses for them now. The two
+    differ if all staff may see the records, which then use a shared group."""
     found = rows.all("SELECT category, author, id, carried FROM grp WHERE owner = ?", (owner,))
     return {GroupKey(owner, each[0], each[1]): (each[2], each[3]) for each in found}
 

@@ -1,8 +1,8 @@
 """Encrypts records of any format and commits them to the chain.
 
-A record is encrypted under the current epoch of the organization's category key, which is rotated
-first if a former reader still has it. If the epoch ends before the transaction commits, the content
-is encrypted again and resubmitted once.
+A record is encrypted with the organization's current category key. That key is rotated first if a
+reader who has it has lost access. If the key is retired before the transaction commits, the record
+is encrypted with the new key and resubmitted, but only once.
 """
 
 import logging
@@ -36,7 +36,7 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 STALE_KEYS: Final = frozenset({"category.epoch_not_current", "category.already_open"})
 """The rejection codes that mean a write's keys became outdated before it was committed."""
 OPENED_CATEGORIES_MAX: Final = 256
-"""Maximum number of categories created per transaction."""
+"""The most category keys that the gateway creates in one transaction. Others go in later ones."""
 
 T = TypeVar("T")
 
@@ -103,7 +103,8 @@ class Draft:
         self._keys[Destination(patient.principal)] = key
 
     def key(self, destination: Destination) -> CategoryKey:
-        """Returns the category key for `destination`, creating the category if necessary."""
+        """Returns the key for writing to the owner and category in `destination`. If that category
+        has no key yet, adds an action that creates one to this transaction."""
         if destination not in self._keys:
             owner, category, _ = destination
             recipients = self.unopened.get(destination) or self._new[owner]
@@ -111,11 +112,12 @@ class Draft:
         return self._keys[destination]
 
     def put(self, destination: Destination, content: bytes, record: bytes | None = None) -> bytes:
-        """Adds a new record and returns its ID. Pass `record` to choose the ID in advance."""
+        """Adds a new record to the owner and category in `destination`, and returns its ID. Pass
+        `record` to choose the ID in advance."""
         return self.builder.put(content, self.key(destination), record)
 
     def amend(self, destination: Destination, record: bytes, version: int, content: bytes) -> None:
-        """Adds a new version of `record`. `version` must be the current version plus one."""
+        """Adds `version`, which must be the next one, of `record` to the category `destination`."""
         self.builder.amend(record, version, content, self.key(destination))
 
     def retract(self, record: bytes, version: int) -> None:
@@ -201,8 +203,8 @@ class RecordWriter:
         self._renewed[destination] = members
 
     def _outdated_epoch(self, destination: Destination) -> "_PendingOpen | None":
-        """Returns a pending key rotation if a member that should read `destination` lacks its
-        current category key. Otherwise returns None."""
+        """Returns the key rotation that is needed because a member that should read `destination`
+        lacks its current category key, or None if no rotation is needed."""
         name = self._resolve(destination)
         sealed_to = self._keyring.recipients(name) if isinstance(name, CategoryName) else None
         if not isinstance(name, CategoryName) or sealed_to is None:
@@ -266,9 +268,9 @@ class RecordWriter:
         `actor`, who is by default the gateway's service.
 
         The callback `compose` adds the records to a `Draft` that has the keys for `destinations`.
-        It runs in a thread, and again if a key is rotated meanwhile. Set `has_room` if the
-        transaction can take one more action per destination, so that it can also create missing
-        categories. Otherwise, an earlier transaction creates them. Raises `Rejected`,
+        It runs in a thread, and is called again if a key is rotated before the commit. Missing
+        categories are created in a separate transaction first. Set `has_room` to create them in
+        this one, which must then have room for one more action per destination. Raises `Rejected`,
         `InvalidMessage`, `Busy` or `NoQuorum` (after which the write may still be committed).
         """
 
@@ -383,9 +385,9 @@ class RecordWriter:
         names: dict[Destination, CategoryName] = {}
 
         def look() -> dict[Destination, _PendingOpen]:
-            """Finds the key name of each destination, and returns the destinations that first need
-            a new key: at most one per owner, because two of them may turn out to be one
-            category."""
+            """Stores each destination's key name in `names`, and returns the destinations that need
+            a new key first. Returns at most one per owner, because two destinations can refer to
+            the same category."""
             closed: dict[bytes, tuple[Destination, _PendingOpen]] = {}
             for each in destinations:
                 found = names.get(each) or self._resolve(each)
@@ -438,9 +440,9 @@ class RecordWriter:
         return _PendingOpen(category, _recipients(state, destination, submitter))
 
     def general_category(self, state: DecodedState, owner: bytes) -> bytes | None:
-        """Returns the general category of `owner`, or None if it cannot be singled out from their
-        other categories. If this organization has none for the patient, returns that of the
-        patient's hospital, so that the same consents cover the records of both organizations."""
+        """Returns the id of the general category in which this organization writes about `owner`
+        or, failing that, the one that the patient's hospital uses, so that the same consents cover
+        the records of both. Returns None if neither has exactly one category that could be it."""
         kept = self._vault.current_key(owner)
         if kept is not None:
             return kept.name.category
@@ -459,7 +461,7 @@ class RecordWriter:
 
 
 class _PendingOpen(NamedTuple):
-    """A category that needs its first key, or a new key to replace the retired key `ended`."""
+    """A category key that has yet to be created. `ended` names the key that it replaces, if any."""
 
     category: bytes | None
     recipients: tuple[Recipient, ...]

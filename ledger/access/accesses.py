@@ -290,7 +290,7 @@ def _check_deferred(
     action: AccessLog,
     deferred: Deferred,
 ) -> None:
-    """Checks that a read from the node's local log was permitted at the time it was made.
+    """Checks that a read from a node's local log was permitted at its time, given in `deferred`.
 
     A later expiry, revocation or erasure is ignored. The read has already happened, and rejecting
     it would also keep all later lines of the node's local log off the chain.
@@ -352,7 +352,7 @@ def repeatable(
 def _was_open(
     state: EntryReader, actor: Actor, target: Target, action: AccessLog, at_ms: int
 ) -> bool:
-    """Returns True if the emergency that an access cites let `actor` read `target` at `at_ms`."""
+    """Returns True if the emergency cited in `action` let `actor` read `target` at `at_ms`."""
     assert action.cited is not None, "an emergency access must cite its emergency"
     entry = EMERGENCY.get(state, action.cited)
     return (

@@ -31,8 +31,7 @@ def may_know_of(
 ) -> bool:
     """Returns True if the staff member `reader` may learn that `patient` exists, as of block time
     `at_ms`. Always returns True if `patient` is an organization's id. Having written records about
-    the patient normally counts only for the patient's own hospital. With `as_author`, it counts for
-    any organization."""
+    the patient gives this right only to their own hospital, unless `as_author` is set."""
     view = decoded(state)
     if queries.organization_of_owner(view, patient) is not None:
         return True
@@ -59,15 +58,15 @@ def may_know_of(
 
 
 def is_grantee(consent: bytes, reader: bytes, member: str) -> bool:
-    """Returns True if `consent` applies to `reader` or to their organization, `member`. A grantee
-    may see a consent even if it is a denial, because access decisions report it as a reason."""
+    """Returns True if the consent id `consent` names `reader` or their organization, `member`.
+    Grantees may see even a denial, since access decisions already reveal it to them."""
     return grantee_of(consent) in {reader, organization_owner(member)}
 
 
 def _groups(
     state: DecodedState, actor: Actor, patient: bytes, home: str
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yields the (category, author) pairs to test to learn whether `actor` may read anything.
+    """Yields enough (category, author) pairs to decide whether `actor` may read any record.
 
     A patient can have any number of categories, so pairs that must get the same decision are
     represented by one. The emergency summary by the patient's hospital, `home`, always comes first,
@@ -87,8 +86,8 @@ def _groups(
 
 
 def named_categories(state: EntryReader, actor: Actor, patient: bytes) -> set[bytes]:
-    """Returns the patient's categories that need an access decision of their own for `actor`: the
-    built-in ones, and those that a consent, revocation, erasure or emergency names."""
+    """Returns the patient's categories that may get a different access decision for `actor` than
+    all the rest: built-in ones, and those named by a consent, revocation, erasure or emergency."""
     named = set(derived_categories(patient).values())
     named.update(each.category for each in scope_of(state, patient).categories)
     for each in same_person(state, patient):

@@ -42,8 +42,8 @@ class Case(Record, frozen=True):
 
 
 def list_case(request: Request, kind: CaseKind, case: bytes, *members: str | None) -> None:
-    """Adds the emergency, dispute or erasure with the id `case` to the list from which each given
-    member's compliance reports are made."""
+    """Lists the emergency, dispute or erasure with the id `case` under each of `members`, so that
+    it appears in their compliance reports."""
     entry = ListedCaseEntry(kind, case)
     for member in members:
         if member is not None:

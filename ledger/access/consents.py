@@ -31,10 +31,11 @@ from ledger.schema.succession import FORMER_MEMBER
 from ledger.state import DecodedState, EntryReader
 
 ENDED_MAX: Final = 64
-"""The most permissions that one denial revokes. By default, a patient cannot have more active
-consents than this for one grantee."""
+"""The most earlier permissions that a new denial revokes. This is enough for all of them unless the
+consortium raises its limit on active consents per grantee."""
 COPIED_CONSENTS_MAX: Final = 80
-"""The most active consents a patient may have when a separation or join copies their denials."""
+"""The most active consents that are searched for denials to copy when a separation or join moves a
+patient's records. If the patient has more, the identity change is rejected."""
 
 
 def grant(request: Request, action: ConsentGrant) -> None:
@@ -86,7 +87,7 @@ def denials(state: EntryReader, patient: bytes, grantee: bytes, at_ms: int) -> l
 
 
 def copy_denials(request: Request, patient: bytes, other: bytes) -> None:
-    """Copies the denials that protect `patient` to `other`, who receives some of their records.
+    """Copies the denials of `patient` to the patient id `other`, to which records are being moved.
 
     Records move when mixed-up patients are separated or two ids are joined. A moved record gets a
     new category and time, so the copies apply to all categories and times.
@@ -208,8 +209,8 @@ def _list(request: Request, consent: bytes) -> None:
 def _release(
     request: Request, action: ConsentGrant, key: StandingKey, organization: bytes, field: str
 ) -> None:
-    """Stores a key grant to the grantee's `organization` for a category key that a patient sends
-    with a consent. Rejects the action unless the consent permits reading that category."""
+    """Stores `key`, a standing key of the consent in `action`, as a key grant to the grantee's
+    `organization`. Rejects the action unless the consent permits reading that category."""
     patient = owner_of(action.consent)
     is_covered = covers_category(action.effect, action.categories, patient, key.category)
     if action.effect == "deny" or not is_covered:

@@ -1,12 +1,12 @@
 """Decides whether a reader may see data for a purpose, and why (invariant 3 of docs/ledger.md).
 
-The decision is a pure function of the state. The grounds for access (*bases*) are tried in this
-order: author, patient or proxy, consent, emergency. Among the active consents that apply, the most
+The decision is a pure function of the state. The grounds for access are tried in this order:
+author, patient or proxy, consent, emergency. Among the active consents that apply, the most
 specific wins, compared by grantee, category, purpose and data period; a denial wins a tie. A denial
-also stops the author, unless the author has a duty to treat. Access is denied by default. Only this
-reader's consents are loaded, however many the patient has given to others.
+also stops the author, unless the author has a duty to treat. Access is denied by default. Only the
+consents that name the reader or their organization are loaded.
 
-An app has only one basis: a consent that names the app itself.
+An app can read only under a consent that names the app itself.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -131,8 +131,8 @@ class Target(Value, frozen=True):
 
 
 class Specificity(Record, frozen=True, order=True):
-    """How narrow a consent is: whether it names a clinician, category, purpose or data period. When
-    consents conflict, these fields are compared in order and the narrower consent wins."""
+    """How narrow a consent is: whether it names a clinician, category, purpose or data period. In a
+    conflict, these are compared in order, and the narrower consent wins at the first difference."""
 
     clinician: bool
     category: bool
@@ -236,8 +236,8 @@ def blocking_reason(state: EntryReader, actor: Actor, target: Target) -> Why | N
 
 
 def keys_cover(state: EntryReader, target: Target) -> bool:
-    """Returns False if the patient's keys are provisional and `target` is outside what such keys
-    cover: the records of the patient's own hospital.
+    """Returns True if the patient's keys give access to the records in `target`. Final keys always
+    do. Provisional keys cover only what the patient or their own hospital wrote.
 
     The same limit applies to the permissions and proxy appointments that were signed with those
     keys.
@@ -297,8 +297,8 @@ def _decide_for_person(state: EntryReader, actor: Actor, target: Target, at_ms: 
 def applicable_consents(
     state: EntryReader, actor: Actor, target: Target, purpose: Purpose, at_ms: int
 ) -> tuple[Considered, ...]:
-    """Returns the active consents that cover this read, most specific first. Ties list denials
-    first, then sort by id. Denials made under the patient's other, merged ids are included."""
+    """Returns the active consents that apply when `actor` reads the records in `target`, sorted by
+    most specific, then denials, then id. Includes denials made under the patient's merged ids."""
     assert actor.organization is not None, "only an organization's staff can use a consent"
     found: list[Considered] = []
     grantees = [(actor.principal, True)]
@@ -401,8 +401,8 @@ def has_duty_to_treat(state: EntryReader, member: str) -> bool:
 
 
 def exemptions(state: EntryReader, consent: bytes, entry: ConsentEntry) -> tuple[Exemption, ...]:
-    """Returns the kinds of access that remain possible despite a patient's denial, such as
-    break-glass access. The result is empty if the consent is a permission."""
+    """Returns the kinds of access, such as break-glass, that remain possible despite the denial
+    `entry`, whose id is `consent`. The result is empty if `entry` is a permission."""
     grantee = grantee_of(consent)
     principal = PRINCIPAL.get(state, grantee)
     owner = OWNER.get(state, grantee)

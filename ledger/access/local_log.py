@@ -57,5 +57,6 @@ def local_access(action: AccessLog, deferred: Deferred) -> LocalAccess:
 
 
 def next_head(action: AccessLog, deferred: Deferred) -> bytes:
-    """Returns the local access log's new hash after this access is appended."""
+    """Returns the hash of a node's local log after the read `action` is appended to it. `deferred`
+    supplies the time of the read and the log's previous hash."""
     return sha256(LOCAL_ACCESS.encode(local_access(action, deferred))).digest()

@@ -1,6 +1,6 @@
 """Queries about one patient's consents, accesses, care plans and erasures.
 
-Accesses are sorted by time, and everything else by id. For simple lists, use `Table.page`.
+Accesses are sorted by time, and everything else by id. Use a table's `page` method for other lists.
 """
 
 from collections import deque
@@ -96,8 +96,8 @@ def accesses_of(
 ) -> tuple[tuple[bytes, AccessEntry], ...]:
     """Returns up to `limit` (access id, entry) pairs for `patient` in `period`, oldest first.
 
-    This includes accesses to records that were filed under another patient by mistake, with the ids
-    under which they were logged.
+    `after` is the last access id of the previous page. Accesses to records that were filed under
+    another patient by mistake are included, and keep their original access ids.
     """
     low = max(time_bytes(period.start_ms), _position(after))
     high = time_bytes(period.end_ms)
@@ -108,8 +108,9 @@ def accesses_of(
 def newest_accesses_of(
     state: StateReader, patient: bytes, limit: int, after: bytes, period: Period
 ) -> tuple[tuple[bytes, AccessEntry], ...]:
-    """Returns up to `limit` of a patient's accesses in `period`, newest first. The state can only
-    be scanned forward, so this searches growing intervals back from the end of `period`."""
+    """Returns up to `limit` of a patient's accesses in `period`, newest first. `after` is the last
+    access id of the previous page. The state can only be scanned forward, so this searches growing
+    intervals back from the end of `period`."""
     low, high = time_bytes(period.start_ms), time_bytes(period.end_ms)
     end_ms = period.end_ms
     if after:
@@ -131,8 +132,8 @@ def _position(access: bytes) -> bytes:
 def _logged(
     state: StateReader, patient: bytes, low: bytes, high: bytes
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yields (id, encoded entry) for the patient's logged accesses whose time-ordered sort keys
-    (see `_position`) are strictly between `low` and `high`."""
+    """Yields (access id, undecoded entry) for the patient's accesses, oldest first. `low` and
+    `high` are exclusive bounds on the part of the access id that starts with its block time."""
     prefix = ACCESS.prefix + patient
     found = (
         (key.removeprefix(ACCESS.prefix), raw)
@@ -145,8 +146,8 @@ def _logged(
 def _with_moved(
     state: StateReader, patient: bytes, own: list[tuple[bytes, bytes]], low: bytes, high: bytes
 ) -> list[tuple[bytes, AccessEntry]]:
-    """Merges a patient's `own` accesses with reads of their records made while those were filed
-    under another patient. The result is sorted by time, between the sort keys `low` and `high`."""
+    """Returns the accesses in `own`, plus those to the patient's records that were logged under
+    another patient id and sort between `low` and `high`. The result is in time order."""
     moved = _moved_accesses(decoded(state), patient)
     found = {access: entry for access, entry in moved if low < _position(access) < high}
     found |= {access: ACCESS.decode(raw) for access, raw in own}
@@ -166,7 +167,8 @@ def dispute(state: StateReader, access: bytes) -> DisputeEntry | None:
 def appointments_of(
     state: StateReader, proxy: bytes, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, AppointmentEntry], ...]:
-    """Returns up to `limit` (patient, appointment) pairs for `proxy`, including ended ones."""
+    """Returns up to `limit` (patient id, appointment) pairs for `proxy`, including ended
+    appointments, starting after the patient id `after`."""
     found = []
     for _, pointer in PROXY_FOR.page(state, proxy, limit, after):
         entry = APPOINTMENT.get(decoded(state), pointer.patient, proxy)
@@ -278,8 +280,8 @@ def local_log(state: StateReader, member: str) -> LocalLogEntry:
 
 
 class _Moved(NamedTuple):
-    """A record that was moved to another patient. `now` is its current patient and category, and
-    `before` the patient and category that it had from block time `since_ms` until the move."""
+    """A record that was moved to another patient. `now` has its current patient and category, and
+    `before` has the previous ones, which applied from block time `since_ms` until the move."""
 
     record: bytes
     now: Target
@@ -323,7 +325,7 @@ def _moved_to(state: DecodedState, patient: bytes) -> Iterator[tuple[bytes, _Mov
 
 
 def _covers(access: bytes, entry: AccessEntry, old: bytes, moved: _Moved) -> bool:
-    """Returns True if a logged access included a record that has since moved to another patient.
+    """Returns True if the access `entry` read the record `moved` before it changed patients.
 
     `old` is the record's id before the move. The access may name that id or a whole category.
     """

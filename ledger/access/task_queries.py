@@ -87,7 +87,7 @@ def reviews_due(
     state: StateReader, member: str, limit: int, after: bytes = b""
 ) -> tuple[ListedEmergency, ...]:
     """Returns up to `limit` emergencies that `member` must review, earliest deadline first.
-    Emergencies that are still open are included."""
+    Emergencies that are still open are included. `after` is the previous page's last cursor."""
     view = decoded(state)
     cursors = _cursors(view, EMERGENCY_REVIEW, _reviewers(view, member), after)
     found = (_emergency(view, cursor) for cursor in cursors)
@@ -111,7 +111,8 @@ def unreviewed_of(
 def disputes_open(
     state: StateReader, member: str, limit: int, after: bytes = b""
 ) -> tuple[ListedDispute, ...]:
-    """Returns up to `limit` disputes that `member` must resolve, oldest first."""
+    """Returns up to `limit` accesses that patients have disputed and that `member` must rule on,
+    oldest dispute first. `after` is the previous page's last cursor."""
     view = decoded(state)
 
     def is_due(case: ListedDispute) -> bool:
@@ -127,7 +128,7 @@ def erasures_open(
     state: StateReader, member: str, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, bytes, ErasureEntry], ...]:
     """Returns up to `limit` unfinished erasures of the patients that `member` is responsible for,
-    as (cursor, id, entry) tuples, oldest first."""
+    as (cursor, id, entry) tuples, oldest first, starting after the cursor `after`."""
     view = decoded(state)
     cursors = _cursors(view, ERASURE_OPEN, _homes(view, member), after)
     return tuple(islice(_indexed(view, cursors, ERASURE), limit))

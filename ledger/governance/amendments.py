@@ -1,6 +1,7 @@
 """Rules for changing parameters and activating rules versions (invariant 15 of docs/ledger.md).
 
-This module must not depend on the vote counting code, or on the software's list of rules versions.
+This module must not import `ledger.governance.proposals`, which imports it. Nor may it read which
+rules versions the software supports, because that differs between nodes.
 """
 
 from msgspec.structs import astuple, replace
@@ -57,7 +58,7 @@ def change(request: Request, subject: ParametersChange) -> None:
 
 def check_activation(request: Request, subject: RulesActivate, field: str) -> None:
     """Rejects a proposal to activate a rules version that is not the next one, or at a time that is
-    past or too far ahead. Each vote repeats this check, so the proposal cannot pass too late."""
+    past or too far ahead. Each vote repeats this check, so none counts after that time."""
     active, now_ms = parameters_in(request.state).rules_version, request.block.timestamp_ms
     if subject.version <= active:
         raise Rejected("proposal.no_change", field)

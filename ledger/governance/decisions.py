@@ -49,8 +49,8 @@ OVERTAKEN_BY: Final[Mapping[type[Record], tuple[type[Record], ...]]] = {
     RulesActivate: (RulesCancel,),
     RulesCancel: (RulesActivate,),
 }
-"""Maps each type of proposal to the other types that overtake it when they pass for the same member
-or rules version. A passed proposal of the same type always does."""
+"""Maps each type of proposal to the other types that end it by passing for the same member or rules
+version. A passed proposal of the same type also ends it, and is not listed."""
 
 
 def record_decision(state: Overlay, subject: Subject, now_ms: int) -> None:
@@ -75,7 +75,8 @@ def current_proposal(state: EntryReader, proposal: bytes) -> ProposalEntry | Non
 
 
 def with_status(state: EntryReader, entry: ProposalEntry) -> ProposalEntry:
-    """Returns the proposal `entry` with its current status, as `overtaken` is computed on read."""
+    """Returns the proposal `entry` with its current status. `overtaken` is never stored, so this
+    works it out from the proposals that have passed since."""
     if entry.status in {"enacted", "declined"}:
         return entry
     if count_decisions(state, entry.subject) == entry.prior_decisions:
@@ -96,7 +97,7 @@ def require_proposal(request: Request, proposal: bytes) -> ProposalEntry:
 
 def is_void(state: EntryReader, vote: VoteEntry) -> bool:
     """Returns True if a vote on a proposal no longer counts, because the member that cast it has
-    been suspended since. Reinstatement does not restore the vote: a thief may have cast it."""
+    been suspended since. Reinstatement does not restore the vote: its key may have been stolen."""
     return was_suspended_since(state, vote.organization, vote.voted_ms)
 
 

@@ -1,5 +1,5 @@
 """Rules for removing a member and handing its keys to a successor (invariant 20 of docs/ledger.md).
-This module must not depend on the code that counts votes."""
+This module must not import `ledger.governance.proposals`, which imports it."""
 
 from collections.abc import Iterable
 
@@ -100,7 +100,7 @@ def offer(request: Request, action: HandoverOffer) -> None:
 def check_acceptance(request: Request, action: HandoverAccept) -> ProposalEntry:
     """Checks that a successor may accept a key handover, and returns the removal proposal.
 
-    The rules cannot read attachments, so they rely on the successor to have opened the handover.
+    The rules cannot read attachments, so the successor itself must verify the keys in the handover.
     """
     entry, subject = _approved_removal(request, action.proposal)
     if request.member != subject.successor:

@@ -1,6 +1,5 @@
-"""The effect of a recovery statement, which continues the chain after a quorum is permanently lost
-(ADR 0056). It fills a block of its own, because no transaction can be committed without a quorum.
-"""
+"""Applies a recovery statement, which continues the chain after a quorum is permanently lost (ADR
+0056). The statement is a block of its own, since transactions need a quorum."""
 
 from collections.abc import Sequence
 
@@ -21,7 +20,8 @@ from ledger.state import EntryReader, Overlay
 def recover(
     state: Overlay, block: BlockContext, validators: ValidatorSet, survivors: Sequence[str]
 ) -> None:
-    """Removes and suspends all `validators` but the `survivors`, and stops counting them in votes.
+    """Applies a recovery statement that the members in `survivors` signed. All other `validators`
+    leave the validator set, are suspended, and no longer count in votes on proposals.
 
     Raises `Rejected` if the validator set has changed too often.
     """

@@ -2,8 +2,8 @@
 
 The validator set is stored in the state, and each block header names the set for the next height,
 where a change takes effect. Readiness statements prove that the required nodes are running;
-`ledger.prepare` has verified their signatures. This module must not depend on the vote counting
-code.
+`ledger.prepare` has verified their signatures. This module must not import
+`ledger.governance.proposals`, which imports it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -48,8 +48,8 @@ validators, so that key rotations cannot use them up."""
 def announce(request: Request, action: NodeAnnounce) -> None:
     """Registers a member's node. A validator uses a new consensus key from the next height on.
 
-    A validator that changes its key must have caught up with the chain. Other nodes only prove that
-    they have their key, because a node cannot connect until its TLS certificate is on the chain.
+    A validator that changes its key must have caught up with the chain. Other nodes need not have,
+    because a new node cannot connect until this action has put its TLS certificate on the chain.
     """
     member, node, statement = request.member, action.node, action.readiness.readiness
     if statement.member != member:
@@ -88,8 +88,8 @@ def declare_storage(request: Request, action: StorageDeclare) -> None:
 
 
 def mark(_request: Request, _action: GatewayMark) -> None:
-    """Applies `GatewayMark`, which changes no state. The action only leaves a value in a block,
-    where the gateway that sent it can find it later."""
+    """Does nothing, because a gateway sends this action only to leave a value in a block, where it
+    can find the value later."""
 
 
 def check_admissible(request: Request, member: str, field: str) -> None:
@@ -117,9 +117,9 @@ def check_removable(request: Request, member: str, field: str) -> None:
 def count_ready(request: Request, subject: Subject, shown: Sequence[SignedReadiness]) -> int:
     """Counts the nodes that a vote's readiness statements (`shown`) prove to be ready.
 
-    A node does not count if its statement is stale, if it lacks the approved or proposed rules
-    version, or if it is a proposed validator and lacks attachments. Raises `Rejected` for a
-    statement that the proposal's `subject` does not need.
+    A node does not count if its statement is stale, if its software does not support the approved
+    or proposed rules version, or if it is a proposed validator that does not store all attachments.
+    Raises `Rejected` for a statement that the proposal's `subject` does not need.
     """
     required, version = (
         _required_statements(request.state, subject),
@@ -144,8 +144,8 @@ def count_ready(request: Request, subject: Subject, shown: Sequence[SignedReadin
 
 
 def admit(request: Request, subject: ValidatorAdmit, ready: int) -> None:
-    """Applies a passed proposal to make a member a validator. Rejects the action if `ready`, the
-    number of nodes with a valid readiness statement, is 0."""
+    """Applies a passed proposal to make a member a validator. `ready` is 1 if the member's node has
+    a valid readiness statement. If it is 0, the action is rejected."""
     node = organization_of(request.state, subject.organization).node
     assert node is not None, "check_admissible"
     if not ready:
@@ -164,8 +164,8 @@ def remove(request: Request, subject: ValidatorRemove, ready: int) -> None:
 
 
 def check_upgraded(request: Request, subject: RulesActivate, ready: int) -> None:
-    """Rejects the activation of a rules version unless `ready`, the number of validators that have
-    proved that they support it, is all of them or, with `subject.forced`, a quorum."""
+    """Rejects the activation of a rules version unless all validators or, with `subject.forced`, a
+    quorum support that version. `ready` is the number that have proved their support."""
     validators = _validators(request.state)
     if ready < (validators.quorum if subject.forced else validators.n):
         raise Rejected("rules.not_ready", "readiness")
@@ -236,7 +236,7 @@ def _count_changes(state: EntryReader) -> int:
 
 
 def set_validators(state: Overlay, current: Sequence[Validator], *more: Validator) -> None:
-    """Sets the validators to `current` plus any further arguments. Rejects the change if the
+    """Makes the validators in `current` and `more` the new validator set. Rejects the change if the
     lineage, which every receipt includes, would exceed its size limit."""
     changes = _count_changes(state) + 1
     if changes > LINEAGE_MAX:

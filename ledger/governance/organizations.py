@@ -134,8 +134,8 @@ def check_restorable(request: Request, subject: OrganizationRestore, field: str)
 def restore(request: Request, subject: OrganizationRestore) -> None:
     """Replaces a member's staff, encryption key and node with those on its restore card.
 
-    A thief can enroll any number of principals, so they are not blocked one by one. Instead, the
-    member's restore count increases, which invalidates all earlier keys.
+    Stolen administrator keys can enroll any number of principals, too many to block one by one.
+    Instead, the member's restore count increases, which invalidates all earlier keys.
     """
     state, member, card = request.state, subject.organization, subject.card
     generation = generation_of(state, member) + 1

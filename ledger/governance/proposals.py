@@ -135,9 +135,9 @@ def _decide(
     """Ends a proposal with `status`, and applies it if it has passed.
 
     `ready` is the number of nodes with a valid readiness statement. A proposal to remove a member
-    that has a successor is only marked `approved` at first. The member hands over its keys after
-    the vote, since that cannot be undone, and the removal is applied once the successor accepts
-    them.
+    that has a successor is only marked `approved` at first. Handing over keys cannot be undone, so
+    the member does it only after the vote. The removal is applied once the successor accepts the
+    keys.
     """
     now_ms, successor = request.block.timestamp_ms, _successor(entry.subject)
     if status == "enacted" and entry.status == "open" and successor is not None:
@@ -263,8 +263,8 @@ def _apply(request: Request, proposal: bytes, subject: Subject, ready: int) -> N
 
 
 def set_suspension(state: Overlay, member: str, entry: SuspensionEntry | None) -> None:
-    """Suspends `member` or, if `entry` is None, reinstates it. Reinstating a member that a recovery
-    statement declared gone also makes it count in votes again."""
+    """Stores the suspension `entry` for `member`, or reinstates the member if `entry` is None. A
+    reinstated member counts in votes again, even if a recovery statement declared it gone."""
     owner = organization_owner(member)
     state.write_rare(SUSPENSION.prefix, SUSPENSION.key(owner), SUSPENSION, entry)
     if entry is None and GONE.get(state, owner) is not None:

@@ -16,7 +16,7 @@ def proposal(state: StateReader, proposal: bytes) -> ProposalEntry | None:
 def proposals(
     state: StateReader, limit: int, after: bytes = b""
 ) -> tuple[tuple[bytes, ProposalEntry], ...]:
-    """Returns up to `limit` proposals of any status as (id, entry) pairs, sorted by id."""
+    """Returns up to `limit` (id, proposal) pairs of any status with ids above `after`, sorted."""
     view, page = decoded(state), PROPOSAL.page(state, b"", limit, after)
     return tuple((each, with_status(view, entry)) for each, entry in page)
 

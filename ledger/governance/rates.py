@@ -42,4 +42,4 @@ KEY_CHANGES: Final = Rate("consensus-key", 4, "node.too_many_key_changes")
 PROPOSALS: Final = Rate("proposal", 100, "proposal.too_many")
 """The rate limit on new proposals, each of which needs the attention of all administrators."""
 RATES: Final = (KEY_CHANGES, PROPOSALS)
-"""All rate limits. Restoring a member resets its counts, since a thief may have used them up."""
+"""All rate limits. A restore resets the member's counts, as stolen keys may have used them up."""

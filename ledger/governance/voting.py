@@ -38,8 +38,9 @@ def count(
 
 
 def among_votes_cast(counted: Count, members: int, rules: VotingRules) -> Count:
-    """Recounts the tally `counted` of an expired proposal to suspend a member. The threshold in
-    `rules` then applies to the votes cast, but more than half of all `members` must be in favor."""
+    """Returns the tally `counted` without the members that did not vote, for an expired proposal to
+    suspend a member. Passing then takes the share of the cast votes that `rules` requires, and also
+    a majority of `members`, the total number of members."""
     cast = counted.in_favor + counted.against
     return counted._replace(voters=cast, needed=_needed(members, cast, rules))
 

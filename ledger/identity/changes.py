@@ -1,8 +1,8 @@
 """The procedure for all identity changes (invariant 17 of docs/ledger.md, ADR 0040).
 
 One person proposes first keys, a key recovery, a merge, a separation or a join, and a privacy
-officer approves. The affected patients who have keys then agree, or get time to object. Every step
-checks again that the change is still permitted.
+officer approves. If an affected patient has keys, the change then waits until they agree or their
+time to object is over. Every step checks again that the change is still permitted.
 """
 
 from typing import Final
@@ -46,8 +46,8 @@ from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from ledger.state import EntryReader
 
 DECISION_MS_MAX: Final = 30 * DAY_MS
-"""How long a privacy officer has to approve a change, or to resume it after an objection. New keys
-may belong to an impostor, so it must not remain possible to activate them indefinitely."""
+"""How long a privacy officer has to approve an identity change, or to resume it after an objection.
+The change then expires, because its new keys may belong to an impostor."""
 WEIGHT: Final = 192
 """The most state writes that an identity change can cause when it takes effect."""
 
@@ -228,8 +228,8 @@ def _withdraw_unconfirmed(request: Request, patient: bytes, other: bytes) -> Non
 def cancel(request: Request, action: IdentityCancel) -> None:
     """Records a patient's objection to an identity change, or its withdrawal by staff.
 
-    If the change has already given the patient provisional keys, withdrawing it normally takes two
-    people, and the first one's request is only recorded.
+    If the change has already given the patient provisional keys and is still permitted, two staff
+    members must each send this action. The first is recorded, and the second withdraws the change.
     """
     entry = _entry(request, action.change, "proposed", "waiting", "objected")
     state, now_ms = request.state, request.block.timestamp_ms
@@ -263,9 +263,9 @@ def may_object(state: EntryReader, patient: bytes, person: bytes, at_ms: int) ->
 def _may_withdraw(request: Request, entry: IdentityChangeEntry) -> bool:
     """Returns True if the sender can withdraw an identity change without a second person's request.
 
-    Privacy officers and the proposer can, and so can the gateway once the change's deadline has
-    passed, unless the patient would lose provisional keys. Privacy officers and the hospital's
-    staff can also withdraw a change that is no longer permitted.
+    If the patient would not lose provisional keys, privacy officers and the proposer can, as can
+    the gateway after the change's deadline. Privacy officers and the hospital's staff can also
+    withdraw a change that is no longer permitted.
     """
     sender = request.principal
     is_officer = _is_officer(request.state, sender, entry)
@@ -307,8 +307,8 @@ def _confirms_withdrawal(request: Request, entry: IdentityChangeEntry) -> bool:
 def overrule(request: Request, action: IdentityOverrule) -> None:
     """Overrules a patient's objection to an identity change.
 
-    If the change has not ended, it resumes, and no one can object again. Without this rule, a thief
-    with the old keys could object to every key recovery and lock the patient out.
+    If the change has not ended, it resumes, and no one can object again. Without this rule, someone
+    who stole the old keys could object to every key recovery and lock the patient out.
     """
     entry = IDENTITY_CHANGE.get(request.state, action.change)
     if entry is None or entry.objected_by is None or entry.overruled_by is not None:
@@ -327,7 +327,8 @@ def overrule(request: Request, action: IdentityOverrule) -> None:
 
 
 def _check_grounds(request: Request, entry: IdentityChangeEntry) -> None:
-    """Rejects an identity change that its proposer and approver are no longer allowed to make."""
+    """Rejects an identity change that may no longer proceed, for example because it has expired, a
+    patient has objected, or its proposer or approver has been suspended."""
     state = request.state
     if was_suspended_since(state, entry.organization, entry.proposer.signed_ms):
         raise Rejected("identity.void", "change")
@@ -345,8 +346,8 @@ def _check_grounds(request: Request, entry: IdentityChangeEntry) -> None:
 
 
 def _check_patients(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> None:
-    """Rejects an identity change that its patients' current keys, merges or separations rule
-    out."""
+    """Rejects an identity change that conflicts with the current keys, merges or separations of the
+    patients that it affects."""
     match entry.kind:
         case "merge":
             persons.check_merge(state, entry, at_ms)

@@ -65,9 +65,10 @@ def merge(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
 def share_records(request: Request, patient: bytes, *, waited: tuple[bytes, ...]) -> None:
     """Lets a patient read the records under all of their merged ids with one set of keys.
 
-    The id that the merges kept and each duplicate id become proxies of each other, but an id with
-    no keys or only provisional keys is not made a proxy. `waited` lists the ids that have just
-    completed a waiting period, so that access to their records needs no further one.
+    To do so, it appoints the id that is still in use as a proxy of each duplicate id, and vice
+    versa. Only ids with final keys are appointed. If an id has no keys, and has records from others
+    than its hospital, the appointment for it starts after a waiting period. `waited` lists the ids
+    that skip this period because they have just completed one.
     """
     state, now_ms = request.state, request.block.timestamp_ms
     used, *merged = same_person(state, patient)
@@ -130,8 +131,7 @@ def join(request: Request, change: bytes, entry: IdentityChangeEntry) -> None:
     """Applies the join `entry` by linking the hospital's id for the patient to the id on their
     card.
 
-    There is no link in the other direction, so that the hospital gains no rights over the card's
-    id.
+    The card's id gets no link back, because that would give the hospital rights over its records.
     """
     patient, into = entry.patients[:2]
     _link(request, patient, into, "joined", change)

@@ -92,7 +92,7 @@ def rotate(request: Request, action: KeyRotate) -> None:
 
 def _block_leased(request: Request, action: KeyRotate, entry: PrincipalEntry) -> None:
     """Handles an administrator's key rotation for a staff member who uses leased keys, by blocking
-    those keys. The new key in `action` is ignored, because it would outlast a lease."""
+    those keys. The new key in `action` is ignored, as such staff may have only short-lived keys."""
     if action.signing_key is None or action.encryption_key is not None or action.overlap_ms:
         raise Rejected("key.leased", "principal")
     now_ms = request.block.timestamp_ms

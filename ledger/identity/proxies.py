@@ -26,8 +26,8 @@ from ledger.state import EntryReader
 PROXY_KINDS: Final[tuple[PrincipalKind, ...]] = ("patient", "proxy")
 """The kinds of principal that can be appointed as proxies. Staff cannot be."""
 PROVISIONAL_GRANTS_MAX: Final = 32
-"""The most consents and proxies that a patient can add while their first keys are provisional.
-Withdrawing the keys must be able to revoke them all in one action."""
+"""The most consents and proxies that a patient can add while their first keys are provisional. The
+limit lets a single action revoke all of them if those keys are withdrawn."""
 
 
 def appoint(request: Request, action: ProxyAppoint) -> None:
@@ -87,7 +87,7 @@ def check_start(request: Request, valid_from_ms: int | None, field: str) -> int:
 
 
 def check_end(start_ms: int, valid_until_ms: int | None, field: str) -> None:
-    """Rejects a consent or appointment whose validity does not end after it starts."""
+    """Rejects a consent or proxy appointment that would end at or before its start."""
     if valid_until_ms is not None and valid_until_ms <= start_ms:
         raise Rejected("validity.ended", field)
 

@@ -37,8 +37,9 @@ def rekeyings(state: EntryReader) -> RekeyingsEntry:
 
 
 def check_interval(state: EntryReader, member: str, administrator: bytes, at_ms: int) -> bool:
-    """Rejects `administrator`'s replacement of a member's encryption key that is under an hour old,
-    unless another administrator set it. Returns True if it was allowed only for that reason."""
+    """Rejects the replacement of a member's encryption key if the current key is under an hour old,
+    unless it was set by an administrator other than `administrator`. Returns True if that exception
+    applied, and False if the key is old enough."""
     last = rekeyings(state).of(member)
     if last is None or at_ms >= last.replaced_ms + INTERVAL_MS_MIN:
         return False
@@ -82,8 +83,9 @@ def install_key(
     overlap_ms: int,
     chosen_by: bytes | None = None,
 ) -> None:
-    """Makes `key`, chosen by the administrator `chosen_by`, the member's encryption key. Retires
-    all category keys now and again after `overlap_ms`, as they may be sealed to the old key."""
+    """Makes `key`, chosen by the administrator `chosen_by`, the member's encryption key. All
+    category keys are retired, as they may be sealed to the old key. They are retired again after
+    `overlap_ms`, as pending transactions can add more."""
     state, entry = request.state, ORGANIZATION.get(request.state, member)
     assert entry is not None, "the organization is missing from the state"
     numbered = OrganizationKeyEntry(count_keys(state, entry) + 1, chosen_by)
@@ -93,8 +95,9 @@ def install_key(
 
 
 def end_all_epochs(request: Request, member: str, overlap_ms: int) -> None:
-    """Retires all category keys, now and again after `overlap_ms`, so that the member's old
-    encryption key cannot decrypt later records."""
+    """Retires all category keys, so that the member's old encryption key cannot decrypt later
+    records. They are retired again after `overlap_ms`, because until then, pending transactions can
+    still add category keys that are sealed to the old key."""
     now_ms = request.block.timestamp_ms
     others = (each for each in rekeyings(request.state).members if each.organization != member)
     made = Rekeying(member, now_ms, now_ms + overlap_ms)

@@ -1,5 +1,5 @@
-"""Rules for creating and rotating category keys, and for granting them to readers whose access is
-already logged (invariant 4 of docs/ledger.md)."""
+"""Rules for creating, rotating and granting category keys. A key is granted to a reader only after
+their access has been logged (invariant 4 of docs/ledger.md)."""
 
 from chain.errors import Rejected
 from ledger.access.accesses import basis_permits
@@ -39,7 +39,7 @@ def open_category(request: Request, action: CategoryOpen) -> None:
 
 def _check_opener(request: Request, owner: bytes) -> None:
     """Rejects a new category key for a patient's records unless a gateway or the patient sends it.
-    Any other staff member who chose the key could decrypt the patient's records."""
+    The sender knows the key, so a staff member could use it to decrypt the patient's records."""
     sender = request.principal
     if owner != request.author and not sender.gateway and sender.kind != "patient":
         raise Rejected("category.not_service", "owner")
@@ -102,8 +102,8 @@ def release(request: Request, action: KeyRelease, predecessor: bytes | None = No
 def _basis_still_permits(
     request: Request, action: KeyRelease, author: bytes, access: AccessEntry
 ) -> bool:
-    """Returns True if the grounds given for the logged read `access`, such as a consent, still
-    permit reading any of its records that the category key in `action` decrypts."""
+    """Returns True if the grounds of the logged read `access`, such as a consent, still permit
+    reading at least one of the logged records in the category whose key `action` grants."""
     targets = [Target(owner_of(action.access), action.category, author, None, None)]
     if access.records:
         found = [target_of(request.state, record) for record in access.records]

@@ -42,7 +42,7 @@ from ledger.state import EntryReader
 STEP_HASHES_MAX: Final = 64
 """The most attachments that one `erasure.approve` action marks as erased."""
 STEP_ENTRIES_MAX: Final = 256
-"""The maximum number of state entries that one `erasure.approve` action examines."""
+"""The most state entries that one `erasure.approve` action examines. Later actions do the rest."""
 
 
 def request_erasure(request: Request, action: ErasureRequest) -> None:
@@ -134,9 +134,9 @@ def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntr
 
 
 def _examine(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntry:
-    """Checks an erasure's next batch for records that must still be retained, and returns the
-    updated entry. Finding one in the first batch rejects the action. Finding one in a later batch
-    marks the erasure as refused."""
+    """Checks the next batch of an erasure's records for any whose retention period has not ended,
+    and returns the updated erasure `entry`. Such a record causes the action to be rejected if it is
+    in the first batch, and the erasure to be marked as refused if it is in a later one."""
     walk = entry.walk
     for seen, found in enumerate(walk_scope(request.state, erasure, entry, walk), start=1):
         if _is_retained(request, found):

@@ -24,7 +24,7 @@ def check_movable(
     request: Request, change: IdentityChangeEntry, records: Iterable[bytes], field: str
 ) -> None:
     """Checks that `records` can move to another patient: the sender's organization must have
-    written them, and the proposer of the identity change must be permitted to read them."""
+    written them, and the proposer of the separation or join `change` must be able to read them."""
     actor = Actor(change.proposer.principal, change.organization)
     for record in records:
         _own(request, record, field)
@@ -38,8 +38,8 @@ def check_movable(
 
 
 def check_join(state: EntryReader, actor: Actor, patient: bytes, into: bytes, at_ms: int) -> None:
-    """Raises `Rejected` unless `actor` may join `patient` to `into`, the id on the same person's
-    card, which moves the hospital's records to that id."""
+    """Raises `Rejected` unless `actor` may, at block time `at_ms`, move their hospital's records
+    from the id `patient` to `into`, the id on the same person's card from another hospital."""
     for each, field in ((patient, "change"), (into, "into")):
         check_open(state, each, (), field)
         if persons.survivor(state, each) != each:
@@ -64,8 +64,8 @@ def check_join(state: EntryReader, actor: Actor, patient: bytes, into: bytes, at
 
 
 def _assigns(state: EntryReader, change: bytes, entry: IdentityChangeEntry, record: bytes) -> bool:
-    """Returns True if the completed separation or join `change` is still in effect, and `record` is
-    one of the records that it moves."""
+    """Returns True if the completed separation or join `entry`, whose id is `change`, is still in
+    effect and requires `record` to be moved."""
     if entry.kind == "join":
         link = persons.join_of(state, owner_of(record))
         return link is not None and link.change == change
@@ -106,8 +106,8 @@ def move(request: Request, action: RecordMove) -> None:
 
 
 def _check_logged(request: Request, action: RecordMove, change: IdentityChangeEntry) -> None:
-    """Requires the access that a record move cites to be a logged read of that record by the person
-    who proposed the separation or join."""
+    """Rejects the record move `action` unless it cites a logged read of the record by the proposer
+    of the separation or join `change`."""
     access = ACCESS.get(request.state, action.access)
     target = target_of(request.state, action.record)
     assert target is not None, "an existing record must have a category"

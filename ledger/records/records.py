@@ -54,7 +54,7 @@ def amend(request: Request, action: RecordAmend) -> None:
 
 
 def reseal(request: Request, action: RecordReseal) -> None:
-    """Re-encrypts an old version of a record that has since moved to the restricted category.
+    """Moves an old version of a record to the restricted category, where its current version is.
 
     The action replaces that version's ciphertext and erases the old one. It works once per version,
     and is the only way in which a stored version changes.

@@ -27,7 +27,7 @@ _UNTOUCHED: Final = ScopeEntry(0, False, ())
 
 
 def scope_of(state: EntryReader, patient: bytes) -> ScopeEntry:
-    """Returns the entry for when the patient's category keys were retired and what is erased."""
+    """Returns the entry that says when the patient's keys were retired and which data is erased."""
     return SCOPE.get(state, patient) or _UNTOUCHED
 
 
@@ -85,9 +85,9 @@ def revoked_ms(scope: ScopeEntry, category: bytes) -> int:
 
 
 def note_opening(request: Request, owner: bytes, category: bytes, seals: bytes) -> None:
-    """Records when a new category's first key was created, so that the key is not mistaken for one
-    that an earlier revocation retired. `seals` is the hash of the attachment with the sealed key.
-    Does nothing if there was no revocation or key change."""
+    """Records when a new category's first key was created. A revocation retires all older keys, so
+    a key without a creation time would count as retired. `seals` is the hash of the attachment with
+    the sealed key. Does nothing if there was no revocation or key change."""
     if SCOPE.get(request.state, owner) is None and not rekeyings(request.state).members:
         return
     entry = EpochEntry(request.block.timestamp_ms, seals, request.sender)

@@ -1,6 +1,7 @@
 """Decides which staff may write about a patient, and who may change what is already written.
 
-Both decisions use treatment as the purpose of use, so break-glass access never permits a change.
+Both decisions test for read access with the purpose of use "treatment". Break-glass access has a
+different purpose, "emergency treatment", and so never permits a change.
 """
 
 from typing import Final
@@ -25,7 +26,8 @@ ANY_CATEGORY: Final = bytes(16)
 def check_permitted(
     request: Request, actor: bytes, owner: bytes, category: bytes, field: str
 ) -> None:
-    """Requires the patient's permission for a write by a member that does not treat patients."""
+    """Rejects a write about the patient `owner` by a member that does not treat patients, unless
+    the patient's consent lets `actor` read `category` for treatment."""
     member = request.organization
     if member is None or owner == request.author or treats_patients(request.state, member):
         return

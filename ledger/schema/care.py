@@ -28,9 +28,9 @@ class EmergencyOpen(Record, frozen=True, tag="emergency.open"):
 class EmergencyClose(Record, frozen=True, tag="emergency.close"):
     """Ends an emergency early.
 
-    Sender: a clinician of the organization that opened it. Closing colleagues' emergencies is
-    limited to half the number of unreviewed emergencies that one clinician may open. An emergency
-    stops counting toward this limit once it is reviewed.
+    Sender: a clinician of the organization that opened it. A clinician may close only a limited
+    number of colleagues' emergencies: half the policy `clinician_emergencies_max`. Reviewed
+    emergencies do not count toward this limit.
     """
 
     emergency: CaseId
@@ -327,7 +327,7 @@ ERASURE: Final = Table("erasure/", ErasureEntry, binary("erasure"))
 ERASURE_OPEN: Final = Table(
     "erasure-open/", CaseEntry, binary("hospital") + uint64("time") + binary("erasure")
 )
-"""Erasures awaiting approval or their next step, by the patient's hospital."""
+"""Erasures that await approval or are only partly carried out, by the patient's hospital."""
 TOMBSTONE: Final = Table("tombstone/", TombstoneEntry, binary("hash"))
 """Erased attachments, which no transaction may reference again."""
 ERASED_RECORD: Final = Table("erased-record/", TombstoneEntry, binary("record"))
@@ -348,10 +348,11 @@ HOLD_OPEN: Final = Table(
 CASE_HISTORY: Final = Table(
     "case-history/", ListedCaseEntry, binary("organization") + uint64("time") + binary("entry hash")
 )
-"""Emergencies, disputes and erasures that involve an organization's staff or patients."""
+"""For compliance reports, the emergencies, disputes and erasures of each organization, by time."""
 
 
 def case_history_key(organization: bytes, opened_ms: int, listed: ListedCaseEntry) -> bytes:
-    """Returns the state key that lists an emergency, dispute or erasure under an organization."""
+    """Returns the state key under which `listed`, an emergency, dispute or erasure that began at
+    block time `opened_ms`, is listed for `organization`."""
     # Senders choose ids, so cases of different kinds can share one. The hash covers the kind too.
     return CASE_HISTORY.key(organization, opened_ms, sha256(CASE_HISTORY.encode(listed)).digest())

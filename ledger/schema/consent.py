@@ -84,8 +84,8 @@ class ConsentGrant(Record, frozen=True, tag="consent.grant"):
     Empty `purposes` or `categories` mean all, but a permission covers research (HRESCH) and the
     restricted category only if it names them. By default the consent starts with this block.
     `data_period` limits it to records whose current version was committed in that period.
-    `standing` keys are granted with the consent, so that the grantee can read while the author's
-    node is down. A denial revokes the grantee's earlier permissions that it covers completely.
+    `standing` has category keys for the grantee, who can then read while the author's node is down.
+    A denial also revokes each earlier permission for this grantee that it completely contradicts.
 
     Sender: the patient or a proxy.
     """
@@ -167,7 +167,7 @@ class ReaderIntroduce(Record, frozen=True, tag="reader.introduce"):
 
 
 class AccessDispute(Record, frozen=True, tag="access.dispute"):
-    """Disputes that a logged access was justified.
+    """Reports a logged access as unjustified, so that a privacy officer must review it.
 
     Sender: the patient or a proxy.
     """
@@ -204,7 +204,7 @@ ConsentAction: TypeAlias = (
 
 
 ACTIVE_CONSENTS_MAX: Final = 256
-"""The highest allowed value of `active_consents_max`, the limit on consents per grantee."""
+"""The highest limit that a consortium can set on a patient's active consents for one grantee."""
 
 
 class AppointmentEntry(Record, frozen=True):
@@ -310,8 +310,8 @@ class AccessEntry(Record, frozen=True):
     """An entry in the access log. `organization` is None if the reader is a patient or a proxy.
 
     `contents` lists the (category, author) pairs that were read. `records` lists the individual
-    records, or is empty if a whole category was read. `signer` signed on behalf of the reader,
-    `actor`. The time of the access is part of its id.
+    records, or is empty if a whole category was read. `actor` is the reader, and `signer` is the
+    reader or their gateway. The time of the access is part of its id.
     """
 
     actor: PrincipalId

@@ -46,7 +46,7 @@ class OrganizationRelease(Record, frozen=True, tag="organization.release"):
     """Removes a member permanently. A `successor` takes over its patients and keys.
 
     `lost_keys` has the numbers of the encryption keys that the member can no longer hand over. If
-    there are any, or if there is no successor, `loss` describes what the consortium loses.
+    keys are lost or there is no successor, `loss` says what data the consortium loses.
     """
 
     organization: MemberId
@@ -223,10 +223,10 @@ class NodeAnnounce(Record, frozen=True, tag="node.announce"):
 
 
 class StorageDeclare(Record, frozen=True, tag="storage.declare"):
-    """Names the object store of a member's node by the hash of its URL, or None if it has none.
+    """Declares a node's object store. `objects` is the hash of its URL, or None if there is none.
 
     This tells a node that was restored from an older backup that it has attachments in an object
-    store. Replacing a declaration confirms that the earlier store has none of them left.
+    store. Replacing a declaration confirms that no attachments remain in the earlier object store.
 
     Sender: an administrator, or the gateway if the member has no declared object store.
     """

@@ -95,10 +95,9 @@ class Deferred(Record, frozen=True):
     """Marks an access that a node wrote to its local log first and committed later, because the
     network had no quorum or because the access `repeats` one that is on the chain.
 
-    `previous` and `head` are the log's hashes before and after this access (see
-    `ledger.access.local_log.next_head`). `accessed_ms` comes from the node's own clock. Repeated
-    reads can be merged into one access: `lines` is then their number, and `accessed_ms` the
-    earliest of their times.
+    `previous` and `head` are the local log's hashes before and after this access. `accessed_ms` is
+    the time of the read by the node's own clock. One access can stand for several repeated reads:
+    `lines` is then the number of reads, and `accessed_ms` is the time of the first.
     """
 
     accessed_ms: Milliseconds

@@ -118,7 +118,7 @@ class RegisterAssign(Record, frozen=True, tag="register.assign"):
 
 
 class LotAmend(Record, frozen=True, tag="lot.amend"):
-    """Changes the time from which a lot counts as expired. The date on its labels stays valid.
+    """Changes when a lot expires. Labels that show the earlier date still count as genuine.
 
     Sender: an administrator or auditor of the manufacturer or of a regulator.
     """
@@ -168,14 +168,14 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     be consistent with the state and changes it; a non-binding event is only recorded. `conditions`
     lists persistent dispositions and sensor alerts, sorted. `receiver` is a shipment's recipient,
     and `tag` a dispensing's patient tag. `event` is the event's ledger key. An error declaration
-    repeats that event to reverse it, and has its own ledger key in `declaration`.
+    copies the event that it reverses, and has its own ledger key in `declaration`.
 
     A `vouched` event is part of an intake, or a return, from a company outside the consortium, and
     the sender is responsible for it. `labels` names the unregistered products that it commissions.
     `due_ms` says when a shipment should arrive, instead of the consortium's default.
 
-    Sender: an administrator, clinician, device or service of the organization that the business
-    step requires.
+    Sender: an administrator, clinician, device or service of an organization that may perform the
+    event's business step.
     """
 
     event: EventKey
@@ -215,7 +215,7 @@ GoodsAction: TypeAlias = (
 
 
 RECENT_EVENTS_MAX: Final = 16
-"""How many event numbers an item or lot entry keeps, as does each entry of older event numbers."""
+"""The most event numbers in an item's or lot's entry. Older ones go into pages of this size."""
 HELD_BY_CUSTODIAN: Final = 1
 HELD_EXCURSION: Final = 2
 HELD_SUSPECT: Final = 4
@@ -260,9 +260,9 @@ class Recalled(Record, frozen=True):
     """The mark that a recall leaves on a lot or product. It remains after the recall is lifted.
 
     `source` is the recalled lot or product that this one was made from, or None if the recall names
-    this one directly. `voucher` is the recalling member if it recalled only the goods that it
-    brought in from outside the consortium. `sole` is true if that member brought in the whole lot,
-    so that the recall also blocks goods whose origin is unknown.
+    this one directly. If a member recalled only the goods that it brought in from outside the
+    consortium, `voucher` is that member. `sole` is true if all of the lot came from that member, in
+    which case the recall also blocks goods of the lot whose origin is unknown.
     """
 
     recall: SupplyId
@@ -313,9 +313,9 @@ class LotEntry(Record, frozen=True):
     product (see `ledger.supply.outcomes`). `from_manufacturer` is true if the manufacturer has
     commissioned any of it.
 
-    `packaging` is for a lot of cases. It counts the events in which the manufacturer packed other
-    products into them. If the lot came only from outside the consortium, it counts the cases into
-    which an intake packed other products.
+    `packaging` is a count that shows whether the lot consists of cases for other products. It is
+    the number of events in which the manufacturer filled such cases or, if the lot came only from
+    outside the consortium, the number of cases that intakes filled.
     """
 
     gtin: Gtin | None
@@ -387,7 +387,7 @@ class ItemEntry(Record, frozen=True):
 
 
 class Content(Record, frozen=True):
-    """A quantity of one lot: `pieces` packs with serial numbers, plus an `amount` without them."""
+    """A quantity of one lot: `pieces` packs with serial numbers, plus an unserialized `amount`."""
 
     item_class: LotName
     pieces: Unsigned
@@ -446,7 +446,7 @@ class ImpliedEntry(Record, frozen=True):
 
     If `packed` is set, the ledger unpacked the item from that container, and the item inherited
     `inherited_ms` of time out of temperature range. If `packed` is None, the ledger left the item
-    or lot unchanged, for example because the event only repeated what it already knew.
+    or lot unchanged, for example because the event reported nothing new.
     """
 
     packed: Packed | None
@@ -456,9 +456,9 @@ class ImpliedEntry(Record, frozen=True):
 class EmptiedEntry(Record, frozen=True):
     """A snapshot of a container at the time it was emptied.
 
-    Emptying does not update the items that were inside. Instead, they later take their custodian,
-    quality holds, time out of temperature range and number of dispensings (`uses`) from this entry.
-    If the container has a final `status`, they take that too.
+    Emptying does not update the items that were inside. When such an item is next read, its
+    custodian, quality holds, time out of temperature range and number of dispensings (`uses`) come
+    from this entry. So does its `status`, if the container's was final, such as dispensed.
     """
 
     custodian: MemberId
@@ -471,8 +471,9 @@ class EmptiedEntry(Record, frozen=True):
 
 
 class HoldingEntry(Record, frozen=True):
-    """The quantity of a lot at one location. `packed` is the part of `amount` in containers. `held`
-    is the part outside containers that the custodian has reported as being on quality hold."""
+    """The quantity of a lot at one location: `pieces` packs with serial numbers, and an `amount`
+    without them. Of that amount, `packed` is in containers, and `held` is outside containers and
+    was reported by the custodian as being on quality hold."""
 
     pieces: Unsigned
     amount: Amount | None
@@ -492,8 +493,8 @@ class OutcomeEntry(Record, frozen=True):
 
 
 class DispensingEntry(Record, frozen=True):
-    """The quantity of a lot that one event dispensed to a patient or exported. Packs that were
-    dispensed only in part are included."""
+    """The quantity of a lot that one event dispensed to a patient or exported. A pack counts even
+    if only part of it was dispensed."""
 
     pieces: Unsigned
     amount: Amount | None
@@ -616,7 +617,7 @@ STOCKED: Final = Table("stocked/", HoldingEntry, terminated("member") + text("cl
 """A copy of each member's holdings in hand, so that one range scan lists the member's stock."""
 OUTCOME: Final = Table("outcome/", OutcomeEntry, terminated("source") + text("class"))
 """The lots that were made from each source lot or product (`01/GTIN/`), as one linked list per
-source. Each list starts at the entry whose key has an empty name for the resulting lot."""
+source. The head of each list is stored under the source and an empty lot name."""
 DISPENSING: Final = Table(
     "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )
@@ -630,11 +631,11 @@ EXPORT: Final = Table(
 EXPORT_RETURN: Final = Table(
     "export-return/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )
-"""Events in which an outside customer returned an exported amount of a lot."""
+"""Events in which a customer outside the consortium returned goods without serial numbers."""
 VOUCHED: Final = Table("vouched/", Content, terminated("class") + text("member"))
 """The quantity of a lot that each member has vouched for."""
 TAKEN_IN: Final = Table("taken-in/", Vouch, terminated("exporter") + uint64("time") + text("class"))
-"""The member that brought goods of a lot back into the consortium after another member's export."""
+"""Intakes of goods that a different member had exported, by that exporter, time and lot."""
 SHIPMENT: Final = Table("shipment/", ShipmentEntry, uint64("shipment"))
 """Shipments, by the number of their shipping event."""
 SHIPMENT_DUE: Final = Table("shipment-due/", NumberEntry, uint64("deadline") + uint64("shipment"))
@@ -648,18 +649,18 @@ SHIPMENT_TO: Final = Table("shipment-to/", NumberEntry, terminated("receiver") +
 SHIPMENT_LOOSE: Final = Table(
     "shipment-loose/", LooseEntry, terminated("route") + terminated("class") + uint64("shipment")
 )
-"""Quantities in transit that have no serial numbers or container. Each is listed under its receiver
-and under `sender>receiver`, so that canceling a shipment reads no other sender's shipments."""
+"""Quantities in transit without serial numbers or a container. Each is listed twice: by receiver,
+and by sender and receiver, so that canceling a shipment reads only that sender's entries."""
 UNCONFIRMED: Final = Table("unconfirmed/", LooseEntry, terminated("member") + text("class"))
 """The quantities of each lot that the ledger moved into a member's stock as an implied step, and
 for which the member may still send a late receiving event."""
 PACKED_IN: Final = Table("packed-in/", NumberEntry, terminated("class") + text("container"))
-"""The containers that have an amount of a lot directly inside, with the event that first put it
-there."""
+"""For each lot, the containers that directly contain some of it without serial numbers. Each entry
+is the number of the event that first packed the lot into that container."""
 EVENT: Final = Table("event/", EventEntry, uint64("number"))
 """Captured EPCIS events."""
 IMPLIED: Final = Table("implied/", ImpliedEntry, uint64("event") + text("item or class"))
-"""The goods that the ledger unpacked as an implied step of each event, or left unchanged."""
+"""The implied steps of each event, by item or lot, so that an error declaration can undo them."""
 EVENT_NUMBER: Final = Table(
     "event-number/", NumberEntry, binary("event key") + binary("organization") + _BINDING
 )
