@@ -13,8 +13,8 @@ class FairTable(Generic[Owner, Key, Value]):
     """A table of at most `entries_max` entries, each of which belongs to an owner: the party that
     added it.
 
-    When it is full, the owner with the most entries loses its oldest, so an owner within an equal
-    share never loses one. Insertion takes constant time.
+    When it is full, the owner with the most entries loses its oldest, so an owner that has no more
+    than an equal share of the table never loses one. Insertion takes constant time.
     """
 
     def __init__(self, entries_max: int) -> None:

@@ -23,7 +23,7 @@ class ActiveParameters:
     """The consortium's parameters as of the latest block. Each change creates a new instance."""
 
     def __init__(self, store: Store, software: SoftwareVersion) -> None:
-        """Raises `OperatorError` if `software` does not implement the rules of the next height."""
+        """Raises `OperatorError` if `software` is too old for the next block's rules version."""
         self._store = store
         self.height = self._tip().height + 1
         state = decoded(store.state)

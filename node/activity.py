@@ -35,7 +35,7 @@ class ActivityLog:
         self._last = self._read()
 
     def measure(self) -> None:
-        """Samples the node's metrics every five seconds. Call it more often than that."""
+        """Adds a sample of the node's metrics if five seconds have passed since the last one."""
         if self._clock.monotonic_s() - self._last.monotonic_s < INTERVAL_S:
             return
         last, now = self._last, self._read()

@@ -139,9 +139,9 @@ class Backend(Protocol):
         """Returns once this node has no copy of an erased attachment, on disk or in its object
         store. Raises `Busy` if the object store cannot confirm that.
 
-        Pass the ID of an `erasure` before attesting it. The whole object store is then checked for
-        restored copies, and `CopiesRemainError` is raised if the node has content that only its
-        operator can delete.
+        Before attesting an erasure, pass its ID as `erasure`. The whole object store is then
+        checked for erased objects that have reappeared, and `CopiesRemainError` is raised if the
+        node has content that only its operator can delete.
         """
 
     def status(self) -> NodeStatus:

@@ -45,15 +45,16 @@ SILENT: Final = CUT_OFF | {"votes.lost", "votes.unknown"}
 """The reasons for not being ready that keep the node from voting on the next block."""
 
 BEHIND_S: Final = 2.0
-"""How long a node may lag before that is reported. Brief lags are normal."""
+"""How long a node may lack decided blocks before it counts as not ready. Brief lags are normal."""
 STALLED_TIMEOUTS: Final = 20
-"""How many view timeouts without a block count as a stall: enough for four failed primaries."""
+"""How many base view timeouts without a block count as a stall. The timeout doubles with each view,
+so this allows for four failed primaries in a row."""
 RECENT_S: Final = 600.0
-"""For how many seconds the node reports having rejected a block that a quorum then decided."""
+"""How long a node counts as not ready after it disagreed with a quorum about a proposed block."""
 CONSUMER_STALLED_S: Final = 60.0
-"""How long a block consumer may be behind without progress before that is reported."""
+"""How long a block consumer may be stuck behind the tip before the node counts as not ready."""
 UNACCEPTED_MIN: Final = 2
-"""The number of consecutive failed proposals at which this node reports them. One is normal."""
+"""How many of a node's proposals must fail in a row to make it not ready. One is normal."""
 
 
 class Reason(Value, frozen=True):
@@ -155,8 +156,8 @@ class Facts:
 
 
 def reasons(facts: Facts, *, behind_s: float = BEHIND_S) -> tuple[Reason, ...]:
-    """Returns the reasons that the node is not ready, most severe first. A lag shorter than
-    `behind_s` is not reported."""
+    """Returns the reasons that a node with the measurements `facts` is not ready, most severe
+    first. Being behind the other nodes for less than `behind_s` is not reported."""
     if facts.is_former:
         return (FORMER,)
     if not facts.is_admitted:
@@ -177,8 +178,8 @@ def is_any(found: Sequence[Reason], codes: Collection[str]) -> bool:
 def common_offset(offsets_ms: Collection[int], faulty_max: int) -> int:
     """Returns how many milliseconds the peers' clocks are ahead of this node's.
 
-    This is the median offset, rounded toward zero. Returns 0 if there are fewer than `2 *
-    faulty_max` samples, because Byzantine nodes could then control the median.
+    This is the median offset, rounded toward zero. Returns 0 if there are fewer than
+    `2 * faulty_max` samples, because `faulty_max` Byzantine nodes could then control the median.
     """
     if not offsets_ms or len(offsets_ms) < 2 * faulty_max:
         return 0
@@ -232,7 +233,7 @@ def _participation_problems(facts: Facts, behind_s: float) -> Iterator[Reason]:
 
 def _disagreements(facts: Facts) -> Iterator[Reason]:
     """Yields the reasons for not being ready that suggest a disagreement with peers: no new blocks,
-    a differing clock or rejected proposals."""
+    a differing clock or rejected proposals. `facts` has the node's measurements."""
     if facts.stalled_s is not None and facts.stalled_s >= STALLED_TIMEOUTS * facts.timeout_s:
         yield Reason(
             "transactions.stalled",
@@ -283,7 +284,7 @@ def _disagreements(facts: Facts) -> Iterator[Reason]:
 
 
 def _missing_data(facts: Facts) -> Iterator[Reason]:
-    """Yields a reason for not being ready if the node lacks attachments that it should serve."""
+    """Yields a reason for not being ready if `facts` shows that the node lacks attachments."""
     if missing := facts.attachments_missing:
         what = "committed attachment has" if missing == 1 else "committed attachments have"
         yield Reason(

@@ -30,8 +30,9 @@ async def failing(
 ) -> list[tuple[Sequence[T], Exception]]:
     """Runs `work` on `items` and returns the items that make it fail, found by bisection.
 
-    Each result is ([item], exception), or ([], exception) for no items. Exceptions of the types in
-    `passing` and faults of this machine, such as a full disk, propagate. `work` must be idempotent.
+    Each result is ([item], exception). If `items` is empty and `work` still fails, the result is
+    ([], exception). Exceptions of the types in `passing` and faults of this machine, such as a full
+    disk, propagate. `work` must be idempotent.
     """
     try:
         await work(items)
@@ -79,7 +80,7 @@ def transaction_failed(error: Exception, metrics: Metrics) -> InvalidMessage:
 
 @contextmanager
 def contained(metrics: Metrics) -> Iterator[None]:
-    """Turns an unexpected error in the checks of one transaction into `InvalidMessage`."""
+    """Turns an unexpected error in a transaction's checks into `InvalidMessage`, and counts it."""
     try:
         yield
     except (InvalidMessage, Rejected):

@@ -1,7 +1,7 @@
 """Monitors free disk space and degrades the node in stages as it runs out.
 
 All members store the same data on similar disks, which tend to fill up in the same week. So a node
-first warns, then accepts only the actions needed to govern, erase and read, and finally shuts down
+first warns, then accepts only governance, erasure and record access, and finally shuts down
 cleanly. It sets space aside in a reserve file, which the operator can delete to restart the node.
 """
 
@@ -103,12 +103,12 @@ class DiskSpace:
 
     @property
     def level(self) -> DiskLevel:
-        """The free disk space at the last check: `enough`, then `scarce`, `low` and `full`."""
+        """The last measured free space, from most to least: `enough`, `scarce`, `low`, `full`."""
         return "enough" if self.report is None else self.report.level
 
     def check(self) -> None:
-        """Measures free space, and creates the emergency reserve file if it is missing and fits.
-        Does blocking I/O. Raises `DiskFull` (E028) if the disk is too full to run a node."""
+        """Measures free space and, if there is room, creates the file that reserves space for
+        emergencies. Blocking. Raises `DiskFull` if the disk is too full to run a node."""
         if not self._reserve_bytes:
             return
         total, free = disk_capacity(self._path, self._quota_bytes)
@@ -130,7 +130,7 @@ class DiskSpace:
             )
 
     async def run(self, on_report: Callable[[DiskReport], None]) -> None:
-        """Passes regular disk checks to `on_report`. Raises `DiskFull` once the disk is full."""
+        """Reports the free space to `on_report` regularly. Raises `DiskFull` once it runs out."""
         while True:
             if self.report is not None:
                 on_report(self.report)
@@ -197,7 +197,8 @@ def is_essential(raw: bytes) -> bool:
 
 
 def disk_capacity(path: Path, quota_bytes: int) -> tuple[int, int]:
-    """Returns the total and free bytes of the disk at `path`, or of its quota if one is set."""
+    """Returns the total and free bytes of the disk at `path`. If `quota_bytes` is not 0, treats the
+    directory `path` as a disk of that size instead."""
     if not quota_bytes:
         usage = shutil.disk_usage(path)
         return usage.total, usage.free

@@ -164,7 +164,7 @@ class Health:
             )
 
     def measure(self) -> None:
-        """Updates the metrics and logs the warnings that have begun or ended."""
+        """Updates the health metrics, and logs each operator warning when it begins or ends."""
         found, warnings = self.reasons(), self.warnings()
         self._metrics.set_problems([each.code for each in found], [each.code for each in warnings])
         self._metrics.rules_version.set(self._active().parameters.rules_version)
@@ -208,7 +208,7 @@ class Health:
         self._observed.proposed(block_hash)
 
     def decided(self, height: int, block_hash: bytes, missing: Sequence[bytes]) -> None:
-        """Records a committed block and its attachments that are `missing` locally."""
+        """Notes a committed block, and its attachments `missing` locally, for the health report."""
         self._observed.decided(height, block_hash, missing, self._clock.monotonic_s())
 
     def _facts(self) -> Facts:

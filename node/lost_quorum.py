@@ -152,7 +152,7 @@ class Survivor:
         with their certificates.
 
         There are none if `statement` is an ordinary checkpoint, if the node already has them, or if
-        it is further behind and will fetch them from peers.
+        the node lacks earlier blocks too and will fetch them all from peers.
         """
         checkpoint, adopted = statement.checkpoint, adopted_by(statement)
         own = [each for each in checkpoint.recoveries if each.header == checkpoint.header]
@@ -261,8 +261,9 @@ class Survivor:
     def _seal(
         self, header: Header, so_far: Certificate, parent: _Parent, keys: Sequence[SigningKey]
     ) -> Certificate:
-        """Signs a recovery statement's block `header` with the one of `keys` that is valid after
-        the block `parent`. Returns a certificate with that signature and those in `so_far`."""
+        """Signs the `header` of the block that a recovery statement adds after `parent`, with this
+        node's current key among `keys`. Returns a certificate with that signature and those in
+        `so_far`."""
         key = next((each for each in keys if each.public == parent.validators.key(self._me)), None)
         if key is None:
             fix = "restore keys/node.keys from the latest backup"

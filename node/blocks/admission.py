@@ -39,8 +39,8 @@ EXPIRED: Final = "transaction.expired"
 SMALL_BYTES: Final = 4_096
 SMALL_COUNT: Final = 4
 SMALL_WEIGHT: Final = 16
-"""The total weight up to which transactions take about a millisecond to admit, execute or build
-receipts for, if they are also within the byte and count limits above."""
+"""The highest total weight at which a few short transactions need no worker thread, because
+admitting them, executing them or building their receipts takes about a millisecond."""
 QUOTA_EXCEEDED: Final = "the quota for attachments that are not yet committed is used up"
 
 
@@ -81,7 +81,7 @@ class Admitted(Value, frozen=True):
 
 class _Decoded(Value, frozen=True):
     """A decoded transaction whose signature is not verified yet. `claims` has one signature check
-    for each valid key of the sender, since any of those keys may have signed."""
+    for each of the sender's current keys, since any of those keys may have signed."""
 
     prepared: Prepared
     claims: list[Claim]
@@ -135,8 +135,8 @@ class Admission:
         strict: bool,
         block_ms: int | None = None,
     ) -> list[Outcome]:
-        """Runs the method `admit`, which explains the arguments, and returns each transaction's
-        outcome. It runs in one of the `workers`, or in the event loop if the checks are quick."""
+        """Calls `admit` with the same arguments, and returns each transaction's outcome. The call
+        runs in one of the `workers`, or in the event loop if the checks are quick."""
         size = sum([len(each.raw) + sum(map(len, each.attachments)) for each in offered[:3]])
         if len(offered) > 2 or size > SMALL_BYTES or self._attachments.may_sync(size):
             return await workers.run(
@@ -156,7 +156,8 @@ class Admission:
         strict: bool,
         block_ms: int | None = None,
     ) -> list[Outcome]:
-        """Checks the `offered` transactions and returns an outcome for each, in order.
+        """Checks the `offered` transactions under the consortium's `parameters`, and returns an
+        outcome for each, in order.
 
         For transactions from a block, `block_ms` is the block's timestamp and replaces the local
         clock.
@@ -247,7 +248,7 @@ class Admission:
         strict: bool,
     ) -> _Checked:
         """Checks that no block has already committed the attachments of the transaction `prepared`,
-        signed with `key`. If `strict`, each must also be in `inline` or stored here."""
+        signed with `key`. If `strict`, each attachment must also be in `inline` or on this node."""
         refs = prepared.transaction.attachments
         # Inline attachments are checked for reuse later, when they are stored.
         separate = (
@@ -285,9 +286,9 @@ class Admission:
         )
 
     def _authenticate(self, found: _Decoded, *, has_first_key: bool) -> bytes:
-        """Verifies the signature and co-signatures of the transaction `found`, and returns the key
-        with which the sender signed. A sender can have several keys. `has_first_key` says whether
-        the first one, which was already tried, matches."""
+        """Verifies the signature and co-signatures of the decoded transaction `found`, and returns
+        the key with which the sender signed. A sender can have several keys. The caller has already
+        tried the first key, and `has_first_key` says whether it matches the signature."""
         valid = [True] if has_first_key else [False, *verdicts(found.claims[1:])]
         if any(valid):
             check_embedded_signatures(found.prepared, self._genesis.hash)

@@ -11,7 +11,7 @@ the votes of the others.
 Every decided block, whether voted on or fetched, is committed in the same steps:
 - `EngineHost.commit` syncs the attachments, then writes block, certificate, results, state and tip
   in one batch, and only then notifies clients.
-- Blocks executed on the old tip are discarded, because their staged state is stale.
+- Blocks executed on the old tip are discarded, because their results are out of date.
 - `Replica.adopt` starts the next height.
 
 After a crash:
@@ -68,19 +68,20 @@ from node.workers import Workers
 from storage.votes import Condition, VoteStore
 
 PACKET_BYTES_MEMBER_MAX = 64 << 20
-"""The queue limit for one peer's packets. Excess packets are dropped and later retransmitted."""
+"""The most bytes of one peer's packets that can wait in the engine's queue. Excess packets are
+dropped and later retransmitted."""
 CHECK_BYTES = 16 << 10
-"""The extra bytes that a packet counts for in its sender's queue limit, per signature or
-transaction in it. This accounts for the time that verifying the packet takes."""
+"""The bytes that each signature or transaction adds to a packet's size when the engine checks the
+sender's queue limit. This accounts for the time that verifying the packet takes."""
 CHECKS_COUNTED_MAX = 1_024
-"""The most signatures and transactions for which a packet counts extra bytes in its sender's queue
-limit. The cap ensures that the largest block or NewView message still fits."""
+"""Each signature or transaction in a packet counts as extra bytes toward the sender's queue limit,
+but only up to this many, so that the largest block or NewView message still fits in the queue."""
 OWN_INPUTS_MAX = 1_000
 """The nominal limit of the engine's queue of local events, used only in usage reports. It is not
 enforced, because these events must never be dropped."""
 INLINE_CHECKS_MAX = 8
-"""A packet with at most this many signatures and transactions is verified on the event loop. That
-takes under half a millisecond, about as long as a handoff to a thread."""
+"""A packet with at most this many signatures and transactions in total is verified on the event
+loop. That takes under half a millisecond, about as long as a handoff to a thread."""
 VALIDATED_BLOCKS_MAX = 8
 """How many executed proposals are cached for one height. Each view can add one."""
 STATEMENT_PAUSE_S = 5.0
@@ -120,7 +121,7 @@ class BlockFetched(Value, frozen=True):
 
 class Certified(Value, frozen=True, gc=True):
     """Decided blocks from the peer `source`, in height order. The engine sets the event `done` once
-    it has processed them. That event can form a reference cycle, so the class sets `gc=True`."""
+    it has processed them. That event can form a reference cycle, so the class enables GC."""
 
     blocks: Sequence[tuple[Block, Certificate]]
     source: str
@@ -202,7 +203,7 @@ class EngineHost(Protocol):
         """Returns whether this node has a transaction that it could propose."""
 
     def suspects(self, now_s: float) -> str | None:
-        """Returns a primary that is suspected of censoring transactions, if any."""
+        """Returns the member ID of a primary that seems to be censoring transactions, if any."""
 
     async def fetch_block(self, block_hash: bytes) -> Block | None:
         """Fetches a block, decided or not, from any peer. Returns None if no peer has it."""
@@ -277,9 +278,9 @@ class Engine:
 
     @property
     def is_before_checkpoint(self) -> bool:
-        """Whether the tip is still below the checkpoint that the node was given. Until it gets
-        there, the node only fetches blocks and does not vote: those heights are already decided,
-        and their validators may have been replaced."""
+        """Whether the tip is still below the checkpoint that the node was given. Until the tip
+        reaches it, the node only fetches blocks and does not vote: those heights are already
+        decided, and their validators may have been replaced."""
         checkpoint = self._checkpoint
         return checkpoint is not None and self.tip.header.height < checkpoint.header.height
 
@@ -438,9 +439,9 @@ class Engine:
         return self._deliver(item, is_known=is_known)
 
     async def _is_valid_certificate(self, proof: Certificate, author: str, *, inline: bool) -> bool:
-        """Returns whether the current validators signed the certificate `proof`. If not, `author`,
-        the peer that supplied it, may be penalized. With `inline`, the check runs in the event loop
-        instead of a worker thread."""
+        """Returns whether the current validators signed the certificate `proof`. If not, the peer
+        that supplied it (`author`) may be penalized. With `inline`, the check runs in the event
+        loop instead of a worker thread."""
         check = partial(check_certificate, proof, self.tip.validators, self._genesis_hash)
         try:
             if inline:

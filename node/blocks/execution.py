@@ -26,7 +26,7 @@ from storage.protocols import StagedState, Store
 
 @dataclass(frozen=True, slots=True)
 class Executed:
-    """An executed block with everything needed to commit it."""
+    """A block with the results of executing it, ready to be committed."""
 
     block: Block
     block_hash: bytes
@@ -72,8 +72,8 @@ class Executor:
         metrics: Metrics | None = None,
         checkpoint: Checkpoint | None = None,
     ) -> None:
-        """Creates an executor that accepts a block that recovers from a lost quorum only if one of
-        the installed recovery statements, which `checkpoint` lists, names that block."""
+        """Creates an executor. `checkpoint` lists the installed recovery statements. A block that
+        recovers from a lost quorum is accepted only if one of those statements names it."""
         self._genesis = genesis
         self._store = store
         self._metrics = metrics or Metrics()
@@ -87,8 +87,8 @@ class Executor:
         timestamp_ms: int,
         proposer: str,
     ) -> tuple[Executed, list[Entry]]:
-        """Returns a block built from mempool `entries`, and a list of those that are no longer
-        valid. Entries that hit a defect are left out of both; the method `failures` finds them."""
+        """Builds a block from mempool `entries`. Returns (block, entries that are no longer valid).
+        Entries that hit a defect are left out of both; the method `failures` finds them."""
         context = BlockContext(tip.height + 1, timestamp_ms)
         state = decoded(self._store.state)
         carried: list[Entry] = []
@@ -182,10 +182,11 @@ class Executor:
         earlier: Mapping[bytes, bytes | None],
     ) -> Executed:
         """Builds the block with which the survivors of a lost quorum continue the chain after
-        `parent`. Raises `InvalidMessage` if the survivors or signers do not qualify.
+        `parent`. Raises `InvalidMessage` if fewer than half of the validators survive, or a signer
+        is not an administrator of a distinct survivor.
 
-        The block is computed from the statement `recovery`, whose own header supplies only the
-        timestamp. `earlier` has the state writes of `parent` if it is not committed yet.
+        The recovery statement `recovery` contains a block header, but only its timestamp is used.
+        `earlier` has the state writes of `parent` if it is not committed yet.
         """
         survivors, at_ms = recovery.survivors, recovery.header.timestamp_ms
         known = tuple(each for each in validators.members if each in survivors)

@@ -29,8 +29,8 @@ from p2p.gossip import Seen
 COMMITTED_ALREADY: Final = "attachment.committed_already"
 """The error code for referring to an attachment that another transaction has committed."""
 SETTLED_MAX: Final = 16_384
-"""How many recently committed attachments are remembered, so that the mempool can reject a
-transaction that reuses one and was validated while the block was being committed."""
+"""How many recently committed attachments are remembered. A transaction that reuses one can pass
+admission while the block is being committed, so the mempool must be able to reject it."""
 BANNED_MAX: Final = 16_384
 """How many transactions that hit a defect are remembered, because peers may still offer them."""
 LANES: Final = tuple(sorted(int(lane) for lane in Lane))
@@ -146,8 +146,8 @@ class _Member:
                     waiting.append(entries)
 
     def oldest_per_sender(self, received_s: float) -> Iterator[Entry]:
-        """Yields each sender's next transaction, by priority, if it was received by
-        `received_s`."""
+        """Yields each sender's oldest transaction in each lane, most urgent lane first, if it was
+        received by the time `received_s`."""
         for rows in self.lanes.values():
             for row in rows.values():
                 if (first := next(iter(row.values()))).received_s <= received_s:
@@ -207,8 +207,8 @@ class _Selection:
 
 
 class _AttachmentIndex:
-    """Maps attachments to the transactions that refer to them. There is usually only one, so the
-    first is stored without a list."""
+    """Maps attachments to the transactions that refer to them. An attachment usually has only one
+    transaction, so the first is stored without a list."""
 
     __slots__ = ("_later", "first")
 
@@ -323,7 +323,7 @@ class Mempool:
     def _fair_order(self, is_taken: Callable[[Entry], bool], received_s: float) -> Iterator[Entry]:
         """Yields the transactions received by the time `received_s` as candidates for a block. Each
         comes from the member whose selected transactions weigh the least so far. `is_taken` returns
-        whether the caller selects a transaction."""
+        whether a candidate goes into the block."""
         if self._oldest_s > received_s:
             return
         members = [each.round_robin(received_s) for each in self._members.values()]
@@ -459,8 +459,8 @@ class Mempool:
             del self._members[entry.member]
 
     def attachments_replicated(self, attachments: Iterable[bytes]) -> bool:
-        """Notes that more nodes have these attachments. Returns whether a transaction that was
-        waiting for replication may now be ready for a block."""
+        """Notes that another node has obtained these attachments. Returns whether a transaction
+        that was waiting for replication may now be ready for a block."""
         is_awaited = False
         if self._unready:
             for each in attachments:
@@ -471,13 +471,14 @@ class Mempool:
         return is_awaited or bool(self._unexamined)
 
     def recheck_replication(self) -> None:
-        """Rechecks the transactions that wait for attachments, after a validator set change."""
+        """Schedules a new check of whether enough validators have the attachments of each waiting
+        transaction. Call it after the validator set changes."""
         self._unexamined |= self._unready
         self._unready.clear()
 
     def _examine(self, is_ready: Callable[[Entry], bool]) -> None:
-        """Makes a transaction that waits for replication eligible for a block if `is_ready` says
-        that enough validators have its attachments."""
+        """Rechecks the transactions that wait for their attachments to reach enough validators.
+        Each one for which `is_ready` returns True becomes eligible for a block."""
         for entry in self._unexamined.values():
             if is_ready(entry):
                 # It only becomes eligible now, so treat it as the latest arrival.
@@ -505,7 +506,7 @@ class Mempool:
 
     def expire(self, block_time_ms: int, received_s: float = math.inf) -> list[Entry]:
         """Removes and returns the entries that have expired by `block_time_ms`. Entries that
-        arrived after the monotonic time `received_s` are kept, to give them a minimum stay."""
+        arrived after the monotonic time `received_s` are kept, in case the clock is wrong."""
         if self._expires_ms is None or block_time_ms < self._expires_ms:
             return []
         expired = self.remove(

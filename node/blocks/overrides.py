@@ -52,14 +52,14 @@ class VoteOverride(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def accept_loss(votes: VoteStore, override: VoteOverride) -> None:
-    """Records an operator's decision to vote despite a lost vote record, and starts an empty
-    record. `votes` must have been loaded and found lost."""
+    """Records `override`, an operator's decision to vote despite a lost vote record, and starts an
+    empty record. Call it only after loading `votes` has shown that the record is lost."""
     votes.accept_loss(json.dumps(msgspec.to_builtins(override), ensure_ascii=False).encode())
 
 
 def latest(notes: Sequence[bytes]) -> VoteOverride | None:
     """Decodes the last of `notes`, each an operator's decision to vote despite a lost vote record.
-    Returns None if there are none, or an override by "unknown" if the last one is damaged."""
+    Returns None if there are none, or a placeholder decision if the last one is damaged."""
     if not notes:
         return None
     try:

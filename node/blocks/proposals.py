@@ -2,7 +2,7 @@
 
 A backup votes for a block only after it has admitted every transaction, stored every attachment,
 and reproduced the header's Merkle roots by executing the block (rule 3 of docs/consensus.md). The
-engine syncs the attachments together with the vote.
+engine syncs the attachments to disk together with the vote record.
 """
 
 import contextlib
@@ -55,8 +55,8 @@ class Pace:
         self._weight_took_s = 0.0
 
     def decided(self, weight: int, took_s: float) -> None:
-        """Records that a block of `weight` was decided `took_s` after this node began work on
-        it."""
+        """Updates the prediction with a block whose transactions have the total `weight`, and that
+        was decided `took_s` after this node began work on it."""
         self._count = DECAY * self._count + 1
         self._weight = DECAY * self._weight + weight
         self._took_s = DECAY * self._took_s + took_s
@@ -270,7 +270,8 @@ class Proposals:
 
     async def _entries(self, block: Block, parameters: Parameters) -> list[Entry]:
         """Returns a proposed block's transactions as mempool entries. Those that are not in the
-        mempool go through admission first. Raises `InvalidBlock`."""
+        mempool go through admission first. Raises `InvalidBlock` if any of them is invalid or
+        repeated, or if together they weigh too much."""
         found = [self._mempool.find(raw) for raw in block.transactions]
         unknown = [raw for raw, entry in zip(block.transactions, found, strict=True) if not entry]
         admitted = await self._admit_unknown(unknown, parameters, block.header) if unknown else {}

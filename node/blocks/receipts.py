@@ -14,7 +14,7 @@ BLOCKS_CACHED_MAX: Final = 8
 
 
 class _Proven:
-    """A block with its Merkle trees, which are built once for all receipts from that block."""
+    """A block with the Merkle trees of its transactions and results, shared by all its receipts."""
 
     def __init__(self, block: Block, results: tuple[Result, ...], certificate: Certificate) -> None:
         self.block = block

@@ -77,7 +77,8 @@ def follow_block(
     skipped: Skipped | None = None,
 ) -> tuple[list[bytes], list[bytes]]:
     """Marks the attachments of a durable block as committed, and drops those that only rejected
-    transactions use. Returns the hashes of (all committed, still to be fetched) attachments.
+    transactions use. Returns the hashes of all the committed attachments, and then the hashes of
+    those that this node still has to fetch.
 
     Given a transaction, `skipped` returns the attachments that are fetched only on demand. Raises
     `OperatorError` if the attachment store has processed another block at this height.

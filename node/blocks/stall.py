@@ -61,7 +61,7 @@ SENTENCES: Final[Mapping[str, str]] = {
     "no-timer": "No timer is running; consensus will resume when a quorum is connected.",
     "next-view": "This node will ask for a new primary (view {view}) in {seconds} s.",
 }
-"""The message templates that explain why no blocks are being committed, by code."""
+"""Maps a code to the template of each sentence that can explain why no blocks are committed."""
 
 
 class Statement(NamedTuple):
@@ -81,7 +81,7 @@ class Stall:
     statements: tuple[Statement, ...]
 
     def document(self, now: float) -> dict[str, Any]:
-        """Returns the body of `GET /v1/consensus`, where `height` always means a node's tip."""
+        """Returns this explanation as the response body of `GET /v1/consensus`."""
         explanation = self.explanation
         return {
             "stalled": self.stalled,

@@ -29,7 +29,7 @@ class Scope(Enum):
     """The token scope for submitting transactions and attachments, and checking the status of one's
     own transactions."""
     LEDGER_AUDIT = "ledger.audit"
-    """The token scope for reading an organization's emergencies, disputes and staff accesses."""
+    """The token scope for reading an organization's break-glass, disputed and other accesses."""
     RECORDS_READ = "records.read"
     """The token scope for reading the ledger's entries about the caller, and about patients whom
     the caller may see (`node.api.auth.visibility`)."""
@@ -72,7 +72,7 @@ PUBLIC: Final = Access(public=True)
 
 
 def scoped(*scopes: Scope) -> Access:
-    """Returns a rule that admits tokens with at least one of `scopes`."""
+    """Returns an access rule that admits tokens with at least one of `scopes`."""
     assert scopes, "an access rule needs at least one scope"
     return Access(frozenset(scopes))
 
@@ -88,7 +88,7 @@ ANY_TOKEN: Final = scoped(*Scope)
 COMMON_DATA: Final = scoped(Scope.LEDGER_COMMON)
 SUBMITTERS: Final = scoped(Scope.LEDGER_SUBMIT)
 PATIENT_DATA: Final = scoped(Scope.LEDGER_READ, Scope.RECORDS_READ)
-"""The access rule for routes about patients. Handlers must check that the caller may see them."""
+"""The access rule for patient routes. Handlers must check that the caller may see the patient."""
 
 _SOFTWARE: Final = frozenset({Scope.LEDGER_READ, Scope.LEDGER_COMMON, Scope.LEDGER_SUBMIT})
 _STAFF: Final = frozenset({Scope.LEDGER_COMMON, Scope.RECORDS_READ, Scope.LEDGER_SUBMIT})
@@ -177,7 +177,7 @@ def party_of(known: KnownPrincipal, node_member: str) -> Party:
 @dataclass(frozen=True, slots=True)
 class Caller:
     """The authenticated caller of one request. `credential` identifies the key with which it signed
-    in. `consent` is set for an app, which may read only what that one consent covers."""
+    in. For an app, `consent` is the ID of the one consent under which it may read."""
 
     principal: bytes
     party: Party

@@ -1,4 +1,4 @@
-"""The token endpoint's interface to patients' apps, whose connections a gateway stores."""
+"""The interface through which the token endpoint asks the gateway to sign in patients' apps."""
 
 from collections.abc import Mapping
 from typing import Final, Protocol

@@ -56,7 +56,7 @@ class Claims:
 
 
 def oauth_error(code: str, detail: str, fix: str, error: str = "invalid_client") -> Problem:
-    """Creates a `Problem` that also has OAuth's `error` field (RFC 6749 §5.2)."""
+    """Returns a sign-in error with Medlock's `code` and the OAuth code `error` (RFC 6749 §5.2)."""
     return Problem(
         401 if error == "invalid_client" else 400,
         f"auth.{code}",

@@ -80,9 +80,9 @@ def granted_part(text: str, allowed_scopes: Collection[FhirScope]) -> Iterator[F
 
 @dataclass(frozen=True, slots=True)
 class FhirNeed:
-    """The FHIR `permissions`, such as `rs`, that a route requires for the resource type in its URL,
-    or else for `resource_type`. If `permissions` is empty, any FHIR scope is sufficient, and the
-    route's handler makes its own checks."""
+    """The FHIR `permissions`, such as `rs`, that a route requires. They apply to the resource type
+    in the URL, or to `resource_type` if the URL has none. If `permissions` is empty, any FHIR scope
+    is sufficient, and the route's handler makes its own checks."""
 
     permissions: str
     resource_type: str | None = None

@@ -96,7 +96,7 @@ class RegisteredKeys:
         self._last: OrderedDict[bytes, _KeyFile] = OrderedDict()
 
     def check(self) -> None:
-        """Validates all key files. Raises `OperatorError` (E025) for the first invalid one."""
+        """Validates all key files. Raises `OperatorError` for the first invalid one."""
         for path in self._files():
             seen = _load(path, _NOTHING)
             if seen.problem:
@@ -162,7 +162,7 @@ _NOTHING: Final = _KeyFile(b"")
 
 
 def _load(path: Path, before: _KeyFile) -> _KeyFile:
-    """Reads a key file, which may be missing. Returns the cached `before` if it is unchanged."""
+    """Reads a key file, which may be missing. If it has not changed, reuses the cached `before`."""
     try:
         raw = _read(path)
         if raw is None:

@@ -36,8 +36,8 @@ _COMMON: Final = (
 )
 """The prefixes of the raw state keys that all staff may read, as the command line needs them."""
 _BY_PATIENT: Final = (EPOCH.prefix, SCOPE.prefix)
-"""The prefixes of state keys that contain a patient's ID. A caller who may see that patient's
-entries may read these keys directly."""
+"""The prefixes of state keys that continue with a patient's ID. A caller who may see that patient
+may read these keys directly from the state."""
 
 
 async def may_see(
@@ -122,7 +122,7 @@ async def check_owner(
     call: Call, owner: bytes, power: Permission = "read", category: bytes | None = None
 ) -> None:
     """Raises a 404 `Problem` if the caller may not see the ledger entries of `owner` in `category`.
-    A caller who is the owner's proxy must have been given `power` or permission to read."""
+    A proxy needs the owner's permission to read, or the other permission named by `power`."""
     if not await may_see(call, owner, power, category):
         raise not_found("owner", "path.owner")
 
@@ -130,9 +130,9 @@ async def check_owner(
 async def only_author(
     call: Call, owner: bytes, power: Permission = "read", category: bytes | None = None
 ) -> bytes | None:
-    """Returns the author to which the caller's lists of `owner`'s ledger entries in `category` are
-    limited: the owner ID of the caller's organization, or None for no limit. Raises a 404 `Problem`
-    if the caller may see no entries. A proxy must have been given `power` or permission to read."""
+    """Returns None if the caller may see all of `owner`'s ledger entries in `category`. If the
+    caller may see only those that their organization wrote, returns that organization's owner ID.
+    Otherwise raises a 404 `Problem`. A proxy needs the permission `power` or permission to read."""
     if await may_see(call, owner, power, category):
         return None
     own = organization_owner(call.authenticated.member)

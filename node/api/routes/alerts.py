@@ -115,7 +115,8 @@ class GoodsAlert:
 
     `kind` is the kind of the action that caused the alert, or `excursion`. If the action was
     rejected, `kind` has the prefix `rejected.` and `code` is the error code. `subject` is the ID of
-    any recall, suspect report or verification. `things` are the affected items, lots or products.
+    the recall, suspect report or request to verify a pack, if any. `things` are the affected items,
+    lots or products.
     """
 
     kind: str
@@ -242,7 +243,7 @@ def _subject_of(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - 
 def _effects_of(
     actions: Mapping[int, Action], organization: str, state: StateReader
 ) -> Iterator[_Details]:
-    """Yields the details of each alert about goods that `organization`'s `actions` have caused."""
+    """Yields the kind, subject and goods of each alert that `organization`'s `actions` caused."""
     for action in actions.values():
         details = _subject_and_goods(action, state)
         if details is not None:

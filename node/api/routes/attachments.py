@@ -48,7 +48,7 @@ _HASH: Final = identifier("hash", 32, "the SHA-256 of the attachment")
     problems=(409, 411, 422, 503),
 )
 async def put_attachment(call: Call) -> web.Response:
-    """Uploads an attachment. The node deletes it unless a transaction refers to it in time."""
+    """Uploads an attachment, which expires unless a transaction that uses it is committed."""
     check_stream(call.request, (OCTETS,))
     call.api.check_writable()
     digest: bytes = call.arguments["hash"]

@@ -116,8 +116,8 @@ async def explain_category_decision(call: Call) -> ExplainedDecision:
 def exemptions_of(
     state: StateSnapshot, consent: bytes, entry: ConsentEntry
 ) -> tuple[ExplainedExemption, ...]:
-    """Returns the kinds of access that remain possible although the consent `entry`, whose ID is
-    `consent`, denies access."""
+    """Returns the kinds of access that override a consent that denies access. `entry` is that
+    consent, and `consent` is its ID."""
     view = decoded(state)
     winning = overriding(view, consent, entry, state.header.timestamp_ms)
     return (
@@ -149,7 +149,8 @@ def _consent(state: StateSnapshot, consent: bytes, entry: ConsentEntry) -> Liste
 
 
 async def _may_ask(call: Call, target: Target) -> bool:
-    """Returns whether the caller may ask if a given reader can read the `target` records.
+    """Returns whether the caller may see the access decision for the reader named in the request
+    and the records in `target`.
 
     Staff whose only tie to the patient is that their organization wrote the records may ask only
     about their own access, because the response lists the patient's consents for the reader.

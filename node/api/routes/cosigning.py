@@ -1,7 +1,8 @@
 """Routes that relay a co-signature from another device (`client.wallets.cosigning`).
 
 The co-signing device has no keys on the ledger yet and cannot sign in, so its credential is the
-session's random code. Each step can be taken once, and repeated only with the same content.
+session's random code. The steps are to post the co-signer's card, the action to sign, and the
+signature. A step can be repeated only with the same content.
 """
 
 import secrets
@@ -111,8 +112,8 @@ async def get_cosigning(call: Call) -> web.Response:
     """Returns the state of a co-signing session.
 
     Each device polls this route while it waits for the other. `effective_ms` is when the co-signed
-    patient keys or proxy appointment take effect. It comes from the ledger, so the transaction's
-    sender cannot fake it.
+    change (a patient's keys or a new proxy) takes effect. It comes from the ledger, so the
+    transaction's sender cannot fake it.
     """
     found = _found(call)
     if found.signature is not None:
@@ -123,7 +124,7 @@ async def get_cosigning(call: Call) -> web.Response:
 
 @_step("card", PUBLIC, GenesisPrincipal)
 async def post_cosigning_card(call: Call) -> web.Response:
-    """Sends the co-signer's card, which has their public keys (step 1 of co-signing).
+    """Adds the co-signer's card, with their public keys, to a co-signing session (step 1 of 3).
 
     Only the first card counts, so a bystander who scanned the code for joining the session cannot
     replace it unnoticed.
@@ -141,7 +142,7 @@ async def post_cosigning_card(call: Call) -> web.Response:
 
 @_step("draft", SUBMITTERS, Draft)
 async def post_cosigning_draft(call: Call) -> web.Response:
-    """Sends the action that the co-signer is asked to sign (step 2 of co-signing).
+    """Adds the action that the co-signer is asked to sign to a co-signing session (step 2 of 3).
 
     The transaction's sender calls this after confirming the fingerprint of the co-signer's card.
     """
@@ -153,7 +154,7 @@ async def post_cosigning_draft(call: Call) -> web.Response:
         raise Problem(
             422,
             "cosigning.other_action",
-            "the action does not match this session's purpose, patient and card",
+            "the action does not match the co-signing session's purpose, patient or card",
             field="body.action",
             fix="wait for the co-signer's card, and use its keys in the action",
         )
@@ -162,7 +163,7 @@ async def post_cosigning_draft(call: Call) -> web.Response:
 
 @_step("signature", PUBLIC, Cosignature)
 async def post_cosigning_signature(call: Call) -> web.Response:
-    """Sends the co-signature, from the device that sent its public keys (step 3 of co-signing)."""
+    """Adds the co-signer's signature to a co-signing session (step 3 of 3)."""
     found = _found(call)
     signature = from_document(Cosignature, await read_document(call.request)).signature
 

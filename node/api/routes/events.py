@@ -60,10 +60,10 @@ class Position:
 
 
 def position_of(event_id: str) -> Position:
-    """Parses a Last-Event-ID header."""
+    """Returns the block or transaction that a client's Last-Event-ID header points to."""
     match = _EVENT_ID.match(event_id)
     if match is None:
-        raise _invalid_event_id("the event ID is malformed")
+        raise _invalid_event_id("the Last-Event-ID header is malformed")
     height, index = match.groups()
     if index is not None and height == "0":
         raise _invalid_event_id("the event ID names a transaction in block 0, which has none")
@@ -197,8 +197,8 @@ async def _pump(call: Call, stream: _Stream, position: Position) -> None:
 
 
 def _events_of(store: Store, height: int, first: int, subscription: _Subscription) -> list[bytes]:
-    """Returns a client's server-sent events at `height`, starting with transaction number
-    `first`."""
+    """Returns the server-sent events for the block at `height`, starting with its transaction at
+    index `first`. `subscription` selects the alerts that the client receives."""
     block, results = store.block(height), store.results(height)
     assert block is not None, "a committed block is missing from the store"
     header, lines = block.header, []

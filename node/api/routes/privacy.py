@@ -24,7 +24,7 @@ from node.api.server.routing import Router
 T = TypeVar("T")
 ROUTES: Final = Router()
 COUNTED_MAX: Final = 5_000
-"""The most logged accesses that are counted for one page of access statistics."""
+"""How many accesses one page of access statistics covers. Later pages count the rest."""
 _AUDIT: Final = scoped(Scope.LEDGER_AUDIT)
 _DATA_CONTROLLER: Final = scoped(Scope.LEDGER_AUDIT, Scope.LEDGER_READ)
 """The access rule for listing erasures and legal holds, which admits privacy officers,

@@ -155,8 +155,8 @@ async def list_key_grants(call: Call) -> Page[KeyGrant]:
 def describe_principal(
     state: StateReader, patient: bytes, principal: bytes, organization: str | None
 ) -> Reader:
-    """Returns the kind of a `principal` who read or wrote a patient's record, the note with their
-    name, and the name of the `organization` for which they acted."""
+    """Returns the kind of a `principal` who read or wrote a patient's record, a reference to their
+    encrypted name, and the name of the `organization` for which they acted."""
     entry = queries.principal(state, principal)
     assert entry is not None, "the actor of a read or write is unknown"
     member = None if organization is None else queries.organization(state, organization)
@@ -199,9 +199,9 @@ async def _with_content(call: Call, page: Page[RecordPreview]) -> Page[RecordPre
 def _sealed_content(
     store: AttachmentStore, digest: bytes, content: str
 ) -> tuple[bytes | None, bytes | None]:
-    """Returns (header, ciphertext) for the attachment with the hash `digest`. Only the ciphertext
-    is set if `content` is "inline" and the attachment is small, and otherwise only the header, its
-    first bytes. Both are None if this node has no copy."""
+    """Returns (None, whole ciphertext) for the attachment with the hash `digest`, if it is small
+    and `content` is "inline". Otherwise returns (header, None), where the header is the start of
+    the ciphertext. Returns (None, None) if this node has no copy."""
     try:
         size = store.size(digest)
         if content == "inline" and size <= INLINE_BYTES_MAX:

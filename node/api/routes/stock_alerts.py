@@ -55,5 +55,4 @@ def _notices(view: View, after: bytes) -> Found:
 
 
 STOCK_ALERTS: Final = (_low_stock, _notices)
-"""The functions that produce stock alerts, to be passed to
-`ledger.supply.queries.alerts.alerts`."""
+"""The functions that add low stock and other members' notices to a member's supply chain alerts."""

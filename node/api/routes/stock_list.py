@@ -65,8 +65,8 @@ def stock_list(
 def _products(
     state: StateReader, member: str, gtin: str, now_ms: int
 ) -> Iterator[tuple[str, _Product]]:
-    """Yields (unit of measure, stock) for the member's product `gtin`, or for all of the member's
-    products if `gtin` is empty."""
+    """Yields (unit of measure, product with its usage and lots) for the member's product `gtin`, or
+    for all of the member's products if `gtin` is empty."""
     reader, start = decoded(state), len(USAGE.prefix_for(member))
     products: dict[tuple[str, str], _Product] = {}
     for key, raw in state.scan(USAGE.prefix_for(member, gtin)):
@@ -195,7 +195,7 @@ def notices(
     """Yields (state key, notice) for the needs, offers and shortages that members have posted for
     the product `gtin` and its lots, or for all products if `gtin` is empty.
 
-    The list starts after the state key `after`. An expired notice is yielded as None.
+    The list starts after the state key `after`. An expired notice yields (state key, None).
     """
     for key, raw in state.scan(NOTICE.prefix + product_name(gtin).encode(), after):
         entry = NOTICE.decode(raw)

@@ -78,7 +78,8 @@ ROUTES: Final = Router()
 ALERTS_LISTED_MAX: Final = 200
 OUTCOMES_LISTED_MAX: Final = 1_000
 ALERT_PAGES_MAX: Final = 16
-"""The most pages of state entries that one API response scans for alerts."""
+"""The most pages of state entries that one request scans for alerts. If there are more, the
+response marks its list of alerts as truncated."""
 BLOCKS_MAX: Final = 1_000
 """The most blocks that one API response scans for rejected supply chain transactions."""
 ATTEMPTS_MAX: Final = 200
@@ -231,7 +232,7 @@ async def trace_item(call: Call) -> ItemTrace:
             raise Problem(
                 400,
                 "item.names_a_product",
-                "the goods of this product are traced by lot or by item",
+                "this product cannot be traced as a whole, only by lot or by item",
                 field="path.epc",
                 fix="specify a lot of the product; /v1/lots/{class}/holders lists the members "
                 "that have stock",
@@ -309,8 +310,8 @@ async def list_outcomes(call: Call) -> DerivedLots:
 
 
 def _derived(state: StateReader, lots: Iterable[tuple[str, str]]) -> tuple[DerivedLot, ...]:
-    """Returns the manufacturer and quantity of each lot in `lots`, which are (lot, the lot it was
-    made from) pairs. Lots with no recorded quantity are omitted."""
+    """Returns each lot in `lots` with its manufacturer and quantity, omitting those with no
+    recorded quantity. `lots` has pairs of a lot and the source lot that it was made from."""
     view = decoded(state)
     return tuple(
         DerivedLot(lot, source, manufacturer_of_class(view, lot), recalled.quantity_of(view, [lot]))
@@ -406,7 +407,7 @@ async def dispensings_of(
     call: Call, member: str, index: Table[DispensingEntry, str, str, int] = DISPENSING
 ) -> Page[Dispensing]:
     """Returns a page of the events in which `member` dispensed goods that are affected by the
-    recall in the request's URL. `index` is the state table in which to look for the events."""
+    recall in the request's URL. `index` is the dispensing index or the table of exports."""
     recall, limit, start = call.arguments["id"], call.arguments["limit"], recalled.BEGINNING
     if after := call.arguments["after"]:
         position, lot, event = after.split(" ")
@@ -431,8 +432,9 @@ async def dispensings_of(
 def _dispensed_items(
     state: StateReader, action_at: ActionAt, dispensing: recalled.Dispensing
 ) -> tuple[str, ...]:
-    """Returns the items in a dispensing event that belong to or contain its recalled lot, or else
-    the event's container, if any. `action_at` finds the action that captured the event."""
+    """Returns the items in a dispensing event that belong to or contain the recalled lot. If there
+    are none, returns the container that the event names, if any. `action_at` finds the action that
+    captured the event."""
     if not dispensing.pieces:
         return ()
     action = action_at(dispensing.event.transaction, dispensing.event.action_index)
@@ -449,7 +451,7 @@ def _dispensed_items(
 
 @ROUTES.get(endpoints.VERIFICATIONS, COMMON_DATA, *paginated(16))
 async def list_verifications(call: Call) -> Page[Any]:
-    """Lists the requests that manufacturers verify a pack as genuine, with their responses."""
+    """Lists the requests to manufacturers to confirm that a pack is genuine, with the responses."""
     return await read_page(call, summaries.verifications, endpoints.VERIFICATIONS.item)
 
 
@@ -460,7 +462,8 @@ async def list_verifications(call: Call) -> Page[Any]:
     ORGANIZATION,
 )
 async def list_supply_alerts(call: Call) -> SupplyAlerts:
-    """Lists an organization's open supply chain alerts, and rejected attempts to break a rule."""
+    """Lists an organization's open supply chain alerts, and the rejected transactions that suggest
+    counterfeit or misused goods."""
     first, member, store = (
         call.arguments["from"],
         await requested_organization(call),
@@ -514,8 +517,8 @@ def _unannounced(
     """Returns alerts about items that an organization tried to receive although no one had shipped
     them to it. `refused` describes the rejected transactions.
 
-    `member` is alerted if it is the receiver or the item's custodian, until the item is shipped or
-    the receiver has custody.
+    Only alerts in which `member` is the receiver or the item's custodian are returned. An alert
+    ends when the item is shipped or the receiver has custody.
     """
     found: dict[tuple[str, str], SupplyAlert] = {}
     for each in refused:

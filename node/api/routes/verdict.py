@@ -59,7 +59,8 @@ _STEP_AFTER: Final[Mapping[FindingCode, StepCode]] = {
     "not_custodian": "ask_supplier",
     "packed": "unpack",
 }
-"""The next step for each problem with a pack, where it is the same for every organization."""
+"""Maps each problem with a scanned pack to the advised next step. Problems whose advice depends on
+who scanned the pack are not listed."""
 _SCANNER: Final = "check the scanner's settings"
 _NO_SEPARATOR: Final = f"a separator is missing after the {{}}: {_SCANNER}"
 
@@ -88,8 +89,8 @@ def year_of(at_ms: int) -> int:
 
 
 def not_compared(label: Scanned) -> tuple[str, ...]:
-    """Returns the label fields that were not checked against the ledger because the scan lacked
-    them."""
+    """Returns the fields, such as lot and expiry, that a pack's scanned `label` lacks, and that
+    therefore were not checked against the ledger."""
     found = {"lot": label.lot, "expiry": label.expires_ms}
     if label.identifier.is_class:
         del found["lot"]  # The lot is the subject of the query.
@@ -125,8 +126,8 @@ class Examiner:
         return Examined(findings, name, lot, _expiry_of(found), found.reasons, amendment, vouchers)
 
     def next_step(self, label: Scanned, examined: Examined) -> StepCode:
-        """Returns the code of the next step for the person who scanned `label`. If the check of
-        that label (`examined`) found several problems, the step is for the most urgent one."""
+        """Returns a code for what the person who scanned `label` should do next. If checking the
+        label (`examined`) found several problems, the advice is for the most urgent one."""
         steps = {self._step_after(each) for each in examined.findings}
         # An event with the disposition "stolen" appears as an ordinary quarantine.
         if any(each.reason == "stolen" for each in examined.reasons):
@@ -144,8 +145,8 @@ class Examiner:
         return _STEP_AFTER.get(finding.code, "check_records" if is_ours else "report")
 
     def _ledger_name(self, label: Scanned) -> str | None:
-        """Returns the pack's identifier on the ledger, or None if this node lacks the key that
-        hides its serial number."""
+        """Returns the ledger's identifier for the pack with the scanned `label`, or None if the
+        product has hidden serial numbers and this node lacks its product key."""
         gtin = label.identifier.gtin
         product = items.product(self.state, gtin) if label.shows_serial else None
         if product is None or product.seals is None:
@@ -261,8 +262,8 @@ class Examiner:
 
 
 def _fits(expires_ms: int | None, lot: LotEntry | None) -> bool:
-    """Returns whether the expiry date on a scanned label matches the expiry date of its `lot`,
-    before or after any amendment. A label without a date always matches."""
+    """Returns whether the expiry date on a scanned label is the current expiry date of its `lot`,
+    or one that the lot had earlier. A label without a date always matches."""
     return expires_ms is None or (lot is not None and lot.is_labeled(expires_ms))
 
 
@@ -274,7 +275,8 @@ def _expiry_findings(label: Scanned, lot: LotEntry | None) -> Iterator[Finding]:
 
 
 def _hold_finding(hold: Hold, reasons: Sequence[Reason]) -> Finding:
-    """Returns a finding for a quality hold, with its reasons and any recalled source lots."""
+    """Describes a quality hold as a problem with the scanned pack, using those of `reasons` that
+    apply to `hold` and naming any recalled lots that the goods were made from."""
     message = HOLDS[hold]
     own = [each for each in reasons if each.hold == hold]
     if sources := dict.fromkeys(each.source for each in own if each.source):

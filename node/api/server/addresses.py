@@ -94,7 +94,8 @@ def _caller(hops: Sequence[str], nearest: str, trusted: Sequence[Network]) -> st
 
 
 def _lists(request: web.Request) -> Iterator[Sequence[str]]:
-    """Yields the address lists of `Forwarded` (RFC 7239) and `X-Forwarded-For`, if present."""
+    """Yields the client and proxy addresses in each of the headers `Forwarded` (RFC 7239) and
+    `X-Forwarded-For` that is present, as one list per header."""
     if "Forwarded" in request.headers:
         yield [_strip_port(each.get("for", "")) for each in request.forwarded]
     if sources := request.headers.getall("X-Forwarded-For", []):

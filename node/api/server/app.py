@@ -77,7 +77,8 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     demo_path: Path | None = None,
     expiry_path: Path | None = None,
 ) -> web.Application:
-    """Creates the application. Raises `InvalidRouteError` if a route has no access rule.
+    """Creates the aiohttp application that serves `routes` for the node `backend`. Raises
+    `InvalidRouteError` if a route has no access rule.
 
     `clock` returns Unix time in seconds. `development` enables fault injection, and `extension`
     adds the gateway's routes. `public_url` is the URL at which callers reach the node. Forwarding

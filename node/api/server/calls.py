@@ -47,7 +47,8 @@ JSON: Final = "application/json"
 CHAIN_BYTES: Final = 16
 """How many bytes of the genesis hash appear in the path of the token endpoint."""
 CONFIRM_TRIES_MAX: Final = 5
-"""The most one-second attempts to confirm with the validators that this node has every block."""
+"""How many times a request asks the validators to confirm that this node has every block, before it
+treats the node as behind. Each attempt waits up to one second."""
 
 
 class Slots:
@@ -59,8 +60,8 @@ class Slots:
     @contextmanager
     def taken(self, client: Party, client_max: int, group: Hashable = None) -> Iterator[None]:
         """Counts one request as in progress. Raises a 429 `Problem` if `client` already has
-        `client_max` requests, or its fair share of the limit for all clients. All clients with the
-        same `group` split one share."""
+        `client_max` requests, or its fair share of the limit for all clients. Clients that pass the
+        same `group`, such as all patients, split one share."""
         path = (client,) if group is None else (group, client)
         if self.budget.used_by(path) >= client_max or self.budget.available(path) < 1:
             raise Problem(
@@ -147,7 +148,7 @@ class ApiState:
     openapi: Callable[[], bytes] = field(init=False)
     docs: Callable[[], bytes] = field(init=False)
     reindex: Callable[[], Awaitable[Mapping[str, int]]] | None = None
-    """Rebuilds the gateway's indexes. None if the node has no gateway."""
+    """Rebuilds the gateway's indexes and returns their sizes by name. None without a gateway."""
     serial_key: Callable[[str], bytes | None] = lambda _: None
     """Returns the gateway's key for a GTIN's hidden serial numbers, if any. Does blocking I/O."""
     check_writable: Callable[[], None] = lambda: None

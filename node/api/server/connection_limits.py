@@ -42,8 +42,8 @@ from p2p.listener import abort, readable
 _LOG: Final = logging.getLogger("medlock.api")
 _OUT_OF_DESCRIPTORS_PAUSE_S: Final = 0.2
 _COMPARED: Final = 8
-"""How many of the oldest anonymous connections are compared to choose one to evict. A few are
-enough to protect clients that rarely connect, and the cost stays constant."""
+"""How many of the oldest anonymous connections are candidates for eviction. The one whose client
+connects most often is evicted. A few suffice to protect other clients, at a constant cost."""
 _ACCEPTED_AT_ONCE: Final = 4_096
 """How many connections are accepted before yielding to other tasks. It is high because most of a
 flood is dropped within microseconds, and slower accepting would leave honest callers waiting in the
@@ -179,7 +179,7 @@ class ConnectionLimiter:
 
     def identify(self, slot: Slot, caller: Party) -> None:
         """Counts a connection as authenticated by `caller`. If that exceeds the limit for
-        authenticated connections, closes one of whichever caller has the most connections."""
+        authenticated connections, closes a connection of the caller that has the most."""
         if slot.caller is not None:
             self._callers.pop(slot.caller, slot)
         elif slot in self._anonymous:
@@ -241,8 +241,8 @@ class ConnectionLimiter:
                 self._queued.pop()[1].close()
 
     def _admit(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
-        """Starts `tasks` for a few queued connections, preferring clients that rarely connect.
-        Returns the tasks of the anonymous connections that were evicted to make room."""
+        """Starts serving a few queued connections in the task group `tasks`, preferring clients
+        that rarely connect. Returns the tasks of the anonymous connections evicted to make room."""
         self._queued.sort(key=lambda each: self._rank(each[0]))
         count = min(_ADMITTED_AT_ONCE, max(1, self._anonymous_max // 16))
         first, self._queued = self._queued[:count], self._queued[count:]
@@ -263,8 +263,8 @@ class ConnectionLimiter:
         return ending
 
     def _shorten_queue(self) -> None:
-        """Closes the queued connections for which there is no free slot, except for a few from
-        clients that rarely connect."""
+        """Closes the queued connections that would exceed the limit on anonymous connections. A few
+        from clients that rarely connect stay queued, since they can evict other connections."""
         free = self._anonymous_max - len(self._anonymous)
         beyond = self._queued[free:]
         del self._queued[free:]
@@ -299,8 +299,9 @@ class ConnectionLimiter:
         return arrived
 
     def _count(self, accepted: sockets.socket, address: str, now_s: float) -> str:
-        """Counts the new socket `accepted` and returns its client's address range. The clients of a
-        reverse proxy must be told apart, or one client's flood would lock out all the others."""
+        """Adds the new socket `accepted`, from the IP `address`, to its client's count of recent
+        connections, and returns the client's address range. Clients behind a reverse proxy are
+        counted separately, or one client's flood would lock out all the others."""
         party = _party_of(address)
         if is_trusted(address, self._trusted_proxies):
             received = _peek(accepted)
@@ -331,8 +332,8 @@ class ConnectionLimiter:
 
     def _is_busier(self, party: str, slot: Slot) -> bool:
         """Returns whether the address range `party` has recently connected more often than the
-        client of `slot`. A range with only a few connections never counts as busier, so that it can
-        still get in when idle clients occupy every slot."""
+        client of the open connection `slot`. A range with only a few connections never counts as
+        busier, so that it can still connect when idle clients have used up the connection limit."""
         return self._recent.of(party) > max(ANONYMOUS_CONNECTIONS_FEW, self._recent.of(slot.party))
 
     def _evict(self, slot: Slot) -> asyncio.Task[None]:
@@ -413,7 +414,8 @@ class ConnectionLimiter:
             self._attribute(slot, _party_of(source))
 
     def _attribute(self, slot: Slot, party: str) -> None:
-        """Counts a connection from a reverse proxy against its real client, once that is known."""
+        """Counts the connection `slot` toward its real client's address range, `party`, if it was
+        counted toward a reverse proxy until now."""
         if party != slot.party:
             slot.party = party
             self._connected(party, self._now_s())

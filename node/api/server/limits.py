@@ -14,8 +14,8 @@ ANONYMOUS_CONNECTIONS_FEW: Final = 5
 """The most anonymous connections that a client can open within about ten seconds and still get
 priority over clients that flood the port."""
 ANONYMOUS_REQUESTS_FREE: Final = 3
-"""How many anonymous requests a client that rarely connects can send before responses are
-delayed."""
+"""How many requests without a token a connection can send in a burst before its responses are
+delayed. A client that connects often gets only one."""
 ANONYMOUS_REQUESTS_S: Final = 500
 """The rate limit for all anonymous clients together, in responses per second."""
 HANDSHAKE_S_MAX: Final = 10.0
@@ -25,7 +25,8 @@ IDLE_S_MAX: Final = 30.0
 complete."""
 HEADER_LINE_BYTES_MAX: Final = 8_190
 REQUEST_LINE_BYTES_MAX: Final = 1 << 14
-"""The longest HTTP request line. It allows overlong URLs, so that they get a specific error."""
+"""The longest HTTP request line. It exceeds the URL limit, so that a URL that is too long still
+reaches the check that explains the error."""
 HEADER_LINES_MAX: Final = 64
 READ_BUFFER_BYTES: Final = 1 << 16
 SHUTDOWN_S_MAX: Final = 5.0
@@ -52,7 +53,7 @@ SUBMISSION_BODY_BYTES_MAX: Final = 4 << 20
 DOCUMENT_BODY_BYTES_MAX: Final = 1 << 16
 FORM_BODY_BYTES_MAX: Final = 1 << 14
 BODY_S_MAX: Final = 30.0
-"""The time allowed for receiving a whole buffered body."""
+"""The time allowed for receiving the whole body of a request that is not streamed."""
 CHUNK_S_MAX: Final = 30.0
 """The time allowed for a client to send or receive the next chunk of a stream."""
 BATCH_GROUP_MAX: Final = 1_024
@@ -64,7 +65,8 @@ BATCH_RECHECK_S: Final = 5.0
 BLOCKS_PAGE_MAX: Final = 100
 RECORDS_PAGE_MAX: Final = 200
 RECORDS_SCAN_MAX: Final = 5_000
-"""The most state entries scanned to fill a page of records filtered by category or author."""
+"""The most state entries that one request scans to list records by category or author. At this
+limit, the page ends early."""
 INLINE_BYTES_MAX: Final = 4_096
 """The largest attachment whose content is included in a list of records."""
 STATE_KEY_BYTES_MAX: Final = 256

@@ -20,7 +20,8 @@ from storage.protocols import StateSnapshot
 T = TypeVar("T")
 _GTIN: Final = re.compile(rb"01/([0-9]{14})")
 PageQuery = Callable[[StateSnapshot, int, bytes], Sequence[tuple[Any, ...]]]
-"""A function of (state, limit, after) that returns rows of (cursor, value, ...) in cursor order."""
+"""A function of (state, limit, after) that reads one page of a list. It returns up to `limit` rows
+of (cursor, value, ...), sorted by cursor and starting after the cursor `after`."""
 
 
 async def read_state(call: Call, query: Callable[[StateSnapshot], T]) -> T:

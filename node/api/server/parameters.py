@@ -34,20 +34,20 @@ class Parameter:
 
 
 def identifier(name: str, size: int, description: str) -> Parameter:
-    """Declares an ID or hash in the path, as lowercase hex of exactly `size` bytes."""
+    """Declares a URL path parameter for an ID or hash of exactly `size` bytes, in lowercase hex."""
     schema = {"type": "string", "pattern": f"^[0-9a-f]{{{2 * size}}}$"}
     return Parameter(name, "path", lambda text: _hex(text, size, size), schema, description)
 
 
 def cursor(name: str, size: int, description: str) -> Parameter:
-    """Declares an optional query parameter of `size` bytes in hex. The default is empty bytes."""
+    """Declares a query parameter for an ID or page token: `size` bytes in hex, empty by default."""
     return replace(identifier(name, size, description), location="query", default=b"")
 
 
 def number(
     name: str, minimum: int, maximum: int, description: str, default: int | None = None
 ) -> Parameter:
-    """Declares a decimal integer in the query."""
+    """Declares a query parameter that takes a decimal integer."""
     schema: dict[str, Any] = {"type": "integer", "minimum": minimum, "maximum": maximum}
     if default is not None:
         schema["default"] = default
@@ -84,7 +84,7 @@ def matching(pattern: str) -> Callable[[str], str]:
 
 
 def paginated(cursor_bytes: int) -> tuple[Parameter, Parameter]:
-    """Declares a list's parameters `after` (a cursor of `cursor_bytes`) and `limit` (page size)."""
+    """Declares the parameters `after` (a page token, `cursor_bytes` bytes long) and `limit`."""
     return cursor("after", cursor_bytes, NEXT), LIMIT
 
 
@@ -108,7 +108,7 @@ def _read(parameter: Parameter, request: web.Request) -> Any:
         return parameter.default
     field = f"{parameter.location}.{parameter.name}"
     if len(texts) > 1 or len(texts[0]) > QUERY_TEXT_MAX:
-        raise _invalid(field, "the parameter is repeated or too long", "wrong_parameter")
+        raise _invalid(field, "the value is too long or given more than once", "wrong_parameter")
     try:
         return parameter.parse(texts[0])
     except ValueError:
